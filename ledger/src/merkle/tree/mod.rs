@@ -17,13 +17,14 @@
 
 use core::fmt;
 
-use crate::format::digest::sha256_parts;
 use crate::format::ids::TreeSize;
 use crate::format::text::base64;
 
+mod hash;
 mod path;
 mod verify;
 
+pub use hash::{empty_root, leaf_hash, leaf_hashes, node_hash};
 pub use path::{PathError, consistency_path, inclusion_path, root_at};
 pub use verify::{ProofError, verify_consistency, verify_inclusion};
 
@@ -32,21 +33,6 @@ pub use verify::{ProofError, verify_consistency, verify_inclusion};
 /// Text form: canonical base64, as in checkpoints and proofs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeHash(pub [u8; 32]);
-
-/// The hash of an entry's bytes, without the line feed that ends it in files.
-pub fn leaf_hash(entry: &[u8]) -> NodeHash {
-    NodeHash(sha256_parts(&[&[0], entry]))
-}
-
-/// The hash over two subtrees.
-pub fn node_hash(left: &NodeHash, right: &NodeHash) -> NodeHash {
-    NodeHash(sha256_parts(&[&[1], &left.0, &right.0]))
-}
-
-/// The root of a tree without entries.
-pub fn empty_root() -> NodeHash {
-    NodeHash(sha256_parts(&[]))
-}
 
 /// What an appender remembers of a tree: its size and, from the left, the roots of the complete
 /// subtrees that make it up, the largest first.

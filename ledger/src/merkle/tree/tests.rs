@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use sha2::Sha256;
 
 use super::*;
+use crate::format::digest::sha256_parts;
 use crate::format::ids::Seq;
 
 /// Every size, index and pair of sizes up to here is tried.

@@ -4,6 +4,8 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::block_api::compress256;
 use sha2::{Digest as _, Sha256};
 
+use crate::format::digest::SHA256_START;
+
 /// What the functions take and give.
 pub(super) type Node = [u8; 16];
 
@@ -83,7 +85,7 @@ impl Hashes {
     pub(super) fn new(seed: Node) -> Self {
         let mut block = [0; 64];
         block[..16].copy_from_slice(&seed);
-        let mut state = START;
+        let mut state = SHA256_START;
         compress256(&mut state, &[block]);
         Self {
             seed,
@@ -170,18 +172,6 @@ impl zeroize::Zeroize for Link {
         self.0.zeroize();
     }
 }
-
-/// Before any block: FIPS 180-4, section 5.3.3.
-const START: [u32; 8] = [
-    0x6a09_e667,
-    0xbb67_ae85,
-    0x3c6e_f372,
-    0xa54f_f53a,
-    0x510e_527f,
-    0x9b05_688c,
-    0x1f83_d9ab,
-    0x5be0_cd19,
-];
 
 /// What follows the first block, with SHA-256's padding: a single block for up to 33 bytes.
 #[inline]

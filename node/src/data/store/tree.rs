@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
+use candor_ledger::tree::{Frontier, NodeHash, leaf_hashes};
 
 use super::dirty::Dirty;
 use super::lengths::u64_of;
@@ -113,8 +113,7 @@ impl<D: Disk> TreeWriter<D> {
         entries: &[B],
     ) -> Result<Grown, StoreError> {
         let mut grown = Grown::new();
-        for entry in entries {
-            let leaf = leaf_hash(entry.as_ref());
+        for leaf in leaf_hashes(entries) {
             self.frontier.push_with(leaf, &mut |level, index, hash| {
                 let (_, nodes) = grown.entry(level).or_insert_with(|| (index, Vec::new()));
                 nodes.push(hash);
