@@ -27,7 +27,7 @@ impl<'m, I: Iterator<Item = Lane<'m>>> BackendClosure for Each<I> {
     fn call_once<B: Backend>(self) {
         let Self(mut waiting) = self;
         let permute = B::get_par_f1600();
-        let mut states = ParState1600::<B>::default();
+        let Aligned(states) = &mut Aligned(ParState1600::<B>::default());
         let mut lanes: Vec<_> = states.iter().map(|_| waiting.next()).collect();
         while lanes.iter().any(Option::is_some) {
             for (state, lane) in states.iter_mut().zip(&mut lanes) {
@@ -35,7 +35,7 @@ impl<'m, I: Iterator<Item = Lane<'m>>> BackendClosure for Each<I> {
                     lane.absorb(state);
                 }
             }
-            permute(&mut states);
+            in_own_frame(permute, states);
             for (state, lane) in states.iter_mut().zip(&mut lanes) {
                 if let Some(done) = lane.take_if(|lane| lane.ended) {
                     done.squeeze(state);
@@ -45,6 +45,22 @@ impl<'m, I: Iterator<Item = Lane<'m>>> BackendClosure for Each<I> {
             }
         }
     }
+}
+
+/// Aligns a value, and so the stack frame that holds it.
+#[repr(align(32))]
+struct Aligned<T>(T);
+
+/// Calls a function with the stack 16 bytes lower.
+///
+/// The AVX2 permutation keeps its vectors on the stack and does not align it. Below an [`Aligned`]
+/// frame and this one they are aligned, as Rust 1.95 compiles it. Otherwise it takes a sixth longer
+/// on every other thread, by chance. Only speed depends on this.
+#[inline(never)]
+fn in_own_frame<T>(call: fn(&mut T), with: &mut T) {
+    call(with);
+    // Or the call would become a jump.
+    core::hint::black_box(());
 }
 
 /// A byte string on its way through one of the states.
