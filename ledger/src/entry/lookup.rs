@@ -2,13 +2,9 @@
 //!
 //! Errors are unknown here. What is not taken is read member by member, which tells what is wrong.
 
-use core::fmt::{Display, Write as _};
 use std::sync::Arc;
 
-use super::{
-    Body, ENTRY_LEN_USUAL, Entry, MissReason, Nonce, ReadHit, ReadMiss, Subject, nonce_text,
-    parse_nonce,
-};
+use super::{Body, ENTRY_LEN_USUAL, Entry, MissReason, Nonce, ReadHit, ReadMiss, Subject};
 use crate::format::canonical::{INT_MAX, plain_len};
 use crate::format::digest::ChainHash;
 use crate::format::fingerprint::{Fingerprint, name_problem};
@@ -92,7 +88,7 @@ pub(super) fn encode(entry: &Entry) -> Option<Vec<u8>> {
     if needs_escape(&entry.actor) || needs_escape(&entry.tenant) {
         return None;
     }
-    let mut text = Text(String::with_capacity(ENTRY_LEN_USUAL));
+    let mut text = Text(Vec::with_capacity(ENTRY_LEN_USUAL));
     text.of("{\"actor\":\"").of(&entry.actor);
     match &entry.body {
         Body::ReadHit(hit) if hit.semantic.is_none() => {
@@ -107,10 +103,10 @@ pub(super) fn encode(entry: &Entry) -> Option<Vec<u8>> {
         _ => return None,
     }
     text.of("},\"n\":").number(entry.n)?;
-    text.of(",\"nonce\":\"").of(&nonce_text(entry.nonce));
+    text.of(",\"nonce\":\"").of(entry.nonce.to_ascii());
     text.of("\",\"op\":\"").of(entry.op().as_str());
     text.of("\",\"prev\":\"").digest(&entry.prev.0);
-    text.of("\",\"request_id\":\"").shown(request_id);
+    text.of("\",\"request_id\":\"").of(request_id.to_ascii());
     text.of("\",\"seq\":").number(entry.seq.0)?;
     text.of(",\"subject\":\"fingerprint:");
     text.digest(&fingerprint.0).of("\",\"subject_prev\":");
@@ -119,28 +115,24 @@ pub(super) fn encode(entry: &Entry) -> Option<Vec<u8>> {
         None => text.of("null"),
     };
     text.of(",\"tenant\":\"").of(&entry.tenant);
-    text.of("\",\"time\":\"").shown(entry.time);
+    text.of("\",\"time\":\"").of(entry.time.to_ascii());
     text.of("\",\"v\":1}");
-    Some(text.0.into_bytes())
+    Some(text.0)
 }
 
 /// What is written of an entry.
-struct Text(String);
+struct Text(Vec<u8>);
 
 impl Text {
-    fn of(&mut self, text: &str) -> &mut Self {
-        self.0.push_str(text);
+    #[inline]
+    fn of(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
+        self.0.extend_from_slice(text.as_ref());
         self
     }
 
     fn digest(&mut self, digest: &[u8; 32]) -> &mut Self {
         self.of("sha3-256:")
             .of(hex::Buffer::<32>::new().format(digest))
-    }
-
-    fn shown(&mut self, value: impl Display) {
-        let written = write!(self.0, "{value}");
-        written.expect("invariant: a string takes all text");
     }
 
     /// `None` for one that no entry can have.
@@ -157,8 +149,7 @@ impl Text {
                 break;
             }
         }
-        let digits = core::str::from_utf8(digits.get(start..)?).ok()?;
-        Some(self.of(digits))
+        Some(self.of(digits.get(start..)?))
     }
 }
 
@@ -225,7 +216,7 @@ fn read<A>(
         None => Some(body.hit()?),
     };
     let n = line.after(b"},\"n\":")?.number()?;
-    let nonce = parse_nonce(line.after(b",\"nonce\":\"")?.part(NONCE_LEN)?)?;
+    let nonce = Nonce::read(line.after(b",\"nonce\":\"")?.part(Nonce::TEXT_LEN)?)?;
     match hit {
         Some(_) => line.after(b"\",\"op\":\"cache.read_hit\"")?,
         None => line.after(b"\",\"op\":\"cache.read_miss\"")?,
@@ -258,15 +249,16 @@ fn read<A>(
     })
 }
 
-/// Characters of a nonce.
-const NONCE_LEN: usize = 22;
-
 /// Characters of a time.
 const TIME_LEN: usize = 27;
 
 /// What is left of an entry.
 struct Line<'a>(&'a [u8]);
 
+#[expect(
+    clippy::inline_always,
+    reason = "returning a digest costs as much as reading it"
+)]
 impl<'a> Line<'a> {
     /// Steps over these very characters.
     fn after<const N: usize>(&mut self, expected: &[u8; N]) -> Option<&mut Self> {
@@ -281,6 +273,7 @@ impl<'a> Line<'a> {
         Some(part)
     }
 
+    #[inline(always)]
     fn hit(&mut self) -> Option<Hit> {
         Some(Hit {
             output_hash: self.after(b"\"output_hash\":\"")?.digest()?,
@@ -290,6 +283,7 @@ impl<'a> Line<'a> {
     }
 
     /// A text without escapes, and the quotation mark after it.
+    #[inline(always)]
     fn text(&mut self) -> Option<&'a [u8]> {
         let text = self.part(plain_len(self.0)?)?;
         self.after(b"\"")?;
@@ -297,6 +291,7 @@ impl<'a> Line<'a> {
     }
 
     /// A SHA3-256 digest and the quotation mark after it.
+    #[inline(always)]
     fn digest(&mut self) -> Option<[u8; 32]> {
         let digest = parse_hex(self.after(b"sha3-256:")?.part(64)?)?;
         self.after(b"\"")?;
@@ -308,17 +303,20 @@ impl<'a> Line<'a> {
         RequestId::read(text)
     }
 
+    #[inline(always)]
     fn number(&mut self) -> Option<u64> {
-        let len = self.0.iter().take_while(|char| char.is_ascii_digit());
-        let digits = self.part(len.count())?;
-        let is_canonical = match digits {
-            [] | [b'0', _, ..] => false,
-            // As many as the greatest number has.
-            digits => digits.len() <= 16,
-        };
-        let add = |number, digit: &u8| number * 10 + i64::from(digit - b'0');
-        let number = is_canonical.then(|| digits.iter().fold(0, add))?;
-        u64::try_from(number).ok().filter(|_| number <= INT_MAX)
+        let (mut number, mut len) = (0, 0);
+        // One more than the greatest number has.
+        for digit in self
+            .0
+            .iter()
+            .take(17)
+            .take_while(|char| char.is_ascii_digit())
+        {
+            (number, len) = (number * 10 + u64::from(digit - b'0'), len + 1);
+        }
+        let is_canonical = !matches!(self.part(len)?, [] | [b'0', _, ..]);
+        (is_canonical && number <= INT_MAX.cast_unsigned()).then_some(number)
     }
 }
 

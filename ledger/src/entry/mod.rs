@@ -16,8 +16,6 @@
 //! What an entry may say at its place in the ledger is the business of [`crate::rules`], not of
 //! this module: here is only its form.
 
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-
 use crate::format::canonical::{self, JsonError, Members, Object, Value};
 use crate::format::digest::ChainHash;
 use crate::format::ids::{RequestId, Seq};
@@ -27,6 +25,7 @@ mod cache;
 mod fields;
 mod log;
 mod lookup;
+mod nonce;
 mod op;
 mod record;
 mod refusal;
@@ -42,6 +41,7 @@ pub use log::{
     ClusterId, Former, Genesis, KeysChange, LogKeys, MEMBERS_MAX, Member, MemberChange, Params,
     ParamsChange, ParamsError, RulesChange, Seal,
 };
+pub use nonce::Nonce;
 pub use op::Op;
 pub use record::{
     CONTENTS_MAX, Content, Erase, RECORD_DEPTH_MAX, RECORD_LEN_MAX, RecordAdd, RecordRead,
@@ -73,12 +73,6 @@ const ENTRY_LEN_USUAL: usize = 768;
 
 /// The actor of what the log itself does; no client can have this name.
 pub const LOG_ACTOR: &str = "log";
-
-/// What makes the leaf of an entry unguessable: 128 bits from the command's secret seed.
-///
-/// Text form: 22 characters of base64url.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Nonce(pub [u8; 16]);
 
 /// One entry, version 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -205,7 +199,7 @@ impl Entry {
         members.string("actor", &self.actor);
         members.value("body", &self.body.to_object().into());
         members.value("n", &fields::int(self.n));
-        members.plain("nonce", nonce_text(self.nonce));
+        members.plain("nonce", String::from_utf8_lossy(&self.nonce.to_ascii()));
         members.plain("op", self.op().as_str());
         members.plain("prev", self.prev);
         match self.request_id {
@@ -256,7 +250,7 @@ impl Entry {
             subject_prev: fields.int_or_null("subject_prev")?.map(Seq),
             actor: fields.name("actor")?,
             request_id: fields.parsed_or_null("request_id", |text| RequestId::parse(text).ok())?,
-            nonce: fields.parsed("nonce", |text| parse_nonce(text.as_bytes()))?,
+            nonce: fields.parsed("nonce", |text| Nonce::read(text.as_bytes()))?,
             body: Body::from_fields(op, fields.object("body")?)?,
         };
         fields.finish()?;
@@ -373,14 +367,4 @@ impl Body {
         fields.finish()?;
         Ok(body)
     }
-}
-
-fn nonce_text(nonce: Nonce) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(nonce.0)
-}
-
-fn parse_nonce(text: &[u8]) -> Option<Nonce> {
-    let mut bytes = [0; 16];
-    let len = BASE64_URL_SAFE_NO_PAD.decode_slice(text, &mut bytes).ok()?;
-    (len == bytes.len()).then_some(Nonce(bytes))
 }

@@ -105,6 +105,20 @@ impl RequestId {
         Self::from_bytes(parse_hex(digits)?).ok()
     }
 
+    /// The text form.
+    pub(crate) fn to_ascii(self) -> [u8; 36] {
+        let mut buffer = hex::Buffer::<16>::new();
+        let mut digits = buffer.format(&self.0).as_bytes();
+        let mut text = [b'-'; 36];
+        let mut rest = text.as_mut_slice();
+        for len in GROUPS {
+            let ((place, after), (group, left)) = (rest.split_at_mut(len), digits.split_at(len));
+            place.copy_from_slice(group);
+            (rest, digits) = (after.get_mut(1..).unwrap_or_default(), left);
+        }
+        text
+    }
+
     /// The 16 bytes in network order; their order is the order of ids.
     pub fn to_bytes(self) -> [u8; 16] {
         self.0
@@ -122,12 +136,7 @@ const GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut digits = hex::Buffer::<16>::new();
-        let mut text = *b"00000000-0000-0000-0000-000000000000";
-        let places = text.iter_mut().filter(|place| **place != b'-');
-        for (place, digit) in places.zip(digits.format(&self.0).bytes()) {
-            *place = digit;
-        }
+        let text = self.to_ascii();
         f.write_str(core::str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }

@@ -68,6 +68,29 @@ impl Micros {
             Self(start.0 + DAY_MICROS - 1)
         })
     }
+
+    /// The text form.
+    pub(crate) fn to_ascii(self) -> [u8; 27] {
+        let micros = self.0.min(Self::MAX.0);
+        let seconds = micros / 1_000_000;
+        let (year, month, day) = civil_from_days(seconds / 86_400);
+        let of_day = seconds % 86_400;
+        // Every entry has a time, and `write!` takes several times as long.
+        let mut text = *b"0000-00-00T00:00:00.000000Z";
+        #[rustfmt::skip]
+        let [
+            y0, y1, y2, y3, _, m0, m1, _, d0, d1, _,
+            h0, h1, _, i0, i1, _, s0, s1, _, u0, u1, u2, u3, u4, u5, _,
+        ] = &mut text;
+        put([y0, y1, y2, y3], year);
+        put([m0, m1], month);
+        put([d0, d1], day);
+        put([h0, h1], of_day / 3_600);
+        put([i0, i1], of_day / 60 % 60);
+        put([s0, s1], of_day % 60);
+        put([u0, u1, u2, u3, u4, u5], micros % 1_000_000);
+        text
+    }
 }
 
 /// Reads the times of neighbours, which often share their second.
@@ -108,24 +131,7 @@ const DAY_MICROS: u64 = 86_400 * 1_000_000;
 
 impl fmt::Display for Micros {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let micros = self.0.min(Self::MAX.0);
-        let seconds = micros / 1_000_000;
-        let (year, month, day) = civil_from_days(seconds / 86_400);
-        let of_day = seconds % 86_400;
-        // Every entry has a time, and `write!` takes several times as long.
-        let mut text = *b"0000-00-00T00:00:00.000000Z";
-        #[rustfmt::skip]
-        let [
-            y0, y1, y2, y3, _, m0, m1, _, d0, d1, _,
-            h0, h1, _, i0, i1, _, s0, s1, _, u0, u1, u2, u3, u4, u5, _,
-        ] = &mut text;
-        put([y0, y1, y2, y3], year);
-        put([m0, m1], month);
-        put([d0, d1], day);
-        put([h0, h1], of_day / 3_600);
-        put([i0, i1], of_day / 60 % 60);
-        put([s0, s1], of_day % 60);
-        put([u0, u1, u2, u3, u4, u5], micros % 1_000_000);
+        let text = self.to_ascii();
         f.write_str(core::str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }

@@ -280,11 +280,11 @@ impl Object {
 /// The order of keys in RFC 8785 section 3.2.3; differs from the order of UTF-8 bytes where a
 /// character beyond U+FFFF meets one from U+E000 up.
 fn utf16_order(left: &str, right: &str) -> Ordering {
-    // The order of ASCII texts is that of their bytes.
-    if left.is_ascii() && right.is_ascii() {
-        left.cmp(right)
-    } else {
-        left.encode_utf16().cmp(right.encode_utf16())
+    match left.bytes().zip(right.bytes()).find(|(l, r)| l != r) {
+        None => left.len().cmp(&right.len()),
+        // ASCII comes before all else in both encodings.
+        Some((l, r)) if l.is_ascii() || r.is_ascii() => l.cmp(&r),
+        Some(_) => left.encode_utf16().cmp(right.encode_utf16()),
     }
 }
 
@@ -309,7 +309,7 @@ fn write_string(text: &str, out: &mut String) {
     out.push('"');
     let mut rest = text;
     // What needs an escape is one byte long and part of no other character.
-    while let Some(at) = rest.bytes().position(needs_escape) {
+    while let Some(at) = plain_len(rest.as_bytes()) {
         let (plain, from) = rest.split_at(at);
         out.push_str(plain);
         let mut chars = from.chars();
@@ -329,12 +329,12 @@ fn list_len(items: usize, bytes: usize) -> usize {
 
 /// How much [`write_string`] writes.
 fn string_len(text: &str) -> usize {
+    if plain_len(text.as_bytes()).is_none() {
+        return text.len() + 2;
+    }
     let escaped = text.bytes().filter(|byte| needs_escape(*byte)).count();
     let is_long = |byte: &u8| *byte < b' ' && !matches!(byte, 0x8 | b'\t' | b'\n' | 0xc | b'\r');
-    let long = match escaped {
-        0 => 0,
-        _ => text.bytes().filter(is_long).count(),
-    };
+    let long = text.bytes().filter(is_long).count();
     text.len() + escaped + 4 * long + 2
 }
 

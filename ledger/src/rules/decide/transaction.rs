@@ -206,7 +206,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
     }
 
     fn evolve(&mut self, entry: &Entry, encoded: &[u8]) -> Result<Option<Answer>, EvolveError> {
-        let digests = Digests::of_chain(ChainHash::of(encoded));
+        let digests = Digests::of(entry, encoded);
         let Some(log) = &mut self.log else {
             self.log = Some(evolve_first(entry, &digests)?);
             return Ok(None);
@@ -281,10 +281,14 @@ fn nonces(seed: &[u8; 32], counts: Range<usize>) -> Vec<Nonce> {
     let preimage = |count| {
         let count = u32::try_from(count);
         let count = count.expect("invariant: a command has fewer than 2^32 entries");
-        [b"candor.nonce.v1", seed.as_slice(), &count.to_be_bytes()].concat()
+        let mut bytes = [0; 51];
+        bytes[..15].copy_from_slice(b"candor.nonce.v1");
+        bytes[15..47].copy_from_slice(seed);
+        bytes[47..].copy_from_slice(&count.to_be_bytes());
+        bytes
     };
     let preimages: Vec<_> = counts.map(preimage).collect();
-    let preimages: Vec<_> = preimages.iter().map(Vec::as_slice).collect();
+    let preimages: Vec<_> = preimages.iter().map(|bytes| &bytes[..]).collect();
     let half = |hash: [u8; 32]| {
         let (half, _) = hash.split_at(16);
         Nonce(half.try_into().expect("invariant: half of 32 bytes"))

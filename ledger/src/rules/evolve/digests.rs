@@ -1,7 +1,7 @@
 //! Hashes that follow from an entry alone, whatever stands before it.
 
 use crate::entry::{Body, Entry};
-use crate::format::digest::ChainHash;
+use crate::format::digest::{ChainHash, sha3_256};
 use crate::format::fingerprint::Fingerprint;
 use crate::rules::operation::request_preimage;
 
@@ -18,6 +18,13 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
+    /// All of them. The request is taken from the entry's bytes, which is quicker than writing it.
+    pub(crate) fn of(entry: &Entry, encoded: &[u8]) -> Self {
+        let preimages = Self::preimages(entry, encoded);
+        let mut hashes = preimages.iter().flatten().map(|bytes| sha3_256(bytes));
+        Self::new(ChainHash::of(encoded), &preimages, &mut hashes)
+    }
+
     /// The chain's hash alone.
     pub(crate) fn of_chain(head: ChainHash) -> Self {
         Self {
