@@ -261,6 +261,13 @@ impl<'p> Replay<'p> {
             .is_some_and(|read| self.push_read(&read, completed))
     }
 
+    /// Loads the state that the next few hundred entries need into the processor's cache. It saves
+    /// time where the state is large, and changes nothing.
+    pub fn prefetch(&self, next: &[ReadEntry]) {
+        let asked = next.iter().filter_map(|read| read.0.as_ref().ok()?.asked());
+        self.state.prefetch(asked);
+    }
+
     /// As [`Replay::push_entry`], of an entry that was read ahead.
     pub fn push_read(
         &mut self,

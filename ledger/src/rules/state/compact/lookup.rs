@@ -7,10 +7,24 @@ use super::CompactState;
 use super::packed::is_found;
 use crate::entry::{LOG_ACTOR, Lookup};
 use crate::format::codec::{Malformed, Reader, Writer};
+use crate::format::fingerprint::Fingerprint;
 use crate::format::ids::Seq;
 use crate::rules::state::LogState;
 
 impl CompactState {
+    /// Loads these tenants' results into the processor's cache.
+    pub(crate) fn prefetch<'a>(&self, asked: impl Iterator<Item = (&'a str, &'a Fingerprint)>) {
+        // Neighbours share the text of their tenant.
+        let (mut last, mut number) = ("", None);
+        let named = |(tenant, fingerprint): (&'a str, _)| {
+            if !std::ptr::eq(tenant, last) {
+                (last, number) = (tenant, self.texts.number(tenant));
+            }
+            Some((number?, fingerprint))
+        };
+        self.results.prefetch(asked.filter_map(named));
+    }
+
     /// Takes in a lookup that stands at its place in the ledger, if the rules surely allow it there.
     pub(crate) fn take_lookup(&mut self, log: &LogState, lookup: &Lookup) -> bool {
         let gave_way = self.superseded > 0 || self.erased > 0;
@@ -21,17 +35,32 @@ impl CompactState {
             return false;
         }
         let tenant = self.texts.number_for(&lookup.asker.tenant);
-        let count = |before: Option<&[u8]>, after: &mut Writer| {
-            let rest = match before {
-                None => is_first(lookup).then_some([].as_slice()),
-                Some(before) => rest_before(before, lookup).unwrap_or_default(),
+        let mut after = Writer::within(std::mem::take(&mut self.room));
+        let taken = self.count_lookup(tenant, lookup, &mut after);
+        self.room = after.finish();
+        taken
+    }
+
+    fn count_lookup(&mut self, tenant: u64, lookup: &Lookup, after: &mut Writer) -> bool {
+        let lifecycle = after.varint(lookup.n).varint(lookup.seq.0).written();
+        if let Some(before) = self.results.get_mut(tenant, &lookup.fingerprint) {
+            let Ok(Some(rest)) = rest_before(before, lookup) else {
+                return false;
             };
-            let Some(rest) = rest else { return false };
-            after.varint(lookup.n).varint(lookup.seq.0).raw(rest);
-            true
-        };
-        let taken = self.results.change(tenant, &lookup.fingerprint, count);
-        taken.unwrap_or(false)
+            let (counted, rest) = before.split_at_mut(before.len() - rest.len());
+            // Numbers seldom get longer, so most results stay where they are.
+            if counted.len() == lifecycle.len() {
+                counted.copy_from_slice(lifecycle);
+                return true;
+            }
+            after.raw(rest);
+        } else if !is_first(lookup) {
+            return false;
+        }
+        let put = self
+            .results
+            .put(tenant, &lookup.fingerprint, after.written());
+        put.is_ok()
     }
 }
 

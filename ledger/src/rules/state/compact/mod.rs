@@ -39,6 +39,8 @@ pub(crate) struct CompactState {
     /// How many models gave way, and how many bytes were erased.
     superseded: usize,
     erased: usize,
+    /// Room for a result while it is written.
+    room: Vec<u8>,
 }
 
 impl CompactState {

@@ -11,8 +11,9 @@
 //! finds no room there is kept in a tree, and no choice of names makes this slow.
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 
-use crate::format::codec::{Malformed, Reader, Writer};
+use crate::format::codec::{Reader, Writer};
 use crate::format::fingerprint::Fingerprint;
 
 #[derive(Clone, Debug, Default)]
@@ -29,9 +30,9 @@ pub(super) struct Table {
     /// Places that records have left, by their size in [`UNIT`]s.
     left: BTreeMap<usize, Vec<u32>>,
     /// Records whose names found no room, by these.
-    crowded: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Room for a record and for its bytes while they are written.
-    rooms: [Vec<u8>; 2],
+    crowded: BTreeMap<(u64, Fingerprint), Vec<u8>>,
+    /// Room for a record while it is written.
+    room: Vec<u8>,
 }
 
 /// Place of a record, counted from 1 in [`UNIT`]s, or 0; then a [`Mark`].
@@ -60,9 +61,11 @@ pub(super) struct Full;
 
 impl Table {
     pub(super) fn get(&self, number: u64, fingerprint: &Fingerprint) -> Option<&[u8]> {
-        let name = name(Vec::new(), number, fingerprint).finish();
-        let found = self.find(&name, self.home(hash(number, fingerprint)));
-        self.held(found, &name)
+        match self.find(number, fingerprint) {
+            Found::At { place, .. } => Some(self.record(place)?.bytes),
+            Found::Free { .. } => None,
+            Found::Crowded => Some(self.crowded.get(&(number, *fingerprint))?),
+        }
     }
 
     pub(super) fn put(
@@ -71,36 +74,69 @@ impl Table {
         fingerprint: &Fingerprint,
         bytes: &[u8],
     ) -> Result<(), Full> {
-        let put = |_: Option<&[u8]>, to: &mut Writer| {
-            to.raw(bytes);
-            true
-        };
-        self.change(number, fingerprint, put).map(|_| ())
-    }
-
-    /// Replaces the bytes under a name by what is written, which may depend on them. Where `write`
-    /// says `false`, so does this, and nothing changes.
-    pub(super) fn change(
-        &mut self,
-        number: u64,
-        fingerprint: &Fingerprint,
-        write: impl FnOnce(Option<&[u8]>, &mut Writer) -> bool,
-    ) -> Result<bool, Full> {
+        if bytes.len() > BYTES_MAX {
+            return Err(Full);
+        }
         if (self.taken + 1) * 8 > self.slots.len() * 7 {
             self.grow()?;
         }
-        let [record, bytes] = std::mem::take(&mut self.rooms);
-        let (mut record, mut bytes) = (name(record, number, fingerprint), Writer::within(bytes));
-        let found = self.find(record.written(), self.home(hash(number, fingerprint)));
-        let is_changed = write(self.held(found, record.written()), &mut bytes);
-        let bytes = bytes.finish();
-        let kept = if is_changed {
-            self.keep(found, &mut record, &bytes)
-        } else {
-            Ok(())
+        let (slot, mark, before) = match self.find(number, fingerprint) {
+            Found::At { slot, mark, place } => (slot, mark, Some(place)),
+            Found::Free { slot, mark } => (slot, mark, None),
+            Found::Crowded => {
+                self.crowded
+                    .insert((number, *fingerprint), bytes.to_owned());
+                return Ok(());
+            }
         };
-        self.rooms = [record.finish(), bytes];
-        kept.map(|()| is_changed)
+        let mut record = Writer::within(std::mem::take(&mut self.room));
+        record
+            .raw(&fingerprint.0)
+            .varint(number)
+            .varint_bytes(bytes);
+        let place = match before {
+            Some(place) => self.replace(place, record.written())?,
+            None => self.add(record.written())?,
+        };
+        self.taken += usize::from(before.is_none());
+        self.set(slot, place, mark);
+        self.room = record.finish();
+        Ok(())
+    }
+
+    /// The bytes under a name, to be changed where they stand.
+    pub(super) fn get_mut(&mut self, number: u64, fingerprint: &Fingerprint) -> Option<&mut [u8]> {
+        match self.find(number, fingerprint) {
+            Found::At { place, .. } => {
+                let (block, at) = block_of(place);
+                let record = self.record(place)?;
+                let end = at + record.len;
+                let start = end - record.bytes.len();
+                self.blocks.get_mut(block)?.get_mut(start..end)
+            }
+            Found::Free { .. } => None,
+            Found::Crowded => Some(self.crowded.get_mut(&(number, *fingerprint))?),
+        }
+    }
+
+    /// Reads the slots of these names, then their records. In loops as short as these the processor
+    /// waits for many places in memory at once.
+    pub(super) fn prefetch<'f>(&self, names: impl Iterator<Item = (u64, &'f Fingerprint)>) {
+        let home = |(number, fingerprint)| self.home(hash(number, fingerprint));
+        let homes: Vec<_> = names.map(home).collect();
+        for home in &homes {
+            black_box(self.slots.get(home.start).copied());
+        }
+        let likely = |home| match self.search(home, |_| true) {
+            Found::At { place, .. } => Some(place),
+            Found::Free { .. } | Found::Crowded => None,
+        };
+        let places: Vec<_> = homes.into_iter().filter_map(likely).collect();
+        for place in places {
+            let bytes = self.bytes(place);
+            // Every cache line of a result that was set once.
+            black_box([0, 52, 104].map(|at| bytes.get(at).copied()));
+        }
     }
 
     /// How many records there are.
@@ -112,60 +148,43 @@ impl Table {
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, Fingerprint, &[u8])> {
         let placed = self.slots.iter().filter_map(|slot| {
             let record = self.record(place_of(*slot)?)?;
-            Some((record.name, record.bytes))
+            Some((
+                record.number,
+                Fingerprint(*record.fingerprint),
+                record.bytes,
+            ))
         });
         let crowded = self.crowded.iter();
-        let crowded = crowded.map(|(name, bytes)| (name.as_slice(), bytes.as_slice()));
-        placed.chain(crowded).filter_map(|(name, bytes)| {
-            let (number, fingerprint) = read_name(name)?;
-            Some((number, fingerprint, bytes))
+        placed.chain(crowded.map(|((number, of), bytes)| (*number, *of, bytes.as_slice())))
+    }
+
+    /// Writes a record instead of the one at a place, and returns its own place.
+    fn replace(&mut self, place: u32, record: &[u8]) -> Result<u32, Full> {
+        let before = self.record(place).map_or(0, |record| record.units());
+        if before == units(record) {
+            self.write(place, record);
+            return Ok(place);
+        }
+        self.left.entry(before).or_default().push(place);
+        self.add(record)
+    }
+
+    #[inline]
+    fn find(&self, number: u64, fingerprint: &Fingerprint) -> Found {
+        self.search(self.home(hash(number, fingerprint)), |place| {
+            let record = self.record(place);
+            record.is_some_and(|it| it.number == number && *it.fingerprint == fingerprint.0)
         })
     }
 
-    /// Writes bytes where the name that `record` has so far was looked for.
-    fn keep(&mut self, found: Found, record: &mut Writer, bytes: &[u8]) -> Result<(), Full> {
-        if bytes.len() > BYTES_MAX {
-            return Err(Full);
-        }
-        let (slot, mark) = match found {
-            Found::Crowded => {
-                let name = record.written().to_owned();
-                self.crowded.insert(name, bytes.to_owned());
-                return Ok(());
-            }
-            Found::At { slot, mark, .. } | Found::Free { slot, mark } => (slot, mark),
-        };
-        let record = record.varint_bytes(bytes).written();
-        if let Found::At { place, .. } = found {
-            let before = self.record(place).map_or(0, |record| record.units());
-            if before == units(record) {
-                self.write(place, record);
-                return Ok(());
-            }
-            self.left.entry(before).or_default().push(place);
-        } else {
-            self.taken += 1;
-        }
-        let place = self.add(record)?;
-        self.set(slot, place, mark);
-        Ok(())
-    }
-
-    fn held(&self, found: Found, name: &[u8]) -> Option<&[u8]> {
-        match found {
-            Found::At { place, .. } => Some(self.record(place)?.bytes),
-            Found::Free { .. } => None,
-            Found::Crowded => self.crowded.get(name).map(Vec::as_slice),
-        }
-    }
-
-    fn find(&self, name: &[u8], home: Home) -> Found {
+    /// Asks `is_named` about each record whose slot has the right mark.
+    fn search(&self, home: Home, is_named: impl Fn(u32) -> bool) -> Found {
         for (slot, mark) in self.probes(home) {
             let found = self.slots.get(slot).copied().unwrap_or(FREE);
             let Some(place) = place_of(found) else {
                 return Found::Free { slot, mark };
             };
-            if found.1 == mark && self.bytes(place).starts_with(name) {
+            if found.1 == mark && is_named(place) {
                 return Found::At { slot, mark, place };
             }
         }
@@ -206,15 +225,12 @@ impl Table {
             let home = if knows_home {
                 Some(home_after(at, slot.1, before.len()))
             } else {
-                self.record(place).and_then(|record| {
-                    let (number, fingerprint) = read_name(record.name)?;
-                    Some(self.home(hash(number, &fingerprint)))
-                })
+                let record = self.record(place);
+                record.map(|it| self.home(hash(it.number, &Fingerprint(*it.fingerprint))))
             };
             self.place_again(place, home.ok_or(Full)?);
         }
-        for (name, bytes) in crowded {
-            let (number, fingerprint) = read_name(&name).ok_or(Full)?;
+        for ((number, fingerprint), bytes) in crowded {
             self.put(number, &fingerprint, &bytes)?;
         }
         Ok(())
@@ -227,7 +243,8 @@ impl Table {
             self.set(slot, place, mark);
             self.taken += 1;
         } else if let Some(record) = self.record(place) {
-            let (size, name, bytes) = (record.units(), record.name.into(), record.bytes.into());
+            let name = (record.number, Fingerprint(*record.fingerprint));
+            let (size, bytes) = (record.units(), record.bytes.into());
             self.crowded.insert(name, bytes);
             self.left.entry(size).or_default().push(place);
         }
@@ -270,7 +287,7 @@ impl Table {
     }
 
     fn record(&self, place: u32) -> Option<Placed<'_>> {
-        Placed::read(self.bytes(place)).ok()
+        Placed::read(self.bytes(place))
     }
 
     /// What starts at a place, to the end of its block.
@@ -283,21 +300,21 @@ impl Table {
 
 /// A record where it stands.
 struct Placed<'t> {
-    name: &'t [u8],
+    fingerprint: &'t [u8; 32],
+    number: u64,
     bytes: &'t [u8],
     len: usize,
 }
 
 impl<'t> Placed<'t> {
-    fn read(from: &'t [u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new("record", from);
-        reader.raw(32)?;
-        reader.varint()?;
-        let name_len = from.len() - reader.left();
-        let bytes = reader.varint_bytes()?;
-        Ok(Self {
-            name: from.get(..name_len).unwrap_or_default(),
-            bytes,
+    #[inline]
+    fn read(from: &'t [u8]) -> Option<Self> {
+        let (fingerprint, rest) = from.split_first_chunk()?;
+        let mut reader = Reader::new("record", rest);
+        Some(Self {
+            fingerprint,
+            number: reader.varint().ok()?,
+            bytes: reader.varint_bytes().ok()?,
             len: from.len() - reader.left(),
         })
     }
@@ -355,19 +372,6 @@ fn block_of(place: u32) -> (usize, usize) {
     (at / BLOCK, at % BLOCK)
 }
 
-/// Begins a record in a room that may have held others.
-fn name(room: Vec<u8>, number: u64, fingerprint: &Fingerprint) -> Writer {
-    let mut writer = Writer::within(room);
-    writer.raw(&fingerprint.0).varint(number);
-    writer
-}
-
-fn read_name(name: &[u8]) -> Option<(u64, Fingerprint)> {
-    let mut reader = Reader::new("name", name);
-    let fingerprint = Fingerprint(reader.array().ok()?);
-    Some((reader.varint().ok()?, fingerprint))
-}
-
 fn units(record: &[u8]) -> usize {
     record.len().div_ceil(UNIT)
 }
@@ -404,6 +408,13 @@ mod tests {
                 let bytes = vec![fingerprint.0[0]; (at * 7 + round * 13) % 197];
                 assert_eq!(table.put(*number, fingerprint, &bytes), Ok(()));
                 map.insert((*number, *fingerprint), bytes);
+            }
+            for ((number, fingerprint), bytes) in &mut map {
+                bytes.fill(0xff - fingerprint.0[1]);
+                table
+                    .get_mut(*number, fingerprint)
+                    .unwrap_or_default()
+                    .copy_from_slice(bytes);
             }
             let found = table
                 .iter()
