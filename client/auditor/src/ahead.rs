@@ -1,101 +1,87 @@
 //! The same work on many things at once, on all cores, with its results in order.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::iter::Fuse;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
-/// Things that are worked on ahead of whoever takes the results; he works too while he would wait.
-pub(crate) struct Ahead<I, O> {
-    shared: Arc<Shared<I, O>>,
+/// Results that are made ahead of the caller, who works too instead of waiting.
+///
+/// Each thread takes its things from the source itself, so that what it reads is in its own core's
+/// cache.
+pub(crate) struct Ahead<S: Iterator, O> {
+    shared: Arc<Shared<S, O>>,
     threads: Vec<JoinHandle<()>>,
-    /// Things taken so far, and results given.
-    taken: u64,
-    given: u64,
 }
 
 /// Things under way for each core. Fewer would leave threads idle while the caller is at something
 /// long, and more would not stay in a processor's cache.
 const UNDER_WAY: usize = 12;
 
-struct Shared<I, O> {
-    work: fn(I) -> O,
-    desk: Mutex<Desk<I, O>>,
+struct Shared<S: Iterator, O> {
+    /// With the number of its next thing.
+    source: Mutex<(u64, Fuse<S>)>,
+    work: fn(S::Item) -> O,
+    desk: Mutex<Desk<O>>,
     changed: Condvar,
 }
 
-struct Desk<I, O> {
-    /// Things in their order, each with its number.
-    waiting: VecDeque<(u64, I)>,
-    done: BTreeMap<u64, O>,
+struct Desk<O> {
+    /// By the numbers of their things; `None` from the end of the source on.
+    done: BTreeMap<u64, Option<O>>,
+    /// The number of the next result.
+    next: u64,
+    /// How many more things may be begun.
+    room: usize,
     /// Nobody wants more results, or a thread panicked.
     ended: bool,
 }
 
-impl<I: Send + 'static, O: Send + 'static> Ahead<I, O> {
+impl<S: Iterator + Send + 'static, O: Send + 'static> Ahead<S, O> {
     /// Starts a thread for each core but the caller's.
-    pub(crate) fn new(work: fn(I) -> O) -> Self {
+    pub(crate) fn new(source: S, work: fn(S::Item) -> O) -> Self {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
         let desk = Mutex::new(Desk {
-            waiting: VecDeque::new(),
             done: BTreeMap::new(),
+            next: 0,
+            room: UNDER_WAY * cores,
             ended: false,
         });
         let shared = Arc::new(Shared {
+            source: Mutex::new((0, source.fuse())),
             work,
             desk,
             changed: Condvar::new(),
         });
-        let cores = thread::available_parallelism().map_or(1, usize::from);
         let threads = (1..cores).map(|_| {
             let shared = Arc::clone(&shared);
             thread::spawn(move || shared.run())
         });
-        Self {
-            threads: threads.collect(),
-            shared,
-            taken: 0,
-            given: 0,
-        }
+        let threads = threads.collect();
+        Self { shared, threads }
     }
+}
 
-    /// Whether there is work enough for every core until the next result is taken.
-    pub(crate) fn is_full(&self) -> bool {
-        let under_way = usize::try_from(self.taken - self.given).unwrap_or(usize::MAX);
-        under_way > UNDER_WAY * (self.threads.len() + 1)
-    }
+impl<S: Iterator, O> Iterator for Ahead<S, O> {
+    type Item = O;
 
-    pub(crate) fn push(&mut self, thing: I) {
-        self.shared.desk().waiting.push_back((self.taken, thing));
-        self.taken += 1;
-        self.shared.changed.notify_one();
-    }
-
-    /// The next result; `None` when there is nothing under way.
-    pub(crate) fn pop(&mut self) -> Option<O> {
-        if self.given == self.taken {
-            return None;
-        }
+    fn next(&mut self) -> Option<O> {
         let mut desk = self.shared.desk();
         loop {
-            if let Some(result) = desk.done.remove(&self.given) {
-                self.given += 1;
-                return Some(result);
+            let next = desk.next;
+            if let Some(result) = desk.done.remove(&next) {
+                desk.next += 1;
+                desk.room += 1;
+                self.shared.changed.notify_one();
+                return result;
             }
             assert!(!desk.ended, "a thread that reads entries panicked");
-            desk = match desk.waiting.pop_front() {
-                Some((number, thing)) => {
-                    drop(desk);
-                    let result = (self.shared.work)(thing);
-                    let mut desk = self.shared.desk();
-                    desk.done.insert(number, result);
-                    desk
-                }
-                None => self.shared.wait(desk),
-            };
+            desk = self.shared.work_or_wait(desk);
         }
     }
 }
 
-impl<I, O> Drop for Ahead<I, O> {
+impl<S: Iterator, O> Drop for Ahead<S, O> {
     fn drop(&mut self) {
         self.shared.end();
         for thread in self.threads.drain(..) {
@@ -105,25 +91,37 @@ impl<I, O> Drop for Ahead<I, O> {
     }
 }
 
-impl<I, O> Shared<I, O> {
+impl<S: Iterator, O> Shared<S, O> {
     fn run(&self) {
-        let alarm = Alarm(self);
+        let _alarm = Alarm(self);
         let mut desk = self.desk();
         while !desk.ended {
-            desk = match desk.waiting.pop_front() {
-                Some((number, thing)) => {
-                    drop(desk);
-                    let result = (self.work)(thing);
-                    let mut desk = self.desk();
-                    desk.done.insert(number, result);
-                    self.changed.notify_all();
-                    desk
-                }
-                None => self.wait(desk),
-            };
+            desk = self.work_or_wait(desk);
         }
+    }
+
+    /// Does the next thing or, where enough are under way, waits for a change.
+    fn work_or_wait<'s>(&'s self, mut desk: MutexGuard<'s, Desk<O>>) -> MutexGuard<'s, Desk<O>> {
+        if desk.room == 0 {
+            let woken = self.changed.wait(desk);
+            return woken.unwrap_or_else(PoisonError::into_inner);
+        }
+        desk.room -= 1;
         drop(desk);
-        drop(alarm);
+        let (number, thing) = self.take();
+        let result = thing.map(self.work);
+        let mut desk = self.desk();
+        desk.done.insert(number, result);
+        self.changed.notify_all();
+        desk
+    }
+
+    /// A source that panics has used up a number, so the caller gets no result after it.
+    fn take(&self) -> (u64, Option<S::Item>) {
+        let mut source = self.source.lock().unwrap_or_else(PoisonError::into_inner);
+        let (next, things) = &mut *source;
+        *next += 1;
+        (*next - 1, things.next())
     }
 
     fn end(&self) {
@@ -131,21 +129,16 @@ impl<I, O> Shared<I, O> {
         self.changed.notify_all();
     }
 
-    /// No thread panics while it has the desk.
-    fn desk(&self) -> MutexGuard<'_, Desk<I, O>> {
+    /// No thread panics while it changes the desk.
+    fn desk(&self) -> MutexGuard<'_, Desk<O>> {
         self.desk.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn wait<'d>(&self, desk: MutexGuard<'d, Desk<I, O>>) -> MutexGuard<'d, Desk<I, O>> {
-        let woken = self.changed.wait(desk);
-        woken.unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Ends everything when a thread panics, so that nobody waits for its result.
-struct Alarm<'s, I, O>(&'s Shared<I, O>);
+struct Alarm<'s, S: Iterator, O>(&'s Shared<S, O>);
 
-impl<I, O> Drop for Alarm<'_, I, O> {
+impl<S: Iterator, O> Drop for Alarm<'_, S, O> {
     fn drop(&mut self) {
         self.0.end();
     }
@@ -153,34 +146,36 @@ impl<I, O> Drop for Alarm<'_, I, O> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
     fn results_come_in_the_order_of_their_things() {
-        let mut ahead = Ahead::new(|number: u64| {
+        let ahead = Ahead::new(0..200, |number| {
             // Later ones are done sooner.
-            thread::sleep(std::time::Duration::from_micros(200 - number));
+            thread::sleep(Duration::from_micros(200 - number));
             number * 2
         });
-        let (mut next, mut found) = (0, Vec::new());
-        loop {
-            while next < 200 && !ahead.is_full() {
-                ahead.push(next);
-                next += 1;
-            }
-            let Some(result) = ahead.pop() else { break };
-            found.push(result);
+        assert!(ahead.eq((0..200).map(|number| number * 2)));
+    }
+
+    #[test]
+    fn few_things_are_taken_ahead_of_a_slow_caller() {
+        static TAKEN: AtomicUsize = AtomicUsize::new(0);
+        let source = std::iter::repeat_with(|| TAKEN.fetch_add(1, Ordering::SeqCst));
+        let ahead = Ahead::new(source, |number| number + 1);
+        let most = UNDER_WAY * (ahead.threads.len() + 1);
+        for given in ahead.take(50) {
+            thread::sleep(Duration::from_millis(1));
+            assert!(TAKEN.load(Ordering::SeqCst) <= given + most);
         }
-        assert_eq!(found, (0..200).map(|number| number * 2).collect::<Vec<_>>());
     }
 
     #[test]
     #[should_panic(expected = "panicked")]
     fn a_panic_of_a_thread_is_no_silence() {
-        let mut ahead = Ahead::new(|number: u64| assert_ne!(number, 7, "this one panicked"));
-        for number in 0..20 {
-            ahead.push(number);
-        }
-        while ahead.pop().is_some() {}
+        Ahead::new(0..20, |number| assert_ne!(number, 7, "this one panicked")).for_each(drop);
     }
 }

@@ -23,7 +23,7 @@ pub(crate) enum Next {
 
 /// Entries that stand one after the other.
 pub(crate) struct Piece {
-    entries: Vec<ReadEntry>,
+    pub(crate) entries: Vec<ReadEntry>,
     /// Lengths of their lines, LF included.
     lengths: Vec<u64>,
 }
@@ -41,8 +41,7 @@ pub(crate) enum End {
 
 /// The entries of one file after the other. Memory is that of a few pieces for each core.
 pub(crate) struct Entries {
-    files: Files,
-    ahead: Ahead<Lines, Looked>,
+    ahead: Ahead<Files, Looked>,
     /// What follows the last piece, if it is no further one.
     after: Option<End>,
 }
@@ -68,12 +67,12 @@ impl Piece {
 
 impl Entries {
     pub(crate) fn of(files: impl IntoIterator<Item = PathBuf>) -> Self {
+        let files = Files {
+            paths: files.into_iter().collect(),
+            open: None,
+        };
         Self {
-            files: Files {
-                paths: files.into_iter().collect(),
-                open: None,
-            },
-            ahead: Ahead::new(look),
+            ahead: Ahead::new(files, look),
             after: None,
         }
     }
@@ -83,12 +82,7 @@ impl Entries {
         if let Some(after) = self.after.take() {
             return Ok(Next::No(after));
         }
-        while !self.ahead.is_full()
-            && let Some(lines) = self.files.next()
-        {
-            self.ahead.push(lines);
-        }
-        match self.ahead.pop() {
+        match self.ahead.next() {
             Some(Looked::More(piece, too_long)) => {
                 self.after = too_long.then_some(End::TooLong);
                 Ok(Next::Entries(piece))
@@ -130,7 +124,9 @@ struct Files {
     open: Option<(File, Vec<u8>)>,
 }
 
-impl Files {
+impl Iterator for Files {
+    type Item = Lines;
+
     /// The next lines; after the last of a file its end.
     fn next(&mut self) -> Option<Lines> {
         if self.open.is_none() {
@@ -150,18 +146,17 @@ impl Files {
 
 /// Reads on until there is a whole line; `rest` is what was read after the last one.
 fn read_lines(file: &mut File, rest: &mut Vec<u8>) -> Lines {
-    let limit = u64::try_from(PIECE).unwrap_or(u64::MAX);
     loop {
-        rest.reserve_exact(PIECE + 1);
-        let read = file.by_ref().take(limit).read_to_end(rest);
-        if let Err(error) = read {
-            return Lines::Last(Err(error));
-        }
+        let read = match read_more(file, rest) {
+            Ok(read) => read,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) => return Lines::Last(Err(error)),
+        };
         if let Some(last) = memchr::memrchr(b'\n', rest) {
             let after = rest.split_off(last + 1);
             return Lines::More(std::mem::replace(rest, after));
         }
-        let ended = matches!(read, Ok(0));
+        let ended = read == 0;
         match rest.len() {
             0 if ended => return Lines::Last(Ok(End::Whole)),
             len if len > ENTRY_LEN_MAX => return Lines::Last(Ok(End::TooLong)),
@@ -169,4 +164,13 @@ fn read_lines(file: &mut File, rest: &mut Vec<u8>) -> Lines {
             _ => {}
         }
     }
+}
+
+/// Appends up to a piece by one system call, where `read_to_end` would make several.
+fn read_more(file: &mut File, bytes: &mut Vec<u8>) -> io::Result<usize> {
+    let len = bytes.len();
+    bytes.resize(len + PIECE, 0);
+    let read = file.read(bytes.split_at_mut(len).1);
+    bytes.truncate(len + read.as_ref().unwrap_or(&0));
+    read
 }

@@ -190,7 +190,8 @@ impl Lines {
 pub(crate) struct Derived {
     pub(crate) name: String,
     file: Option<BufReader<File>>,
-    pieces: u64,
+    /// How many were compared.
+    pub(crate) pieces: u64,
     differs: bool,
 }
 
@@ -219,7 +220,7 @@ impl Derived {
     pub(crate) fn open(folder: &Folder, name: String) -> (Self, Option<Difference>) {
         let opened = File::open(folder.path(&name));
         let (file, problem) = match opened {
-            Ok(file) => (Some(BufReader::new(file)), None),
+            Ok(file) => (Some(BufReader::with_capacity(1 << 15, file)), None),
             Err(error) => (None, Some(Difference::Unreadable(error))),
         };
         let derived = Self {
@@ -236,6 +237,10 @@ impl Derived {
         let index = self.pieces;
         self.pieces += 1;
         let file = self.file.as_mut().filter(|_| !self.differs)?;
+        if file.buffer().first_chunk() == Some(&piece) {
+            file.consume(LEN);
+            return None;
+        }
         let mut found = [0; LEN];
         let difference = match file.read_exact(&mut found) {
             Ok(()) if found == piece => None,

@@ -1,7 +1,7 @@
 //! `candor-audit ledger`.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, SystemTime};
 
@@ -140,7 +140,6 @@ fn audit(folder: &Folder, replay: Replay<'_>) -> LedgerReport {
         replay,
         entries: Entries::of(files.map(|first| folder.path(&entry_file(*first)))),
         tree: Tree::default(),
-        completed: Vec::new(),
         checkpoints: folder.checkpoints.iter().copied().peekable(),
         progress: Progress::new(folder.entry_bytes()),
         entries_per_file: None,
@@ -159,8 +158,6 @@ struct Audit<'a, I: Iterator<Item = u64>> {
     replay: Replay<'a>,
     entries: Entries,
     tree: Tree,
-    /// Room for the nodes that one entry completes.
-    completed: Vec<(u8, u64, NodeHash)>,
     checkpoints: std::iter::Peekable<I>,
     progress: Progress,
     entries_per_file: Option<u64>,
@@ -216,6 +213,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                 }
                 Next::Entries(piece) => {
                     let start = end;
+                    self.replay.prefetch(&piece.entries);
                     for (entry, len) in piece.iter() {
                         end += len;
                         self.take(entry, first, end, &mut offsets);
@@ -245,21 +243,19 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         if !self.continues_in(first) {
             return self.stop_beyond(first);
         }
-        let mut completed = std::mem::take(&mut self.completed);
-        let mut collect = |level, index, hash| completed.push((level, index, hash));
-        if !self.replay.push_read(entry, &mut collect) {
+        let (per_file, mut differences) = (self.entries_per_file(), Vec::new());
+        let (tree, folder) = (&mut self.tree, self.folder);
+        let mut compare = |level, index, hash| {
+            tree.expect(folder, per_file, (level, index), hash, |name, problem| {
+                differences.push((name, problem, last_below(level, index)));
+            });
+        };
+        if !self.replay.push_read(entry, &mut compare) {
             return;
         }
-        let per_file = self.entries_per_file();
-        for (level, index, hash) in completed.drain(..) {
-            for (name, problem) in self
-                .tree
-                .expect(self.folder, per_file, (level, index), hash)
-            {
-                self.differs(&name, &problem, |_| last_below(level, index));
-            }
+        for (name, problem, seq) in differences {
+            self.differs(&name, &problem, |_| seq);
         }
-        self.completed = completed;
         self.read_checkpoints_here();
         if let Some(problem) = offsets.expect(end.to_le_bytes()) {
             self.differs(&offsets.name, &problem, |index| Seq(first + index));
@@ -306,7 +302,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
             let (name, problem) = (tree_file(*level, *first), Difference::Long { pieces: 0 });
             self.differs(&name, &problem, |_| Seq(size.0));
         }
-        for (name, problem) in current.into_values().filter_map(Derived::end) {
+        for (name, problem) in current.into_iter().filter_map(Derived::end) {
             self.differs(&name, &problem, |_| Seq(size.0));
         }
     }
@@ -399,7 +395,7 @@ fn last_below(level: u8, index: u64) -> Seq {
 /// The stored nodes, of each level the file open in which the comparison stands.
 #[derive(Default)]
 struct Tree {
-    current: BTreeMap<u8, Derived>,
+    current: Vec<Derived>,
     /// Every file opened so far.
     compared: BTreeSet<(u8, u64)>,
 }
@@ -413,21 +409,36 @@ impl Tree {
         per_file: u64,
         (level, index): (u8, u64),
         hash: NodeHash,
-    ) -> Vec<(String, Difference)> {
-        let mut differences = Vec::new();
-        let first = index - index % per_file;
-        if index == first {
-            let (derived, problem) = Derived::open(folder, tree_file(level, first));
-            let name = derived.name.clone();
-            differences.extend(problem.map(|problem| (name, problem)));
-            self.compared.insert((level, first));
-            let full = self.current.insert(level, derived);
-            differences.extend(full.and_then(Derived::end));
+        mut differs: impl FnMut(String, Difference),
+    ) {
+        let current = self.current.get(usize::from(level));
+        if current.is_none_or(|current| current.pieces == per_file) {
+            for (name, problem) in self.open(folder, level, index).into_iter().flatten() {
+                differs(name, problem);
+            }
         }
-        if let Some(derived) = self.current.get_mut(&level) {
-            let problem = derived.expect(hash.0);
-            differences.extend(problem.map(|problem| (derived.name.clone(), problem)));
+        let derived = self.current.get_mut(usize::from(level));
+        let derived = derived.expect("invariant: a level begins after the one below it");
+        if let Some(problem) = derived.expect(hash.0) {
+            differs(derived.name.clone(), problem);
         }
-        differences
+    }
+
+    /// Goes on in the next file of a level. Says what is wrong with it, and with the end of the last.
+    #[cold]
+    fn open(
+        &mut self,
+        folder: &Folder,
+        level: u8,
+        first: u64,
+    ) -> [Option<(String, Difference)>; 2] {
+        let (derived, problem) = Derived::open(folder, tree_file(level, first));
+        let problem = problem.map(|problem| (derived.name.clone(), problem));
+        self.compared.insert((level, first));
+        if let Some(current) = self.current.get_mut(usize::from(level)) {
+            return [problem, std::mem::replace(current, derived).end()];
+        }
+        self.current.push(derived);
+        [problem, None]
     }
 }
