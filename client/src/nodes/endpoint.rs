@@ -26,6 +26,10 @@ use crate::surroundings::{Surroundings, tls_from_environment};
 /// a batch by bytes before this; one value of 8 MiB with its proof fits eight times.
 const REPLY_LEN_MAX: usize = 64 * 1024 * 1024;
 
+/// Longest HTTP/2 frame of a reply. Each costs a node a system call, and at the usual 16 KiB a
+/// checkpoint takes two and a batch many.
+const FRAME_LEN_MAX: u32 = 256 * 1024;
+
 /// Leaders' addresses that are learnt beside the configured endpoints.
 const LEARNT_MAX: usize = 16;
 
@@ -308,6 +312,7 @@ impl Node {
             .map_err(|error| refused(format!("holds `{uri}`: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
+            .max_frame_size(FRAME_LEN_MAX)
             .http2_keep_alive_interval(Duration::from_secs(10))
             .keep_alive_timeout(Duration::from_secs(5));
         let channel = around.dial(&endpoint);
