@@ -17,4 +17,5 @@ pub mod recorded;
 pub mod trial;
 pub mod upgrade;
 pub mod volume;
+pub mod wire;
 pub mod workload;

@@ -59,6 +59,7 @@ const DIRECTION: [(&str, &[&str]); 12] = [
             "candor-ledger",
             "candor-local",
             "candor-node",
+            "candor-proto",
         ],
     ),
 ];

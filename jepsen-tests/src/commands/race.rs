@@ -1,5 +1,6 @@
 //! Candor beside etcd, three processes each on this machine.
 
+mod bare;
 mod etcd;
 mod systems;
 

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use candor_client::{Client, Fields, FingerprintFields, GetOptions};
 use candor_jepsen::real::Cluster;
 
+use super::bare::Bare;
 use super::etcd::Etcd;
 use crate::commands::fields;
 use crate::commands::laps::{Call, Calling, System};
@@ -64,8 +65,12 @@ pub(super) async fn all(
                 asked,
             };
             row("Candor get, 64 at once", Arc::new(batches));
+            let gets = BareGets(Bare::connect(cluster).await?);
+            let sets = BareSets(Bare::connect(cluster).await?, value.to_vec());
             let value = value.to_vec();
             row("Candor set, sealed", Arc::new(Sets { clients, value }));
+            row("Candor get, bare gRPC", Arc::new(gets));
+            row("Candor set, bare gRPC", Arc::new(sets));
         }
     }
     Ok(systems)
@@ -119,15 +124,40 @@ struct Sets {
 impl Call for Sets {
     fn call(&self, worker: usize, round: usize) -> Calling<'_> {
         Box::pin(async move {
-            // Another process has other clients: what one run sets, no later one meets.
-            let lane = format!("lane-{worker}-{:?}", std::time::SystemTime::now());
             let client = of(&self.clients, worker)?;
             client
-                .set_attested(&fields(&lane, round), &self.value, TTL)
+                .set_attested(&new_fields(worker, round), &self.value, TTL)
                 .await?;
             Ok(1)
         })
     }
+}
+
+struct BareGets(Bare);
+
+impl Call for BareGets {
+    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+        let fields = fields("shared", (worker + round) % RESULTS);
+        Box::pin(async move { self.0.get(&fields).await.map(|()| 1) })
+    }
+}
+
+/// With the value that is set.
+struct BareSets(Bare, Vec<u8>);
+
+impl Call for BareSets {
+    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+        Box::pin(async move {
+            let (Self(bare, value), ttl_ms) = (self, TTL.as_secs() * 1_000);
+            bare.set(&new_fields(worker, round), value, ttl_ms).await?;
+            Ok(1)
+        })
+    }
+}
+
+/// What one lap sets, no later one meets.
+fn new_fields(worker: usize, round: usize) -> FingerprintFields {
+    fields(&format!("lane-{worker}-{:?}", SystemTime::now()), round)
 }
 
 /// Those of several programs, which start at different nodes.

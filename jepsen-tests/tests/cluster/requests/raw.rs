@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use candor_client::Fields as _;
 use candor_jepsen::real::Cluster;
+use candor_jepsen::wire::exact_fields;
 use candor_jepsen::workload::{TTL, fields};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::fingerprint::{Fingerprint, FingerprintFields};
+use candor_ledger::fingerprint::Fingerprint;
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::cache_v1::cache_service_client::CacheServiceClient;
 use candor_proto::cache_v1::{
-    ExactFields, GetItem, GetRequest, GetResult, SemanticMatch, SetItem, SetRequest, SetResult,
-    set_item,
+    GetItem, GetRequest, GetResult, SemanticMatch, SetItem, SetRequest, SetResult,
 };
 use tonic::transport::Channel;
 use tonic::{Request, Status};
@@ -99,21 +99,9 @@ pub fn code(status: &Status) -> String {
 }
 
 pub fn item(request_id: &str, name: &str, output: &[u8]) -> SetItem {
-    let FingerprintFields::Exact(fields) = fields(name).to_fingerprint_fields().unwrap() else {
-        panic!("these fields name their prompt");
-    };
     SetItem {
         request_id: request_id.to_owned(),
-        fields: Some(set_item::Fields::Exact(ExactFields {
-            model_name: fields.model_name,
-            model_version: fields.model_version,
-            prompt_hash: fields.prompt_hash,
-            temperature: fields.temperature,
-            top_p: fields.top_p,
-            system_prompt_hash: fields.system_prompt_hash,
-            hardware_class: fields.hardware_class,
-            parameters: fields.parameters,
-        })),
+        fields: exact_fields(fields(name).to_fingerprint_fields().unwrap()),
         fingerprint: fingerprint(name).to_string(),
         output: output.to_vec().into(),
         output_hash: TaggedDigest::sha3(sha3_256(output)).to_string(),
