@@ -17,6 +17,7 @@ use crate::commands::laps::{Call, Calling};
 
 const MEMBERS: usize = 3;
 const PUT: &str = "/etcdserverpb.KV/Put";
+const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Keys that puts are spread over.
 const KEYS: usize = 64;
@@ -25,6 +26,7 @@ const KEYS: usize = 64;
 pub(super) struct Etcd {
     // Dropped in this order: no process writes into a folder that is being deleted.
     members: Vec<Member>,
+    /// The leader's first.
     channels: Vec<Channel>,
     _folder: TempDir,
 }
@@ -45,6 +47,21 @@ struct PutRequest {
     key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     value: Vec<u8>,
+}
+
+/// `etcdserverpb.StatusResponse`, as far as it is used.
+#[derive(Clone, PartialEq, prost::Message)]
+struct StatusResponse {
+    #[prost(message, tag = "1")]
+    header: Option<ResponseHeader>,
+    #[prost(uint64, tag = "4")]
+    leader: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct ResponseHeader {
+    #[prost(uint64, tag = "2")]
+    member_id: u64,
 }
 
 impl Etcd {
@@ -94,16 +111,13 @@ impl Etcd {
             }
         }
         let connect = |url: &String| Ok(Endpoint::from_shared(url.clone())?.connect_lazy());
-        let etcd = Self {
+        let mut etcd = Self {
             members,
             channels: clients.iter().map(connect).collect::<anyhow::Result<_>>()?,
             _folder: folder,
         };
-        let (puts, began) = (etcd.puts(b"ready"), Instant::now());
-        while puts.call(0, 0).await.is_err() {
-            ensure!(began.elapsed() < PATIENCE, "etcd does not answer");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let leader = etcd.leader().await?;
+        etcd.channels.swap(0, leader);
         Ok(Some(etcd))
     }
 
@@ -111,10 +125,35 @@ impl Etcd {
         self.members.iter().map(|member| member.0.id()).collect()
     }
 
+    /// Clients are spread over all members, as etcd's own client does it. A single one asks the leader.
     pub(super) fn puts(&self, value: &[u8]) -> Puts {
         Puts {
             channels: self.channels.clone(),
             value: value.to_vec(),
+        }
+    }
+
+    /// All clients ask the leader, as those of Candor do.
+    pub(super) fn puts_to_leader(&self, value: &[u8]) -> Puts {
+        let mut puts = self.puts(value);
+        puts.channels.truncate(1);
+        puts
+    }
+
+    /// Waits until a member leads, and tells which.
+    async fn leader(&self) -> anyhow::Result<usize> {
+        let began = Instant::now();
+        loop {
+            for (at, channel) in self.channels.iter().enumerate() {
+                let status = tokio::time::timeout(PATIENCE, ask(channel, STATUS, ())).await;
+                if let Ok(Ok(StatusResponse { header, leader })) = status
+                    && header.is_some_and(|header| header.member_id == leader)
+                {
+                    return Ok(at);
+                }
+            }
+            ensure!(began.elapsed() < PATIENCE, "etcd elects no leader");
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 }
@@ -129,17 +168,25 @@ impl Call for Puts {
     fn call(&self, worker: usize, round: usize) -> Calling<'_> {
         Box::pin(async move {
             let channel = self.channels.get(worker % self.channels.len().max(1));
-            let mut client = tonic::client::Grpc::new(channel.context("a channel")?.clone());
-            client.ready().await?;
             let request = PutRequest {
                 key: format!("key-{}", (worker + round) % KEYS).into_bytes(),
                 value: self.value.clone(),
             };
             // The answer's members are not looked at.
-            let codec = ProstCodec::<PutRequest, ()>::default();
-            let path = PathAndQuery::from_static(PUT);
-            client.unary(Request::new(request), path, codec).await?;
+            let () = ask(channel.context("a channel")?, PUT, request).await?;
             Ok(1)
         })
     }
+}
+
+async fn ask<Q, A>(channel: &Channel, path: &'static str, request: Q) -> anyhow::Result<A>
+where
+    Q: prost::Message + 'static,
+    A: prost::Message + Default + 'static,
+{
+    let mut client = tonic::client::Grpc::new(channel.clone());
+    client.ready().await?;
+    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+    let reply = client.unary(Request::new(request), path, codec).await?;
+    Ok(reply.into_inner())
 }

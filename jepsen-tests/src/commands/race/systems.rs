@@ -36,6 +36,12 @@ pub(super) async fn all(
             call: Arc::new(etcd.puts(value)),
             pids: etcd.pids(),
         });
+        systems.push(System {
+            name: "etcd put, all to the leader",
+            is_measure: false,
+            call: Arc::new(etcd.puts_to_leader(value)),
+            pids: etcd.pids(),
+        });
     }
     for (cluster, get) in [(plain, "Candor get"), (secured, "Candor get, TLS")] {
         let clients = clients(cluster, most)?;
