@@ -10,11 +10,13 @@
 //! raft/vote                                             two slots, see `vote`
 //! ```
 //!
-//! Files only grow; removing the newest entries is a record like any other, and removing the oldest
-//! removes whole segments. A group names the one before it and is written only when that one is
+//! No group is ever overwritten; removing the newest entries is a record like any other, and removing the
+//! oldest removes whole segments. A group names the one before it and is written only when that one is
 //! durable: the torn end of a log, which nobody was told of, is cut off at the next start, while
 //! damage to what was acknowledged is reported as [`WalError::Corrupt`] and changes nothing. A node
 //! that finds it must neither vote nor truncate.
+//!
+//! The last segment may end in zeros, which the next groups replace.
 //!
 //! A failed write or sync ends the process: what is on the disk then is known only after reading it
 //! again.
@@ -239,6 +241,7 @@ impl<D: Disk> Wal<D> {
             log_id,
             end,
             segment,
+            preallocated: 0,
             vote_file,
             votes: vote.as_ref().map_or(0, |vote| vote.number),
             vote: vote.map(|vote| vote.payload),

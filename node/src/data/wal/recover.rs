@@ -290,7 +290,8 @@ impl Scan<'_> {
                     if !is_last || self.is_covered(file, offset, len)? {
                         return Err(self.corrupt(segment, offset, problem));
                     }
-                    return Ok(Some(offset));
+                    let is_unused = offset > 0 && is_zeros(file, offset, len)?;
+                    return Ok((!is_unused).then_some(offset));
                 }
             };
             self.check_place(segment, offset, &group.header)?;
@@ -438,6 +439,13 @@ pub(super) fn read_group<F: DiskFile>(
         .ok_or(NoGroup::Foreign(
             "the records are not those of this version",
         )))
+}
+
+/// Whether nothing but zeros follows `offset`: room for groups that never came.
+fn is_zeros<F: DiskFile>(file: &F, offset: u64, len: u64) -> io::Result<bool> {
+    let mut bytes = vec![0; usize::try_from(len - offset).map_err(io::Error::other)?];
+    file.read_exact_at(&mut bytes, offset)?;
+    Ok(bytes.iter().all(|byte| *byte == 0))
 }
 
 fn read_header<F: DiskFile>(file: &F, offset: u64) -> io::Result<Result<Header, HeaderError>> {

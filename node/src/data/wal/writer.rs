@@ -23,6 +23,13 @@ use super::shared::{Left, SharedLog, Written};
 use super::vote::{Vote, VoteFile};
 use super::{AppendDone, EXIT_DISK, Limits};
 
+/// Zeros written ahead of the log's end. The sync of a group that replaces them writes no metadata,
+/// and takes a quarter to a half less time.
+const PREALLOCATE_BYTES: u64 = 128 << 10;
+
+/// A longer group brings no zeros: writing everything twice would cost more than it saves.
+const SMALL_GROUP_BYTES: u64 = PREALLOCATE_BYTES / 16;
+
 /// What the lane is asked for, in the order it was asked.
 pub(super) enum Job {
     Append {
@@ -61,6 +68,8 @@ pub(super) struct Writer<E: Env> {
     pub(super) end: End,
     /// The segment written to; `None` before the first group.
     pub(super) segment: Option<(u64, Arc<<E::Disk as Disk>::File>)>,
+    /// Zeros in that segment after its last group.
+    pub(super) preallocated: u64,
     pub(super) vote_file: VoteFile<E::Disk>,
     /// Number of the newest vote.
     pub(super) votes: u64,
@@ -121,6 +130,7 @@ impl<E: Env> Writer<E> {
         if !self.is_covered() || self.shared.has_hint() {
             self.or_exit(Self::flush);
         }
+        self.or_exit(Self::trim);
     }
 
     /// Covers what the process before wrote last, before any of it is reported as durable: if a
@@ -296,7 +306,8 @@ impl<E: Env> Writer<E> {
             .as_ref()
             .map_or(header.sequence, |(segment, _)| *segment);
         let start = if rolls { 0 } else { self.end.previous.end };
-        file.write_all_at(&assemble(&header, &prefix, &group.body), start)?;
+        let len = self.preallocate(start, header.group_len());
+        file.write_all_at(&assemble(&header, &prefix, &group.body, len), start)?;
         file.sync_data()?;
         let ended = self.env.monotonic();
         self.shared.writes().end(ended);
@@ -328,6 +339,29 @@ impl<E: Env> Writer<E> {
             .answers
             .into_iter()
             .try_for_each(|answer| self.answer(answer))
+    }
+
+    /// How many bytes to write for a group: a small one that makes the file grow brings zeros along.
+    fn preallocate(&mut self, start: u64, group_len: u64) -> u64 {
+        if group_len <= self.preallocated || group_len > SMALL_GROUP_BYTES {
+            self.preallocated = self.preallocated.saturating_sub(group_len);
+            return group_len;
+        }
+        let room = self.limits.segment_bytes.saturating_sub(start + group_len);
+        self.preallocated = room.min(PREALLOCATE_BYTES);
+        group_len + self.preallocated
+    }
+
+    /// Cuts unused zeros off, durably: in any segment but the last they would be read as damage.
+    /// After a crash before that this is still the last one, and the start cuts them off.
+    fn trim(&mut self) -> io::Result<()> {
+        if let Some((_, file)) = self.segment.as_ref().filter(|_| self.preallocated > 0) {
+            file.set_len(self.end.previous.end)?;
+            file.sync_data()?;
+            self.shared.count_sync();
+            self.preallocated = 0;
+        }
+        Ok(())
     }
 
     /// Whether a body of this length begins a new segment.
@@ -365,6 +399,7 @@ impl<E: Env> Writer<E> {
         if let Some((_, file)) = self.segment.as_ref().filter(|_| !rolls) {
             return Ok(Arc::clone(file));
         }
+        self.trim()?;
         let path = segment_path(&self.dir, sequence);
         let file = Arc::new(self.env.disk().open(&path, OpenMode::CreateNew)?);
         self.env.disk().sync_dir(&self.dir)?;
@@ -443,8 +478,9 @@ impl Group {
     }
 }
 
-fn assemble(header: &Header, prefix: &[u8], body: &[u8]) -> Vec<u8> {
-    let len = usize::try_from(header.group_len()).expect("invariant: a group is bounded");
+/// A group, and zeros up to this length.
+fn assemble(header: &Header, prefix: &[u8], body: &[u8], len: u64) -> Vec<u8> {
+    let len = usize::try_from(len).expect("invariant: a group is bounded");
     let mut bytes = Vec::with_capacity(len);
     bytes.extend_from_slice(&header.encode());
     bytes.extend_from_slice(prefix);

@@ -38,7 +38,7 @@ fn files(disk: &SimDisk) -> Vec<(String, Vec<u8>)> {
 fn groups(segment: &[u8]) -> Vec<Range<usize>> {
     let mut groups = Vec::new();
     let mut at = 0;
-    while at < segment.len() {
+    while segment[at..].iter().any(|byte| *byte != 0) {
         let header = Header::decode(segment[at..at + HEADER_LEN].try_into().unwrap()).unwrap();
         groups.push(at..at + HEADER_LEN + usize::try_from(header.body_len).unwrap());
         at += usize::try_from(header.group_len()).unwrap();

@@ -107,6 +107,29 @@ async fn an_idle_log_covers_its_last_group_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn preallocated_zeros_are_no_torn_group_and_are_cut_off_when_a_segment_ends() {
+    let len = |disk: &SimDisk, segment| {
+        let path = recover::segment_path("raft", segment);
+        disk.stat(&path).unwrap().unwrap().len
+    };
+    let (disk, wal) = fresh();
+    for index in 1..3 {
+        append(&wal, entries(index..index + 1, 1, 10)).await;
+        assert_eq!(len(&disk, 1), SMALL.segment_bytes);
+    }
+
+    let killed = disk.fork();
+    killed.kill();
+    let (_, recovered) = open(&killed).unwrap();
+    assert_eq!((recovered.last, recovered.torn), (Some(2), None));
+
+    wal.leave(1).await.unwrap();
+    assert_eq!(len(&disk, 1), 2 * frame::SECTOR_LEN);
+    wal.close().await;
+    assert_eq!(len(&disk, 3), frame::SECTOR_LEN);
+}
+
+#[tokio::test(start_paused = true)]
 async fn reads_are_bounded_and_reach_from_file_to_memory() {
     let (_, wal) = fresh();
     append(&wal, entries(10..30, 1, 300)).await;
