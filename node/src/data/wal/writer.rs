@@ -306,8 +306,8 @@ impl<E: Env> Writer<E> {
             .as_ref()
             .map_or(header.sequence, |(segment, _)| *segment);
         let start = if rolls { 0 } else { self.end.previous.end };
-        let len = self.preallocate(start, header.group_len());
-        file.write_all_at(&assemble(&header, &prefix, &group.body, len), start)?;
+        self.preallocate(&*file, start, header.group_len())?;
+        file.write_all_at(&assemble(&header, &prefix, &group.body), start)?;
         file.sync_data()?;
         let ended = self.env.monotonic();
         self.shared.writes().end(ended);
@@ -341,15 +341,18 @@ impl<E: Env> Writer<E> {
             .try_for_each(|answer| self.answer(answer))
     }
 
-    /// How many bytes to write for a group: a small one that makes the file grow brings zeros along.
-    fn preallocate(&mut self, start: u64, group_len: u64) -> u64 {
-        if group_len <= self.preallocated || group_len > SMALL_GROUP_BYTES {
+    /// Writes zeros after the place of a small group that makes the file grow. They are written
+    /// first, so a disk without room for them keeps nothing of the group.
+    fn preallocate(&mut self, file: &impl DiskFile, start: u64, group_len: u64) -> io::Result<()> {
+        let end = start + group_len;
+        let room = self.limits.segment_bytes.saturating_sub(end);
+        if group_len <= self.preallocated || group_len > SMALL_GROUP_BYTES || room == 0 {
             self.preallocated = self.preallocated.saturating_sub(group_len);
-            return group_len;
+            return Ok(());
         }
-        let room = self.limits.segment_bytes.saturating_sub(start + group_len);
         self.preallocated = room.min(PREALLOCATE_BYTES);
-        group_len + self.preallocated
+        let len = usize::try_from(self.preallocated).map_err(io::Error::other)?;
+        file.write_all_at(&vec![0; len], end)
     }
 
     /// Cuts unused zeros off, durably: in any segment but the last they would be read as damage.
@@ -478,9 +481,8 @@ impl Group {
     }
 }
 
-/// A group, and zeros up to this length.
-fn assemble(header: &Header, prefix: &[u8], body: &[u8], len: u64) -> Vec<u8> {
-    let len = usize::try_from(len).expect("invariant: a group is bounded");
+fn assemble(header: &Header, prefix: &[u8], body: &[u8]) -> Vec<u8> {
+    let len = usize::try_from(header.group_len()).expect("invariant: a group is bounded");
     let mut bytes = Vec::with_capacity(len);
     bytes.extend_from_slice(&header.encode());
     bytes.extend_from_slice(prefix);

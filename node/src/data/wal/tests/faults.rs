@@ -92,11 +92,12 @@ async fn a_full_disk_ends_the_process_and_a_start_with_room_goes_on() {
         assert_eq!(env.exited().unwrap().code, EXIT_DISK);
         disk.kill();
         let (wal, _) = open(&disk).unwrap();
-        // One more entry is whole where only the zeros after it found no room.
-        let last = wal.last_index().unwrap_or(0);
-        assert!([acked, acked + 1].contains(&last), "with {space} bytes");
-        assert_eq!(all(&wal), entries(1..last + 1, 1, 900));
-        append(&wal, entries(last + 1..last + 2, 1, 900)).await;
+        assert_eq!(
+            all(&wal),
+            entries(1..acked + 1, 1, 900),
+            "with {space} bytes"
+        );
+        append(&wal, entries(acked + 1..acked + 2, 1, 900)).await;
     }
 }
 
