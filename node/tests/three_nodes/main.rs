@@ -11,6 +11,7 @@
 mod members;
 mod nodes;
 mod older_names;
+mod pages;
 mod shifted;
 
 use std::collections::BTreeSet;

@@ -285,6 +285,15 @@ pub(crate) async fn founded(dir: &Path, ahead: &Ahead) -> Vec<TestNode> {
 }
 
 pub(crate) async fn founded_with(dir: &Path, ahead: &Ahead, params: Params) -> Vec<TestNode> {
+    founded_under(RULES_V1, dir, ahead, params).await
+}
+
+pub(crate) async fn founded_under(
+    rules: u32,
+    dir: &Path,
+    ahead: &Ahead,
+    params: Params,
+) -> Vec<TestNode> {
     let keys = SigningKeys::generate("test.example/ledger", &mut fill).unwrap();
     let mut nodes: Vec<TestNode> = (1..=3)
         .map(|id| TestNode::new(id, dir, &keys.to_secret_text(), ahead))
@@ -292,7 +301,7 @@ pub(crate) async fn founded_with(dir: &Path, ahead: &Ahead, params: Params) -> V
     for node in &mut nodes {
         node.start();
     }
-    found(&nodes, keys.key_set(), params).await;
+    found(&nodes, keys.key_set(), rules, params).await;
     nodes
 }
 
@@ -326,7 +335,7 @@ pub(crate) async fn got(node: &TestNode, fingerprint: &str) -> wire::GetResponse
     .await
 }
 
-async fn found(nodes: &[TestNode], keys: &KeySet, params: Params) {
+async fn found(nodes: &[TestNode], keys: &KeySet, rules: u32, params: Params) {
     let mut members = Vec::new();
     for node in nodes {
         let identity = retried(|| {
@@ -342,7 +351,7 @@ async fn found(nodes: &[TestNode], keys: &KeySet, params: Params) {
         cluster_id: ClusterId([7; 16]),
         keys: LogKeys::of(keys),
         members: members.iter().map(member).collect(),
-        rules: RULES_V1,
+        rules,
         params,
         former: None,
     };

@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status};
 
 use super::cache::{Asked, refused};
 use super::call::Call;
+use super::pages::{page_size, page_token};
 use super::proofs::hashes;
 use super::{Api, convert};
 use crate::api::principal::Right;
@@ -169,13 +170,7 @@ impl<E: Env> Api<E> {
                 (self.anchor(known, &[newest], None)?, Some(newest))
             }
             token => {
-                let (size, seq) = page_token(token)?;
-                let anchor = self.anchor_at(size)?;
-                // All pages lead to one checkpoint; it may be thinned out between two of them.
-                if anchor.is_none() && size > TreeSize(0) {
-                    let problem = "the first page's checkpoint is not kept any more: list again";
-                    return Err(ApiError::new(ErrorCode::UnknownCheckpoint, problem));
-                }
+                let (anchor, seq) = self.resume(token).await?;
                 (anchor, Some(seq))
             }
         };
@@ -197,8 +192,7 @@ impl<E: Env> Api<E> {
                 break;
             }
         }
-        let size = anchor.as_ref().map_or(0, |anchor| anchor.size.0);
-        let next_page_token = next.map(|seq| format!("{size}.{seq}")).unwrap_or_default();
+        let next_page_token = page_token(anchor.as_ref(), next);
         let checkpoint = anchor
             .map(|anchor| self.checkpoint_proof(&anchor, known))
             .transpose()?;
@@ -389,24 +383,6 @@ fn range_item_for(call: &Call, line: Vec<u8>) -> Result<RangeItem, ApiError> {
         range_item::Item::LeafHash(Bytes::copy_from_slice(&leaf_hash(&line).0))
     };
     Ok(RangeItem { item: Some(item) })
-}
-
-pub(super) fn page_size(asked: u32, default: u32, most: u32) -> Result<usize, ApiError> {
-    match asked {
-        0 => Ok(usize::try_from(default).unwrap_or(usize::MAX)),
-        asked if asked <= most => Ok(usize::try_from(asked).unwrap_or(usize::MAX)),
-        _ => Err(ApiError::field(
-            "page_size",
-            format!("want 1 to {most}, or 0"),
-        )),
-    }
-}
-
-pub(super) fn page_token(token: &str) -> Result<(TreeSize, Seq), ApiError> {
-    let parsed = token
-        .split_once('.')
-        .and_then(|(size, seq)| Some((TreeSize(size.parse().ok()?), Seq(seq.parse().ok()?))));
-    parsed.ok_or_else(|| ApiError::field("page_token", "it is not one of this server's"))
 }
 
 fn unknown(code: ErrorCode, what: &str) -> ApiError {

@@ -20,10 +20,10 @@ use candor_proto::record_v1::{
 };
 use tonic::{Request, Response, Status};
 
-use super::audit::{page_size, page_token};
 use super::cache::{Asked, batch_size, is_proved, item_error, leader_or};
 use super::call::Call;
 use super::convert::At;
+use super::pages::{page_size, page_token};
 use super::{Api, convert};
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
@@ -98,12 +98,7 @@ impl<E: Env> Api<E> {
                 (self.anchor(known, &[], Some(recent))?, None)
             }
             token => {
-                let (size, seq) = page_token(token)?;
-                let anchor = self.anchor_at(size)?;
-                if anchor.is_none() && size > TreeSize(0) {
-                    let problem = "the first page's checkpoint is not kept any more: ask again";
-                    return Err(ApiError::new(ErrorCode::UnknownCheckpoint, problem));
-                }
+                let (anchor, seq) = self.resume(token).await?;
                 (anchor, Some(seq))
             }
         };
@@ -125,13 +120,12 @@ impl<E: Env> Api<E> {
                 }
             }
         }
-        let size = anchor.as_ref().map_or(0, |anchor| anchor.size.0);
-        let next = after.filter(|_| more);
+        let next_page_token = page_token(anchor.as_ref(), after.filter(|_| more));
         let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
         Ok(FindResponse {
             entries,
             checkpoint: checkpoint.transpose()?,
-            next_page_token: next.map(|seq| format!("{size}.{seq}")).unwrap_or_default(),
+            next_page_token,
         })
     }
 

@@ -1,0 +1,104 @@
+//! Lists whose later pages are asked of a node that lags.
+
+use candor_ledger::entry::Params;
+use candor_ledger::fold::RULES_V2;
+use candor_proto::audit_v1::ListLifecycleRequest;
+use candor_proto::cache_v1::Told;
+use candor_proto::record_v1::FindRequest;
+use candor_proto::record_v1::record_service_client::RecordServiceClient;
+use tonic::Status;
+
+use crate::nodes::{
+    TestNode, answers, founded_under, got, leader_of, put, refusal_of, set, set_request, settle,
+    timed, until,
+};
+use crate::shifted::Ahead;
+
+const DECISION: &str = "loan-1";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_lags_gives_the_leaders_later_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = founded_under(RULES_V2, dir.path(), &Ahead::default(), Params::DEFAULT).await;
+    put(&nodes[0], 0).await;
+    let leader = leader_of(&nodes).await;
+    let (behind, leader) = (&nodes[(leader + 1) % 3], &nodes[leader]);
+    behind.syncs.stall();
+    let (older, newer) = (write(leader, 1).await, write(leader, 2).await);
+
+    let (first, token) = find(behind, "").await.unwrap();
+    let (second, _) = find(behind, &token).await.unwrap();
+    assert_eq!([first, second], [[newer], [older]]);
+
+    let mut request = ListLifecycleRequest {
+        subject: set_request(1).item.unwrap().fingerprint,
+        page_size: 1,
+        ..ListLifecycleRequest::default()
+    };
+    got(leader, &request.subject).await;
+    let first = behind.audit().list_lifecycle(timed(request.clone())).await;
+    request.page_token = first.unwrap().into_inner().next_page_token;
+    let second = behind.audit().list_lifecycle(timed(request)).await;
+    assert_eq!(second.unwrap().into_inner().entries[0].index, older);
+    assert!(behind.status().await.ledger_size <= older, "it still lags");
+
+    behind.syncs.at_once();
+    for node in &mut nodes {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_lags_and_has_no_leader_gives_no_page_with_gaps() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = founded_under(RULES_V2, dir.path(), &Ahead::default(), Params::DEFAULT).await;
+    let oldest = write(&nodes[0], 0).await;
+    write(&nodes[0], 1).await;
+    let (_, old_token) = find(&nodes[0], "").await.unwrap();
+    settle(&nodes, 30).await;
+    let mut behind = nodes.remove((leader_of(&nodes).await + 1) % 3);
+    behind.stop().await;
+    write(&nodes[0], 2).await;
+    let newest = write(&nodes[0], 3).await;
+    let (_, new_token) = find(&nodes[0], "").await.unwrap();
+    for node in &mut nodes {
+        node.stop().await;
+    }
+    behind.start();
+    answers(&behind).await;
+    until(&behind, |status| status.leader_id.is_none()).await;
+
+    // As if the first page had been asked for before the new entries were sealed.
+    let unsealed = format!("{}.{newest}", old_token.split_once('.').unwrap().0);
+    for token in [unsealed, new_token] {
+        let refused = find(&behind, &token).await.unwrap_err();
+        assert_eq!(refusal_of(&refused), "NO_LEADER");
+    }
+    assert_eq!(find(&behind, &old_token).await.unwrap().0, [oldest]);
+    behind.stop().await;
+}
+
+/// Writes a result that belongs to the decision, and returns the number of its entry.
+async fn write(node: &TestNode, number: usize) -> u64 {
+    let mut request = set_request(number);
+    request.item.as_mut().unwrap().told = Some(Told {
+        decision: DECISION.to_owned(),
+        ..Told::default()
+    });
+    let result = set(node, &request).await.result.unwrap();
+    result.recorded.unwrap().seq
+}
+
+/// A page of one of the decision's entries, and the token of the next page.
+async fn find(node: &TestNode, token: &str) -> Result<(Vec<u64>, String), Status> {
+    let request = timed(FindRequest {
+        decision: DECISION.to_owned(),
+        page_size: 1,
+        page_token: token.to_owned(),
+        ..FindRequest::default()
+    });
+    let page = RecordServiceClient::new(node.channel()).find(request).await;
+    let page = page?.into_inner();
+    let seqs = page.entries.iter().map(|proof| proof.index).collect();
+    Ok((seqs, page.next_page_token))
+}
