@@ -37,8 +37,8 @@ const TOKEN_LEN_MAX: usize = 1_024;
 pub(crate) fn run(args: &LedgerArgs, output: Output) -> Done {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let records = RefCell::new(Records::default());
-    let mut replay =
-        Replay::new(&policy).watched_but_lookups(|entry| records.borrow_mut().look(entry));
+    let mut replay = Replay::new(&policy)
+        .watched_but_lookups_and_writes(|entry| records.borrow_mut().look(entry));
     if let Some(since) = &args.since {
         let note = read::text(since, NOTE_LEN_MAX)?;
         replay.since(

@@ -4,26 +4,17 @@
 
 use std::sync::Arc;
 
-use super::{Body, ENTRY_LEN_USUAL, Entry, MissReason, Nonce, ReadHit, ReadMiss, Subject};
+use super::envelope::{Asker, Envelope, Recent};
+use super::line::Line;
+use super::{Body, ENTRY_LEN_USUAL, Entry, MissReason, Op, ReadHit, ReadMiss, Subject};
 use crate::format::canonical::{INT_MAX, plain_len};
-use crate::format::digest::ChainHash;
-use crate::format::fingerprint::{Fingerprint, name_problem};
-use crate::format::ids::{RequestId, Seq};
-use crate::format::text::parse_hex;
-use crate::format::time::{Micros, Moments};
+use crate::format::ids::Seq;
+use crate::format::time::Moments;
 
 /// The entry of a hit, or of the miss of what was never set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lookup<A = Arc<Asker>> {
-    pub(crate) seq: Seq,
-    pub(crate) prev: ChainHash,
-    pub(crate) time: Micros,
-    pub(crate) fingerprint: Fingerprint,
-    pub(crate) n: u64,
-    pub(crate) subject_prev: Option<Seq>,
-    pub(crate) asker: A,
-    request_id: RequestId,
-    nonce: Nonce,
+    pub(crate) envelope: Envelope<A>,
     /// `None` for a miss.
     pub(crate) hit: Option<Hit>,
 }
@@ -36,35 +27,17 @@ pub(crate) struct Hit {
     pub(crate) output_hash: [u8; 32],
 }
 
-/// Who asked.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Asker {
-    pub(crate) tenant: String,
-    pub(crate) actor: String,
-}
-
-/// Reads one entry after the other. What neighbours have in common is held once.
+/// Reads one lookup after the other.
 #[derive(Debug, Default)]
 pub(crate) struct Lookups {
     moments: Moments,
-    askers: Vec<Arc<Asker>>,
+    askers: Recent<Asker>,
 }
-
-/// Askers among whom the next one is looked for.
-const RECENT: usize = 8;
 
 impl Lookups {
     pub(crate) fn read(&mut self, bytes: &[u8]) -> Option<Lookup> {
-        let askers = &mut self.askers;
         read(bytes, &mut self.moments, |tenant, actor| {
-            let is_same = |asker: &&Arc<Asker>| {
-                asker.tenant.as_bytes() == tenant && asker.actor.as_bytes() == actor
-            };
-            let known = askers.iter().rev().take(RECENT).find(is_same);
-            known.cloned().or_else(|| {
-                askers.push(Arc::new(Asker::read(tenant, actor)?));
-                askers.last().cloned()
-            })
+            self.askers.read(tenant, actor)
         })
     }
 }
@@ -73,7 +46,7 @@ impl Entry {
     /// Reads a lookup.
     pub(super) fn parse_lookup(bytes: &[u8]) -> Option<Self> {
         let mut lookup = read(bytes, &mut Moments::default(), Asker::read)?;
-        let asker = std::mem::take(&mut lookup.asker);
+        let asker = std::mem::take(&mut lookup.envelope.asker);
         Some(lookup.entry_of(asker))
     }
 }
@@ -155,51 +128,24 @@ impl Text {
 
 impl Lookup {
     pub(crate) fn to_entry(&self) -> Entry {
-        self.entry_of(Asker::clone(&self.asker))
+        self.entry_of(Asker::clone(&self.envelope.asker))
     }
 }
 
 impl<A> Lookup<A> {
-    fn entry_of(&self, Asker { tenant, actor }: Asker) -> Entry {
-        Entry {
-            seq: self.seq,
-            prev: self.prev,
-            time: self.time,
-            tenant,
-            subject: Subject::Fingerprint(self.fingerprint),
-            n: self.n,
-            subject_prev: self.subject_prev,
-            actor,
-            request_id: Some(self.request_id),
-            nonce: self.nonce,
-            body: self.hit.map_or_else(
-                || {
-                    let reason = MissReason::Absent;
-                    Body::ReadMiss(ReadMiss { reason })
-                },
-                |hit| {
-                    Body::ReadHit(ReadHit {
-                        write_seq: hit.write_seq,
-                        version: hit.version,
-                        output_hash: hit.output_hash,
-                        semantic: None,
-                    })
-                },
-            ),
-        }
-    }
-}
-
-impl Asker {
-    fn read(tenant: &[u8], actor: &[u8]) -> Option<Self> {
-        let name = |text| {
-            let name = core::str::from_utf8(text).ok()?;
-            name_problem(name).is_none().then(|| name.to_owned())
+    fn entry_of(&self, asker: Asker) -> Entry {
+        let body = match self.hit {
+            None => Body::ReadMiss(ReadMiss {
+                reason: MissReason::Absent,
+            }),
+            Some(hit) => Body::ReadHit(ReadHit {
+                write_seq: hit.write_seq,
+                version: hit.version,
+                output_hash: hit.output_hash,
+                semantic: None,
+            }),
         };
-        Some(Self {
-            tenant: name(tenant)?,
-            actor: name(actor)?,
-        })
+        self.envelope.to_entry(asker, body)
     }
 }
 
@@ -213,117 +159,27 @@ fn read<A>(
     let body = line.after(b",\"body\":{")?;
     let hit = match body.after(b"\"reason\":\"absent\"") {
         Some(_) => None,
-        None => Some(body.hit()?),
+        None => Some(Hit {
+            output_hash: body.after(b"\"output_hash\":\"")?.digest()?,
+            version: body.after(b",\"version\":")?.number()?,
+            write_seq: Seq(body.after(b",\"write_seq\":")?.number()?),
+        }),
     };
-    let n = line.after(b"},\"n\":")?.number()?;
-    let nonce = Nonce::read(line.after(b",\"nonce\":\"")?.part(Nonce::TEXT_LEN)?)?;
-    match hit {
-        Some(_) => line.after(b"\",\"op\":\"cache.read_hit\"")?,
-        None => line.after(b"\",\"op\":\"cache.read_miss\"")?,
-    };
-    let prev = ChainHash(line.after(b",\"prev\":\"")?.digest()?);
-    let request_id = line.after(b",\"request_id\":\"")?.request_id()?;
-    let seq = Seq(line.after(b"\",\"seq\":")?.number()?);
-    let subject = line.after(b",\"subject\":\"fingerprint:")?;
-    let fingerprint = Fingerprint(subject.digest()?);
-    let subject_prev = match line.after(b",\"subject_prev\":")?.after(b"null") {
-        Some(_) => None,
-        None => Some(Seq(line.number()?)),
-    };
-    let tenant = line.after(b",\"tenant\":\"")?.text()?;
-    let time = moments.read(line.after(b",\"time\":\"")?.part(TIME_LEN)?)?;
-    if line.0 != b"\",\"v\":1}" {
-        return None;
-    }
-    Some(Lookup {
-        seq,
-        prev,
-        time,
-        fingerprint,
-        n,
-        subject_prev,
-        asker: asker(tenant, actor)?,
-        request_id,
-        nonce,
-        hit,
-    })
-}
-
-/// Characters of a time.
-const TIME_LEN: usize = 27;
-
-/// What is left of an entry.
-struct Line<'a>(&'a [u8]);
-
-#[expect(
-    clippy::inline_always,
-    reason = "returning a digest costs as much as reading it"
-)]
-impl<'a> Line<'a> {
-    /// Steps over these very characters.
-    fn after<const N: usize>(&mut self, expected: &[u8; N]) -> Option<&mut Self> {
-        let (found, rest) = self.0.split_first_chunk()?;
-        self.0 = (found == expected).then_some(rest)?;
-        Some(self)
-    }
-
-    fn part(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (part, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        Some(part)
-    }
-
-    #[inline(always)]
-    fn hit(&mut self) -> Option<Hit> {
-        Some(Hit {
-            output_hash: self.after(b"\"output_hash\":\"")?.digest()?,
-            version: self.after(b",\"version\":")?.number()?,
-            write_seq: Seq(self.after(b",\"write_seq\":")?.number()?),
-        })
-    }
-
-    /// A text without escapes, and the quotation mark after it.
-    #[inline(always)]
-    fn text(&mut self) -> Option<&'a [u8]> {
-        let text = self.part(plain_len(self.0)?)?;
-        self.after(b"\"")?;
-        Some(text)
-    }
-
-    /// A SHA3-256 digest and the quotation mark after it.
-    #[inline(always)]
-    fn digest(&mut self) -> Option<[u8; 32]> {
-        let digest = parse_hex(self.after(b"sha3-256:")?.part(64)?)?;
-        self.after(b"\"")?;
-        Some(digest)
-    }
-
-    fn request_id(&mut self) -> Option<RequestId> {
-        let text: &[u8; 36] = self.part(36)?.try_into().ok()?;
-        RequestId::read(text)
-    }
-
-    #[inline(always)]
-    fn number(&mut self) -> Option<u64> {
-        let (mut number, mut len) = (0, 0);
-        // One more than the greatest number has.
-        for digit in self
-            .0
-            .iter()
-            .take(17)
-            .take_while(|char| char.is_ascii_digit())
-        {
-            (number, len) = (number * 10 + u64::from(digit - b'0'), len + 1);
-        }
-        let is_canonical = !matches!(self.part(len)?, [] | [b'0', _, ..]);
-        (is_canonical && number <= INT_MAX.cast_unsigned()).then_some(number)
-    }
+    let op = hit.map_or(Op::CacheReadMiss, |_| Op::CacheReadHit);
+    let envelope = Envelope::read(line, op, moments, |tenant| asker(tenant, actor))?;
+    Some(Lookup { envelope, hit })
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
+    use crate::entry::Nonce;
+    use crate::entry::line::mutations;
+    use crate::format::digest::ChainHash;
+    use crate::format::fingerprint::Fingerprint;
+    use crate::format::ids::RequestId;
+    use crate::format::time::Micros;
 
     fn entries() -> [Entry; 2] {
         let id = RequestId::parse("017f22e2-79b0-7cc3-98c4-dc0c0c07398f").unwrap();
@@ -374,7 +230,6 @@ mod tests {
         }
     }
 
-    /// With every byte left out, doubled, or another.
     #[test]
     fn a_lookup_is_read_in_one_go_as_member_by_member() {
         for entry in entries() {
@@ -387,15 +242,9 @@ mod tests {
                 alone
             };
             assert_eq!(read(&bytes), Some(entry));
-            for at in 0..bytes.len() {
-                let (before, from) = bytes.split_at(at);
-                let (byte, after) = from.split_first().unwrap();
-                let others = b"0129afz\"\\{},:- \n\x80".iter().map(|other| vec![*other]);
-                for there in others.chain([vec![], vec![*byte, *byte]]) {
-                    let changed = [before, &there, after].concat();
-                    if let Some(taken) = read(&changed) {
-                        assert_eq!(Entry::parse_members(&changed), Ok(taken));
-                    }
+            for changed in mutations(&bytes) {
+                if let Some(taken) = read(&changed) {
+                    assert_eq!(Entry::parse_members(&changed), Ok(taken));
                 }
             }
         }

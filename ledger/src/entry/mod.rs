@@ -22,7 +22,10 @@ use crate::format::ids::{RequestId, Seq};
 use crate::format::time::Micros;
 
 mod cache;
+mod envelope;
+mod exact_write;
 mod fields;
+mod line;
 mod log;
 mod lookup;
 mod nonce;
@@ -53,6 +56,8 @@ pub use refusal::{Refusal, Refused, SubjectState};
 pub use subject::{Model, Subject, SubjectError};
 pub use write::{MEDIA_TYPE_LEN_MAX, SemanticMatch, Told, Write};
 
+pub(crate) use envelope::Envelope;
+pub(crate) use exact_write::{ExactWrite, ExactWrites};
 pub(crate) use fields::text_problem;
 pub(crate) use log::{members_problem, origin_problem};
 pub(crate) use lookup::{Hit, Lookup, Lookups};

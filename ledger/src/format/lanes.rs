@@ -3,6 +3,8 @@
 //! A hash is a chain of permutations, each of which needs the one before it. So a processor that can
 //! permute several states in the time of one has work for that only from several strings.
 
+use core::ops::Range;
+
 use keccak::{Backend, BackendClosure, Keccak, ParState1600, State1600};
 
 /// Bytes that SHA3-256 takes in before each permutation (FIPS 202, table 3).
@@ -19,6 +21,39 @@ pub fn sha3_256_each(messages: &[&[u8]]) -> Vec<[u8; 32]> {
     });
     Keccak::new().with_backend(Each(jobs));
     digests
+}
+
+/// Byte strings that are written into one buffer, and then hashed at once.
+#[derive(Debug)]
+pub(crate) struct Messages {
+    bytes: Vec<u8>,
+    ranges: Vec<Range<usize>>,
+}
+
+impl Messages {
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
+        Self {
+            bytes: Vec::with_capacity(bytes),
+            ranges: Vec::new(),
+        }
+    }
+
+    /// Adds what `append` appends to the buffer.
+    pub(crate) fn push(&mut self, append: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.bytes.len();
+        append(&mut self.bytes);
+        self.ranges.push(start..self.bytes.len());
+    }
+
+    /// SHA3-256 of each, in their order.
+    pub(crate) fn into_digests(self) -> Vec<[u8; 32]> {
+        let message = |range| {
+            self.bytes
+                .get(range)
+                .expect("invariant: the buffer only grows")
+        };
+        sha3_256_each(&self.ranges.into_iter().map(message).collect::<Vec<_>>())
+    }
 }
 
 struct Each<I>(I);

@@ -6,7 +6,7 @@ pub mod decimal;
 pub mod digest;
 pub mod fingerprint;
 pub mod ids;
-mod lanes;
+pub(crate) mod lanes;
 pub mod shown;
 pub mod text;
 pub mod time;

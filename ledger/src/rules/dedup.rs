@@ -12,10 +12,6 @@ use super::state::{
 use crate::format::ids::RequestId;
 use crate::format::time::Micros;
 
-/// How many requests a new one can push out: usually one, but two after the window was made
-/// smaller, until the surplus is gone.
-const FORGET_MAX: usize = 2;
-
 /// Who asked under which name.
 #[derive(Clone, Copy)]
 pub(super) struct Asker<'a> {
@@ -73,7 +69,7 @@ impl Asker<'_> {
         changes.put(self.key(), Record::Request(Box::new(record)));
         let (within, mut after) = (Prefix::requests(self.tenant), None);
         let mut own = Some(self.key());
-        for _ in 0..FORGET_MAX {
+        for _ in 0..DedupFloor::FORGET_MAX {
             if floor.count <= log.params.dedup_window {
                 break;
             }

@@ -85,6 +85,7 @@ pub struct Replay<'p> {
 struct Watcher<'p> {
     show: Box<dyn FnMut(&Entry) + 'p>,
     lookups: bool,
+    writes: bool,
 }
 
 impl fmt::Debug for Watcher<'_> {
@@ -164,6 +165,7 @@ impl<'p> Replay<'p> {
         self.watcher = Some(Watcher {
             show: Box::new(watcher),
             lookups: true,
+            writes: true,
         });
         self
     }
@@ -175,6 +177,18 @@ impl<'p> Replay<'p> {
         self.watcher = Some(Watcher {
             show: Box::new(watcher),
             lookups: false,
+            writes: true,
+        });
+        self
+    }
+
+    /// As [`Replay::watched_but_lookups`], and without most writes of results too.
+    #[must_use]
+    pub fn watched_but_lookups_and_writes(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
+        self.watcher = Some(Watcher {
+            show: Box::new(watcher),
+            lookups: false,
+            writes: false,
         });
         self
     }
@@ -316,7 +330,7 @@ impl<'p> Replay<'p> {
         let seq = Seq(self.size().0);
         let read = read.0.as_ref();
         let read = read.map_err(|error| Box::new(unreadable(seq, error)))?;
-        let (found, prev) = read.place();
+        let (found, prev, time) = read.place();
         if found != seq {
             let problem = format!("entry {seq} is missing or out of order: another stands here");
             let finding = Finding::tampered("entry-out-of-order", seq, problem);
@@ -325,25 +339,30 @@ impl<'p> Replay<'p> {
         if prev != self.head {
             return Err(Box::new(chain_broken(&read.entry(), self.head)));
         }
-        self.evolve(read).map_err(|error| broken(seq, &error))?;
+        if !self.take_fast(read, seq, time) {
+            let evolved = self.evolve(&read.entry(), &read.digests());
+            evolved.map_err(|error| broken(seq, &error))?;
+        }
         Ok(read)
     }
 
-    fn evolve(&mut self, read: &Read) -> Result<(), EvolveError> {
-        if let (Some(log), Said::Lookup(lookup)) = (&mut self.log, &read.said)
-            && self.state.take_lookup(log, lookup)
-        {
-            log.pass(lookup.seq, lookup.time, read.head);
-            return Ok(());
-        }
-        let alone;
-        let (entry, digests) = match &read.said {
-            Said::Lookup(lookup) => {
-                alone = (lookup.to_entry(), Digests::of_chain(read.head));
-                &alone
-            }
-            Said::Other(other) => &**other,
+    /// The fast path, for lookups and writes that the rules surely allow.
+    fn take_fast(&mut self, read: &Read, seq: Seq, time: Micros) -> bool {
+        let Some(log) = &mut self.log else {
+            return false;
         };
+        let taken = match &read.said {
+            Said::Lookup(lookup) => self.state.take_lookup(log, lookup),
+            Said::Write(write) => self.state.take_write(log, write),
+            Said::Other(_) => false,
+        };
+        if taken {
+            log.pass(seq, time, read.head);
+        }
+        taken
+    }
+
+    fn evolve(&mut self, entry: &Entry, digests: &Digests) -> Result<(), EvolveError> {
         let Some(log) = &mut self.log else {
             self.log = Some(evolve_first(entry, digests)?);
             return Ok(());
@@ -356,7 +375,7 @@ impl<'p> Replay<'p> {
         if let Some(after) = after {
             *log = after;
         }
-        log.pass(entry.seq, entry.time, read.head);
+        log.pass(entry.seq, entry.time, digests.head);
         Ok(())
     }
 
@@ -365,6 +384,7 @@ impl<'p> Replay<'p> {
         self.seal = None;
         let is_shown = match &read.said {
             Said::Lookup(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.lookups),
+            Said::Write(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.writes),
             Said::Other(other) => {
                 self.note_entry(&other.0);
                 true

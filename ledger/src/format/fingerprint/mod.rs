@@ -238,14 +238,7 @@ impl FingerprintFields {
     /// For a field of 4 GiB or more.
     pub fn preimage(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(512);
-        bytes.extend_from_slice(b"candor.fingerprint.v1/");
-        bytes.extend_from_slice(self.pattern().as_str().as_bytes());
-        bytes.push(b'\n');
-        for (_, value) in self.fields() {
-            let len = u32::try_from(value.len()).expect("invariant: valid fields are short");
-            bytes.extend_from_slice(&len.to_be_bytes());
-            bytes.extend_from_slice(value.as_bytes());
-        }
+        append_preimage(self.pattern(), &self.fields(), &mut bytes);
         bytes
     }
 
@@ -318,7 +311,16 @@ impl ExactFields {
         Ok(fields)
     }
 
-    fn validate(&self) -> Result<(), FieldError> {
+    /// Appends the preimage of the `exact` fingerprint of another prompt under these settings.
+    pub(crate) fn append_preimage_for(&self, prompt_hash: &str, bytes: &mut Vec<u8>) {
+        let fields = self.named().map(|(name, value)| match name {
+            "prompt_hash" => (name, prompt_hash),
+            _ => (name, value),
+        });
+        append_preimage(Pattern::Exact, &fields, bytes);
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), FieldError> {
         check_name("model_name", &self.model_name)?;
         check_name("model_version", &self.model_version)?;
         check_digest("prompt_hash", &self.prompt_hash)?;
@@ -443,6 +445,17 @@ fn seen(char: char) -> String {
         ' ' => "a space".to_owned(),
         _ if shown::shown(&text).to_string() == text => format!("`{text}`"),
         _ => format!("U+{:04X}", u32::from(char)),
+    }
+}
+
+fn append_preimage(pattern: Pattern, fields: &[(&str, &str)], bytes: &mut Vec<u8>) {
+    bytes.extend_from_slice(b"candor.fingerprint.v1/");
+    bytes.extend_from_slice(pattern.as_str().as_bytes());
+    bytes.push(b'\n');
+    for (_, value) in fields {
+        let len = u32::try_from(value.len()).expect("invariant: valid fields are short");
+        bytes.extend_from_slice(&len.to_be_bytes());
+        bytes.extend_from_slice(value.as_bytes());
     }
 }
 

@@ -12,9 +12,9 @@ pub(crate) struct Digests {
     /// Of the entry's bytes.
     pub(crate) head: ChainHash,
     /// Of the fields of a `cache.write`.
-    pub(super) fingerprint: Option<Fingerprint>,
+    pub(crate) fingerprint: Option<Fingerprint>,
     /// Of the canonical request, where the entry repeats it.
-    pub(super) request: Option<[u8; 32]>,
+    pub(crate) request: Option<[u8; 32]>,
 }
 
 impl Digests {

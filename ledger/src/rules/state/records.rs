@@ -247,6 +247,12 @@ pub struct DedupFloor {
     pub floor: Option<RequestId>,
 }
 
+impl DedupFloor {
+    /// How many requests a new one can push out: usually one, but two after the window was made
+    /// smaller, until the surplus is gone.
+    pub(crate) const FORGET_MAX: usize = 2;
+}
+
 impl LogState {
     /// Steps over an entry whose bytes have this hash.
     pub(crate) fn pass(&mut self, seq: Seq, time: Micros, head: ChainHash) {

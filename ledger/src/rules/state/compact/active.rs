@@ -1,13 +1,13 @@
 //! The orders in which rules walk ACTIVE results: by deadline, and by model.
 //!
 //! Both follow from the results themselves. So an auditor holds of them what the next entries need:
-//! the earliest deadlines, and models only from the first one on that gives way.
+//! the earliest deadlines from the first expiry on, and models from the first one on that gives way.
 
 use std::collections::BTreeMap;
 
 use super::CompactState;
 use super::packed::{active_deadline, unpack};
-use crate::entry::{Body, Entry, SupersedeBy};
+use crate::entry::{Body, Entry, ExactWrite, Model, SupersedeBy};
 use crate::format::time::Micros;
 use crate::rules::state::{Key, Record, Standing, ViewError};
 
@@ -17,7 +17,7 @@ const SOON_LEAST: usize = if cfg!(test) { 4 } else { 1 << 17 };
 /// Of all results so many are walked over for each deadline that is held then.
 const SOON_PART: usize = 16;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Active {
     /// Those before [`Active::horizon`], or all without one.
     pub(super) deadlines: BTreeMap<Vec<u8>, Record>,
@@ -26,7 +26,43 @@ pub(super) struct Active {
     pub(super) models: Option<BTreeMap<Vec<u8>, Record>>,
 }
 
+impl Default for Active {
+    fn default() -> Self {
+        Self {
+            deadlines: BTreeMap::new(),
+            horizon: Some(Micros(0)),
+            models: None,
+        }
+    }
+}
+
 impl Active {
+    /// Takes a new result in. Most need no key in either order.
+    pub(super) fn add(&mut self, write: &ExactWrite, deadline: Micros) {
+        let (asker, fingerprint) = (&write.envelope.asker, write.envelope.fingerprint);
+        if self.is_soon(deadline) {
+            let key = Key::Deadline {
+                deadline,
+                tenant: asker.tenant.clone(),
+                fingerprint,
+            };
+            self.change(&key, Some(Record::Present));
+        }
+        if self.models.is_some() {
+            let fields = &write.settings.fields;
+            let model = Model {
+                name: fields.model_name.clone(),
+                version: fields.model_version.clone(),
+            };
+            let key = Key::ByModel {
+                tenant: asker.tenant.clone(),
+                model,
+                fingerprint,
+            };
+            self.change(&key, Some(Record::Present));
+        }
+    }
+
     /// Takes a change of either order in.
     pub(super) fn change(&mut self, key: &Key, record: Option<Record>) {
         let held = match key {

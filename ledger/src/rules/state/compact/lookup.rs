@@ -4,9 +4,9 @@
 //! wrong.
 
 use super::CompactState;
-use super::packed::is_found;
-use crate::entry::{LOG_ACTOR, Lookup};
-use crate::format::codec::{Malformed, Reader, Writer};
+use super::packed::model_of_hit;
+use crate::entry::{Envelope, LOG_ACTOR, Lookup};
+use crate::format::codec::{Reader, Writer};
 use crate::format::fingerprint::Fingerprint;
 use crate::format::ids::Seq;
 use crate::rules::state::LogState;
@@ -27,14 +27,14 @@ impl CompactState {
 
     /// Takes in a lookup that stands at its place in the ledger, if the rules surely allow it there.
     pub(crate) fn take_lookup(&mut self, log: &LogState, lookup: &Lookup) -> bool {
-        let gave_way = self.superseded > 0 || self.erased > 0;
-        if (gave_way && lookup.hit.is_some())
-            || lookup.time < log.time
-            || lookup.asker.actor == LOG_ACTOR
-        {
+        let is_erased = lookup
+            .hit
+            .as_ref()
+            .is_some_and(|hit| self.erased.contains(&hit.output_hash));
+        if is_erased || !may_follow(log, &lookup.envelope) {
             return false;
         }
-        let tenant = self.texts.number_for(&lookup.asker.tenant);
+        let tenant = self.texts.number_for(&lookup.envelope.asker.tenant);
         let mut after = Writer::within(std::mem::take(&mut self.room));
         let taken = self.count_lookup(tenant, lookup, &mut after);
         self.room = after.finish();
@@ -42,9 +42,17 @@ impl CompactState {
     }
 
     fn count_lookup(&mut self, tenant: u64, lookup: &Lookup, after: &mut Writer) -> bool {
-        let lifecycle = after.varint(lookup.n).varint(lookup.seq.0).written();
-        if let Some(before) = self.results.get_mut(tenant, &lookup.fingerprint) {
-            let Ok(Some(rest)) = rest_before(before, lookup) else {
+        let Lookup { envelope, hit } = lookup;
+        let is_right = |rest: &&[u8]| match hit {
+            None => rest.is_empty(),
+            Some(hit) => {
+                let model = model_of_hit(rest, hit, envelope.time);
+                matches!(model, Ok(Some(model)) if !self.superseded.contains(&model))
+            }
+        };
+        let lifecycle = after.varint(envelope.n).varint(envelope.seq.0).written();
+        if let Some(before) = self.results.get_mut(tenant, &envelope.fingerprint) {
+            let Some(rest) = continued(before, envelope).filter(is_right) else {
                 return false;
             };
             let (counted, rest) = before.split_at_mut(before.len() - rest.len());
@@ -54,29 +62,31 @@ impl CompactState {
                 return true;
             }
             after.raw(rest);
-        } else if !is_first(lookup) {
+        } else if hit.is_some() || !is_first(envelope) {
             return false;
         }
         let put = self
             .results
-            .put(tenant, &lookup.fingerprint, after.written());
+            .put(tenant, &envelope.fingerprint, after.written());
         put.is_ok()
     }
 }
 
-fn is_first(lookup: &Lookup) -> bool {
-    lookup.n == 1 && lookup.subject_prev.is_none() && lookup.hit.is_none()
+/// Whether it is a client's, and no earlier than the entry before.
+pub(super) fn may_follow(log: &LogState, envelope: &Envelope) -> bool {
+    envelope.time >= log.time && envelope.asker.actor != LOG_ACTOR
 }
 
-/// What stands after the lifecycle of a result that the lookup continues and tells right.
-fn rest_before<'b>(before: &'b [u8], lookup: &Lookup) -> Result<Option<&'b [u8]>, Malformed> {
+/// Whether it begins a lifecycle.
+pub(super) fn is_first(envelope: &Envelope) -> bool {
+    envelope.n == 1 && envelope.subject_prev.is_none()
+}
+
+/// What stands after the lifecycle of a packed result, if the entry continues that lifecycle.
+#[inline]
+pub(super) fn continued<'b>(before: &'b [u8], envelope: &Envelope) -> Option<&'b [u8]> {
     let mut reader = Reader::new("packed result", before);
-    let (n, last) = (reader.varint()?, Seq(reader.varint()?));
-    let rest = reader.rest();
-    let is_next = lookup.n == n.saturating_add(1) && lookup.subject_prev == Some(last);
-    let is_right = match lookup.hit {
-        None => rest.is_empty(),
-        Some(hit) => is_found(rest, hit, lookup.time)?,
-    };
-    Ok((is_next && is_right).then_some(rest))
+    let (n, last) = (reader.varint().ok()?, Seq(reader.varint().ok()?));
+    let is_next = envelope.n == n.saturating_add(1) && envelope.subject_prev == Some(last);
+    is_next.then_some(reader.rest())
 }

@@ -1,6 +1,6 @@
 //! All records of a ledger in few bytes each: an auditor's state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Counted, Edits, Key, Kind, Lifecycle, ModelSuperseded, Prefix, Record, ResultRecord, StateView,
@@ -17,9 +17,10 @@ mod lookup;
 mod packed;
 mod requests;
 mod table;
+mod write;
 
 use active::Active;
-use packed::{Texts, pack, recount, unpack};
+use packed::{ModelNumbers, Texts, pack, recount, unpack};
 use requests::Requests;
 use table::{Full, Table};
 
@@ -36,9 +37,10 @@ pub(crate) struct CompactState {
     texts: Texts,
     active: Active,
     others: BTreeMap<Vec<u8>, Record>,
-    /// How many models gave way, and how many bytes were erased.
-    superseded: usize,
-    erased: usize,
+    /// Models that gave way and digests that were erased, for any tenant. What is not here needs no
+    /// look at `others`.
+    superseded: BTreeSet<ModelNumbers>,
+    erased: BTreeSet<[u8; 32]>,
     /// Room for a result while it is written.
     room: Vec<u8>,
 }
@@ -73,12 +75,7 @@ impl CompactState {
                 (Key::Subject { tenant, subject }, Some(Record::Lifecycle(lifecycle))) => {
                     self.put_lifecycle(&tenant, &subject, lifecycle)?;
                 }
-                (key, Some(record)) => {
-                    let more = matches!(key, Key::ModelSuperseded { .. });
-                    self.superseded += usize::from(more);
-                    self.erased += usize::from(matches!(key, Key::Erased { .. }));
-                    self.others.insert(key.to_bytes(), record);
-                }
+                (key, Some(record)) => self.put_other(&key, record),
                 (key, None) => {
                     self.others.remove(&key.to_bytes());
                 }
@@ -96,6 +93,17 @@ impl CompactState {
             None => pack(result, &mut self.texts),
         };
         self.put_bytes(tenant, fingerprint, &bytes)
+    }
+
+    fn put_other(&mut self, key: &Key, record: Record) {
+        if let Key::ModelSuperseded { model, .. } = key {
+            self.superseded
+                .insert(self.texts.model(&model.name, &model.version));
+        }
+        if let Key::Erased { digest, .. } = key {
+            self.erased.insert(*digest);
+        }
+        self.others.insert(key.to_bytes(), record);
     }
 
     fn put_result(
@@ -209,7 +217,7 @@ impl StateView for CompactState {
     }
 
     fn is_erased(&self, tenant: &str, digest: &[u8; 32]) -> Result<bool, ViewError> {
-        Ok(self.erased > 0 && read::is_erased_by_key(self, tenant, digest)?)
+        Ok(self.erased.contains(digest) && read::is_erased_by_key(self, tenant, digest)?)
     }
 
     fn model_superseded(
@@ -217,7 +225,7 @@ impl StateView for CompactState {
         tenant: &str,
         model: &Model,
     ) -> Result<Option<ModelSuperseded>, ViewError> {
-        if self.superseded == 0 {
+        if self.superseded.is_empty() {
             return Ok(None);
         }
         read::model_superseded_by_key(self, tenant, model)

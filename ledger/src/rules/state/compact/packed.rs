@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::entry::{Hit, Model, Subject};
+use crate::entry::{ExactWrite, Hit, Model, Subject};
 use crate::format::codec::{Malformed, Reader, Writer};
 use crate::format::fingerprint::Pattern;
 use crate::format::ids::Seq;
 use crate::format::time::Micros;
 use crate::rules::state::{Held, Lifecycle, ResultKind, ResultRecord, Standing};
+
+/// The numbers of the usual pattern and standing.
+const EXACT: u8 = 1;
+const ACTIVE: u8 = 1;
 
 /// Texts, each once, by the numbers that stand for them.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +19,9 @@ pub(super) struct Texts {
     texts: Vec<String>,
     numbers: BTreeMap<String, u64>,
 }
+
+/// The numbers of a model's name and version.
+pub(super) type ModelNumbers = (u64, u64);
 
 impl Texts {
     /// The number of a text, if it has one.
@@ -31,6 +38,10 @@ impl Texts {
         self.texts.push(text.to_owned());
         self.numbers.insert(text.to_owned(), number);
         number
+    }
+
+    pub(super) fn model(&mut self, name: &str, version: &str) -> ModelNumbers {
+        (self.number_for(name), self.number_for(version))
     }
 
     pub(super) fn text(&self, number: u64) -> Option<&str> {
@@ -55,7 +66,7 @@ pub(super) fn pack(result: &ResultRecord, texts: &mut Texts) -> Vec<u8> {
         Standing::Absent => {
             w.u8(0);
         }
-        Standing::Active(held) => write_held(w.u8(1), held, texts),
+        Standing::Active(held) => write_held(w.u8(ACTIVE), held, texts),
         Standing::Expired(held) => write_held(w.u8(2), held, texts),
         Standing::Revoked => {
             w.u8(3);
@@ -69,6 +80,27 @@ pub(super) fn pack(result: &ResultRecord, texts: &mut Texts) -> Vec<u8> {
         write_held(w, held, texts);
     }
     writer.finish()
+}
+
+/// As [`pack`], of a result after its first write.
+pub(super) fn pack_first(
+    w: &mut Writer,
+    write: &ExactWrite,
+    (name, version): ModelNumbers,
+    texts: &mut Texts,
+) {
+    let ExactWrite {
+        envelope,
+        own,
+        settings,
+    } = write;
+    w.varint(envelope.n).varint(envelope.seq.0);
+    w.u8(EXACT).varint(name + 1).varint(version);
+    w.varint(own.version).u8(ACTIVE);
+    w.varint(own.version).varint(envelope.seq.0);
+    w.varint(envelope.time.0).varint(own.ttl_ms);
+    w.raw(&own.output_hash).varint(own.output_len);
+    w.varint(texts.number_for(&settings.media_type));
 }
 
 /// The same bytes with another lifecycle.
@@ -97,7 +129,7 @@ pub(super) fn unpack(bytes: &[u8], texts: &Texts) -> Result<ResultRecord, Malfor
     result.version_max = r.varint()?;
     result.standing = match r.u8()? {
         0 => Standing::Absent,
-        1 => Standing::Active(read_held(r, texts)?),
+        ACTIVE => Standing::Active(read_held(r, texts)?),
         2 => Standing::Expired(read_held(r, texts)?),
         3 => Standing::Revoked,
         4 => Standing::Superseded {
@@ -130,33 +162,40 @@ pub(super) fn active_deadline(bytes: &[u8]) -> Result<Option<Micros>, Malformed>
     Ok(Some(written.plus_millis(ttl_ms)))
 }
 
-/// Whether a lookup finds what a hit says, where neither the model gave way nor bytes were erased. The
-/// bytes are those after the lifecycle.
-pub(super) fn is_found(bytes: &[u8], hit: Hit, time: Micros) -> Result<bool, Malformed> {
+/// The result's model, if a lookup finds what a hit says. That the model has not given way, and the
+/// value is not erased, is for the caller to check. The bytes are those after the lifecycle.
+pub(super) fn model_of_hit(
+    bytes: &[u8],
+    hit: &Hit,
+    time: Micros,
+) -> Result<Option<ModelNumbers>, Malformed> {
     let mut reader = Reader::new("packed result", bytes);
     let r = &mut reader;
     // Only lookups of exact results have the form of a hit that comes here.
-    if step_to_active(r)? != Some(1) {
-        return Ok(false);
-    }
+    let Some((EXACT, model)) = step_to_active(r)? else {
+        return Ok(None);
+    };
     let is_named = r.varint()? == hit.version && r.varint()? == hit.write_seq.0;
     let (written, ttl_ms) = (Micros(r.varint()?), r.varint()?);
     let is_held = is_named && r.array()? == hit.output_hash;
-    Ok(is_held && time < written.plus_millis(ttl_ms))
+    Ok(model.filter(|_| is_held && time < written.plus_millis(ttl_ms)))
 }
 
-/// Steps to what an ACTIVE result holds, and tells the number of its pattern. The reader stands after
-/// the lifecycle.
-fn step_to_active(r: &mut Reader<'_>) -> Result<Option<u8>, Malformed> {
+/// Steps to what an ACTIVE result holds, and tells the numbers of its pattern and model. The reader
+/// stands after the lifecycle.
+#[inline]
+fn step_to_active(r: &mut Reader<'_>) -> Result<Option<(u8, Option<ModelNumbers>)>, Malformed> {
     if r.left() == 0 {
         return Ok(None);
     }
-    let pattern = r.u8()?;
-    if pattern > 0 && r.varint()? > 0 {
-        r.varint()?;
+    let (pattern, mut model) = (r.u8()?, None);
+    if pattern > 0
+        && let Some(name) = r.varint()?.checked_sub(1)
+    {
+        model = Some((name, r.varint()?));
     }
     r.varint()?;
-    Ok((r.u8()? == 1).then_some(pattern))
+    Ok((r.u8()? == ACTIVE).then_some((pattern, model)))
 }
 
 /// The place of the pattern among these, from 1; then the model's texts, if it has one.
@@ -173,10 +212,7 @@ fn write_kind(w: &mut Writer, kind: Option<&ResultKind>, texts: &mut Texts) {
     match &kind.model {
         None => w.varint(0),
         Some(model) => {
-            let (name, version) = (
-                texts.number_for(&model.name),
-                texts.number_for(&model.version),
-            );
+            let (name, version) = texts.model(&model.name, &model.version);
             w.varint(name + 1).varint(version)
         }
     };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use crate::entry::Envelope;
 use crate::format::codec::{Malformed, Reader};
 use crate::format::ids::RequestId;
 use crate::rules::state::{DedupFloor, Key, Prefix, Record, RequestRecord};
@@ -28,16 +29,39 @@ impl Requests {
                 request_id,
                 actor,
             } => {
-                let known = &self.0.get(tenant)?.known;
-                // Most ids are new, and above all others.
-                let (newest, _) = known.last_key_value()?;
-                if newest.0 < *request_id {
-                    return None;
-                }
-                let record = known.get(&(*request_id, actor.clone()))?;
-                Some(Record::Request(record.clone()))
+                let record = self.0.get(tenant)?.find(*request_id, actor)?;
+                Some(Record::Request(Box::new(record.clone())))
             }
             _ => None,
+        }
+    }
+
+    /// Whether the entry's request was surely never seen.
+    pub(super) fn is_new(
+        &self,
+        Envelope {
+            asker, request_id, ..
+        }: &Envelope,
+    ) -> bool {
+        self.0.get(&asker.tenant).is_none_or(|remembered| {
+            let floor = remembered.floor.and_then(|floor| floor.floor);
+            floor < Some(*request_id) && remembered.find(*request_id, &asker.actor).is_none()
+        })
+    }
+
+    /// Remembers a new request, and forgets the smallest above the window, as the rules do.
+    pub(super) fn remember(&mut self, envelope: &Envelope, record: RequestRecord, window: u64) {
+        let Remembered { floor, known } = self.of(envelope.asker.tenant.clone());
+        known.insert(
+            (envelope.request_id, envelope.asker.actor.clone()),
+            Box::new(record),
+        );
+        let floor = floor.get_or_insert_default();
+        floor.count = floor.count.saturating_add(1);
+        for _ in (window..floor.count).take(DedupFloor::FORGET_MAX) {
+            let smallest = known.pop_first().map(|((request_id, _), _)| request_id);
+            floor.floor = floor.floor.max(smallest);
+            floor.count -= 1;
         }
     }
 
@@ -98,5 +122,16 @@ impl Requests {
 
     fn of(&mut self, tenant: String) -> &mut Remembered {
         self.0.entry(tenant).or_default()
+    }
+}
+
+impl Remembered {
+    fn find(&self, request_id: RequestId, actor: &str) -> Option<&RequestRecord> {
+        // Most ids are new, and above all others.
+        let (newest, _) = self.known.last_key_value()?;
+        if newest.0 < request_id {
+            return None;
+        }
+        Some(self.known.get(&(request_id, actor.to_owned()))?)
     }
 }

@@ -16,6 +16,7 @@ use crate::rules::support::{
     supersede,
 };
 
+mod first_writes;
 mod log;
 mod place;
 mod refusals;

@@ -1,0 +1,82 @@
+//! The first write of a result, checked and stored in one go.
+//!
+//! Errors are unknown here. What is not taken is held against the rules one by one, which tells what is
+//! wrong.
+
+use super::CompactState;
+use super::lookup::{continued, is_first, may_follow};
+use super::packed::pack_first;
+use crate::entry::{Envelope, ExactWrite, Params};
+use crate::format::codec::Writer;
+use crate::format::time::Micros;
+use crate::rules::state::{Answer, LogState, RequestRecord};
+
+impl CompactState {
+    /// Takes in a write that stands at its place in the ledger, if the rules surely allow it there.
+    /// The caller has checked its fingerprint and its request digest.
+    pub(crate) fn take_write(&mut self, log: &LogState, write: &ExactWrite) -> bool {
+        let (envelope, fields) = (&write.envelope, &write.settings.fields);
+        let tenant = self.texts.number_for(&envelope.asker.tenant);
+        let model = self.texts.model(&fields.model_name, &fields.model_version);
+        let observed = write.own.told.observed_model_version.as_ref();
+        let is_allowed = may_follow(log, envelope)
+            && observed.is_none_or(|observed| *observed == fields.model_version)
+            && is_within(&log.params, write)
+            && write.own.version == 1
+            && self.was_never_set(tenant, envelope)
+            && !self.superseded.contains(&model)
+            && !self.erased.contains(&write.own.output_hash)
+            && self.requests.is_new(envelope);
+        if !is_allowed {
+            return false;
+        }
+        let mut packed = Writer::within(std::mem::take(&mut self.room));
+        pack_first(&mut packed, write, model, &mut self.texts);
+        self.room = packed.finish();
+        if self
+            .results
+            .put(tenant, &envelope.fingerprint, &self.room)
+            .is_err()
+        {
+            return false;
+        }
+        let deadline = envelope.time.plus_millis(write.own.ttl_ms);
+        self.active.add(write, deadline);
+        self.shorten_deadlines();
+        let record = request_record(write, deadline);
+        self.requests
+            .remember(envelope, record, log.params.dedup_window);
+        true
+    }
+
+    /// Whether the entry comes next in the lifecycle of a fingerprint that has had no result.
+    fn was_never_set(&self, tenant: u64, envelope: &Envelope) -> bool {
+        match self.results.get(tenant, &envelope.fingerprint) {
+            Some(before) => continued(before, envelope).is_some_and(<[u8]>::is_empty),
+            None => is_first(envelope),
+        }
+    }
+}
+
+fn is_within(params: &Params, ExactWrite { envelope, own, .. }: &ExactWrite) -> bool {
+    let asked = Micros::from_millis(envelope.request_id.unix_millis());
+    own.output_len <= params.value_len_max
+        && (1..=params.ttl_ms_max).contains(&own.ttl_ms)
+        && asked <= envelope.time.plus_millis(params.max_skew_ms)
+}
+
+fn request_record(
+    ExactWrite { envelope, own, .. }: &ExactWrite,
+    deadline: Micros,
+) -> RequestRecord {
+    RequestRecord {
+        digest: own.request,
+        seq: envelope.seq,
+        time: envelope.time,
+        answer: Answer::Written {
+            version: own.version,
+            renewed: false,
+            deadline,
+        },
+    }
+}
