@@ -66,6 +66,8 @@ pub struct Found {
 pub struct NextPage {
     search: Search,
     token: String,
+    /// The first page's checkpoint. All pages are proved under it, whatever the client has seen since.
+    under: Option<Arc<VerifiedCheckpoint>>,
 }
 
 /// A record as it is sent.
@@ -254,7 +256,12 @@ impl Client {
     pub async fn find_records(&self, search: &Search) -> Result<Found, Error> {
         let (mut search, token) = (search.clone(), String::new());
         search.person = search.person.map(|person| self.inner.person(&person));
-        self.find_more(&NextPage { search, token }).await
+        self.find_more(&NextPage {
+            search,
+            token,
+            under: None,
+        })
+        .await
     }
 
     /// The page after one that was found.
@@ -263,8 +270,9 @@ impl Client {
     /// See [`Error`].
     pub async fn find_more(&self, page: &NextPage) -> Result<Found, Error> {
         let inner = &*self.inner;
-        let NextPage { search, token } = page;
+        let NextPage { search, token, .. } = page;
         let send = |line: Line, _| {
+            let line = line.knowing(page.under.as_ref());
             let name = |name: &Option<String>| name.clone().unwrap_or_default();
             let request = line.request(wire::FindRequest {
                 decision: name(&search.decision),
@@ -281,6 +289,7 @@ impl Client {
             async move { line.records().find(request).await }
         };
         let judge = |line: Line, _, reply: wire::FindResponse| async move {
+            let line = line.knowing(page.under.as_ref());
             let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
             let mut entries: Vec<Recorded> = Vec::new();
             for proof in &reply.entries {
@@ -299,8 +308,12 @@ impl Client {
             let (search, token) = (search.clone(), reply.next_page_token);
             Ok(Found {
                 entries,
-                checkpoint: under,
-                next: (!token.is_empty()).then_some(NextPage { search, token }),
+                checkpoint: under.clone(),
+                next: (!token.is_empty()).then_some(NextPage {
+                    search,
+                    token,
+                    under,
+                }),
             })
         };
         inner.read(None, send, judge).await

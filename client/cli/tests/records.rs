@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED, Search};
+use candor_client::{
+    ChangeOptions, Client, FieldsWithParameters, HARDWARE_UNDISCLOSED, NewRecord, Search,
+};
+use candor_ledger::entry::Subject;
 use candor_local::folders::files_below;
 use candor_local::{Cluster, PATIENCE, Setup};
 use candor_node::principal::Right;
@@ -295,6 +298,29 @@ async fn gone(cluster: &Cluster, client: &Client, text: &str) {
         seed += 1;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_search_goes_on_after_its_client_has_seen_a_newer_checkpoint() {
+    let cluster = cluster().await;
+    let client = cluster.client("service-a").unwrap();
+    let subject = Subject::Decision("loan-1".to_owned());
+    let record = NewRecord::new(subject, "note", "acme.note/1", "{}").unwrap();
+    for added in client
+        .add_records(vec![record; 501], ChangeOptions::default())
+        .await
+    {
+        added.unwrap();
+    }
+    let search = Search {
+        decision: Some("loan-1".to_owned()),
+        ..Search::default()
+    };
+    let first = client.find_records(&search).await.unwrap();
+    write(&client, 1, "sealed later").await;
+    let second = client.find_more(&first.next.unwrap()).await.unwrap();
+    assert_eq!(first.entries.len() + second.entries.len(), 501);
+    assert_eq!(second.checkpoint, first.checkpoint);
 }
 
 const PLANTED: &str = "Anna Example lives at 7 Planted Road";
