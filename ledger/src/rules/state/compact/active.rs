@@ -22,6 +22,8 @@ pub(super) struct Active {
     /// Those before [`Active::horizon`], or all without one.
     pub(super) deadlines: BTreeMap<Vec<u8>, Record>,
     horizon: Option<Micros>,
+    /// How many deadlines were left when they were last shortened.
+    left: usize,
     /// All by their models; `None` until one gives way.
     pub(super) models: Option<BTreeMap<Vec<u8>, Record>>,
 }
@@ -31,6 +33,7 @@ impl Default for Active {
         Self {
             deadlines: BTreeMap::new(),
             horizon: Some(Micros(0)),
+            left: 0,
             models: None,
         }
     }
@@ -85,7 +88,8 @@ impl Active {
 
     /// Forgets the later half, where there are more than so many.
     fn shorten(&mut self, most: usize) {
-        if self.deadlines.len() <= most {
+        // A pass over equal deadlines forgets none, so it must not be repeated for each entry.
+        if self.deadlines.len() <= most.max(self.left + self.left / 2) {
             return;
         }
         let middle = self.deadlines.keys().nth(most / 2);
@@ -102,6 +106,7 @@ impl Active {
                 self.horizon = Some(Micros(deadline.0 + 1));
             }
         }
+        self.left = self.deadlines.len();
     }
 }
 
@@ -213,6 +218,23 @@ mod tests {
             media_type: "text/plain".to_owned(),
         });
         Record::Result(Box::new(result))
+    }
+
+    #[test]
+    fn equal_deadlines_are_not_walked_for_each_new_one() {
+        let mut active = Active {
+            horizon: None,
+            ..Active::default()
+        };
+        let mut passes = 0;
+        for name in 0..=u8::MAX {
+            let left = active.left;
+            active.change(&deadline(name, 1), Some(Record::Present));
+            active.shorten(8);
+            passes += usize::from(active.left != left);
+        }
+        assert_eq!(active.deadlines.len(), 256);
+        assert!((1..=10).contains(&passes), "{passes}");
     }
 
     proptest! {
