@@ -590,18 +590,27 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// `NOT_LEADER`: ask the leader instead.
     pub async fn need_newest(&self) -> Result<(), ApiError> {
-        match self.need_leader() {
-            Err(error) if error.code == ErrorCode::NotLeader => return Err(error),
-            Err(_) => return Ok(()),
-            Ok(()) => {}
+        match self.need_ready_leader().await {
+            Err(error) if error.code == ErrorCode::NotLeader => Err(error),
+            _ => Ok(()),
         }
+    }
+
+    /// Goes on only where this node leads and has applied all entries of earlier terms.
+    ///
+    /// # Errors
+    /// `NOT_LEADER` or `NO_LEADER`.
+    pub(crate) async fn need_ready_leader(&self) -> Result<(), ApiError> {
+        self.need_leader()?;
         // Whoever has just been elected first applies what its predecessor acknowledged.
         let mut leadership = self.consensus.leadership();
         let applied =
             leadership.wait_for(|now| !matches!(now, Leadership::Leader { since: None, .. }));
         // A majority that is gone again never lets it.
-        let _ = tokio::time::timeout(TAKE_OVER_MAX, applied).await;
-        Ok(())
+        if tokio::time::timeout(TAKE_OVER_MAX, applied).await.is_err() {
+            return Err(ApiError::new(ErrorCode::NoLeader, "leadership is changing"));
+        }
+        self.need_leader()
     }
 
     fn change_refused(&self, problem: &ChangeError) -> ApiError {

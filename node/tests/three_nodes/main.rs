@@ -8,10 +8,10 @@
     reason = "test"
 )]
 
+mod lag;
 mod members;
 mod nodes;
 mod older_names;
-mod pages;
 mod shifted;
 
 use std::collections::BTreeSet;
@@ -152,6 +152,8 @@ async fn a_node_that_lags_shows_what_others_were_told_is_recorded() {
     let leader = leader_of(&nodes).await;
     let behind = (leader + 1) % 3;
     nodes[behind].syncs.stall();
+    // It still receives one batch of commands, and may apply it.
+    put(&nodes[leader], 2).await;
     let request = set_request(1);
     let subject = request.item.clone().unwrap().fingerprint;
     let told = set(&nodes[leader], &request).await.result.unwrap().recorded;

@@ -123,6 +123,14 @@ impl TestNode {
         self.start();
     }
 
+    /// Stops it, and starts it so that it believes in a silent leader for minutes.
+    pub(crate) async fn be_patient(&mut self) {
+        self.stop().await;
+        self.config.raft.election_min_ms = 30_000;
+        self.config.raft.election_max_ms = 60_000;
+        self.start();
+    }
+
     pub(crate) async fn stop(&mut self) {
         let (stop, running) = self.running.take().unwrap();
         stop.send(()).unwrap();
@@ -421,7 +429,7 @@ pub(crate) async fn settle(nodes: &[TestNode], tries: usize) {
 }
 
 /// Elections and starts take their time on a loaded machine; every other error is final.
-async fn retried<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
+pub(crate) async fn retried<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
     call: impl Fn() -> F,
 ) -> T {
     let mut last = None;

@@ -48,7 +48,7 @@ impl<E: Env> Api<E> {
         m: AttestRequest,
     ) -> Result<AttestResponse, ApiError> {
         let operation = convert::attest(&m)?;
-        self.check_attested_root(m.size, &m.root)?;
+        self.check_attested_root(m.size, &m.root).await?;
         let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
         let (recorded, answer, checkpoint) =
             self.change(call, &m.request_id, operation, &asked).await?;
@@ -64,8 +64,8 @@ impl<E: Env> Api<E> {
     }
 
     /// An attestation names a root that this ledger really had; the fold cannot know roots.
-    fn check_attested_root(&self, size: u64, root: &[u8]) -> Result<(), ApiError> {
-        let sealed = self.ledger.applying.borrow().sealed;
+    async fn check_attested_root(&self, size: u64, root: &[u8]) -> Result<(), ApiError> {
+        let sealed = self.sealed_size(TreeSize(size)).await?;
         if TreeSize(size) > sealed || size == 0 {
             return Err(ApiError::field(
                 "size",
@@ -267,7 +267,7 @@ impl<E: Env> Api<E> {
         _call: &Call,
         m: GetConsistencyRequest,
     ) -> Result<GetConsistencyResponse, ApiError> {
-        let sealed = self.ledger.applying.borrow().sealed;
+        let sealed = self.sealed_size(TreeSize(m.new_size)).await?;
         if m.old_size == 0 || m.old_size > m.new_size || TreeSize(m.new_size) > sealed {
             let problem = format!("want 1 <= old_size <= new_size <= {sealed}");
             return Err(ApiError::field("new_size", problem));
@@ -315,7 +315,7 @@ impl<E: Env> Api<E> {
         m: ListRangeRequest,
     ) -> Result<ListRangeResponse, ApiError> {
         let count = page_size(m.page_size, ENTRIES_PAGE_DEFAULT, ENTRIES_PAGE_MAX)?;
-        let sealed = self.ledger.applying.borrow().sealed;
+        let sealed = self.sealed_size(TreeSize(m.size)).await?;
         if m.size == 0 || TreeSize(m.size) > sealed {
             let problem = format!("want 1 to {sealed}, the sealed size");
             return Err(ApiError::field("size", problem));
@@ -339,17 +339,6 @@ impl<E: Env> Api<E> {
             frontier: hashes(self.ledger.reader.frontier(TreeSize(m.start))?.nodes()),
             path: hashes(&self.ledger.reader.consistency(end, TreeSize(m.size))?),
         })
-    }
-
-    /// Before this node says that there is no such entry.
-    ///
-    /// # Errors
-    /// `NOT_LEADER`: the leader may have it.
-    pub(super) async fn need_entry(&self, seq: Seq) -> Result<(), ApiError> {
-        if self.ledger.reader.size().covers(seq) {
-            return Ok(());
-        }
-        self.cluster.need_newest().await
     }
 
     /// An entry that this caller may see: its own tenant's, the log's own, or any with `audit-all`.

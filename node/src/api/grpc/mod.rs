@@ -10,6 +10,7 @@ mod cache;
 pub mod call;
 mod cluster;
 mod convert;
+mod lag;
 mod pages;
 mod past;
 mod proofs;

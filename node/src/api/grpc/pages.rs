@@ -1,7 +1,5 @@
 //! Lists in pages: their size, and how one page leads to the next.
 
-use std::time::Duration;
-
 use candor_ledger::ids::{Seq, TreeSize};
 
 use super::Api;
@@ -9,9 +7,6 @@ use super::proofs::Anchor;
 use crate::commit::applied::Applying;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
-
-/// How long a new leader may take to apply what its predecessor listed.
-const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 impl<E: Env> Api<E> {
     /// The checkpoint and the entry that a page token names. The token may be from a node that is
@@ -22,13 +17,8 @@ impl<E: Env> Api<E> {
     pub(super) async fn resume(&self, token: &str) -> Result<(Option<Anchor>, Seq), ApiError> {
         let (size, seq) = parse_token(token)?;
         let has_both = |now: &Applying| now.sealed >= size && now.size.covers(seq);
-        let mut applying = self.ledger.applying.clone();
-        if !has_both(&applying.borrow()) {
-            self.cluster.need_leader()?;
-            let caught_up = tokio::time::timeout(CATCH_UP_MAX, applying.wait_for(has_both));
-            if !matches!(caught_up.await, Ok(Ok(_))) {
-                return Err(start_again("this node does not know the first page"));
-            }
+        if !has_both(&self.caught_up(has_both).await?) {
+            return Err(start_again("the leader does not know the first page"));
         }
         let anchor = self.anchor_at(size)?;
         // All pages lead to one checkpoint; it may be thinned out between two of them.

@@ -47,7 +47,7 @@ impl<E: Env> Api<E> {
         m: GetAsOfRequest,
     ) -> Result<GetAsOfResponse, ApiError> {
         // A node that does not lead may lack the very entries: let the leader say so, if anybody.
-        self.cluster.need_leader()?;
+        self.cluster.need_ready_leader().await?;
         let fingerprint = convert::fingerprint(&m.fingerprint, "fingerprint")?;
         let found = match m.as_of {
             Some(AsOf::Size(size)) => self.after_entry(call, TreeSize(size))?,

@@ -1,29 +1,39 @@
-//! Lists whose later pages are asked of a node that lags.
+//! A node that lags is asked about what another node has shown.
 
 use candor_ledger::entry::Params;
 use candor_ledger::fold::RULES_V2;
-use candor_proto::audit_v1::ListLifecycleRequest;
+use candor_proto::audit_v1::{
+    GetConsistencyRequest, GetEntryRequest, ListLifecycleRequest, ListRangeRequest,
+};
 use candor_proto::cache_v1::Told;
 use candor_proto::record_v1::FindRequest;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
-use tonic::Status;
+use tonic::{Response, Status};
 
 use crate::nodes::{
-    TestNode, answers, founded_under, got, leader_of, put, refusal_of, set, set_request, settle,
-    timed, until,
+    TestNode, answers, founded_under, got, leader_of, put, refusal_of, retried, set, set_request,
+    settle, timed, until,
 };
 use crate::shifted::Ahead;
 
 const DECISION: &str = "loan-1";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_lags_gives_the_leaders_later_pages() {
+async fn a_node_that_lags_gives_the_leaders_later_pages_and_proofs() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = founded_under(RULES_V2, dir.path(), &Ahead::default(), Params::DEFAULT).await;
     put(&nodes[0], 0).await;
+    // Or a busy machine could start an election, in which the stalled node cannot take part.
+    let leader = leader_of(&nodes).await;
+    for follower in [leader + 1, leader + 2] {
+        nodes[follower % 3].be_patient().await;
+    }
+    settle(&nodes, 30).await;
     let leader = leader_of(&nodes).await;
     let (behind, leader) = (&nodes[(leader + 1) % 3], &nodes[leader]);
     behind.syncs.stall();
+    // It still receives one batch of commands, and may apply it.
+    put(leader, 3).await;
     let (older, newer) = (write(leader, 1).await, write(leader, 2).await);
 
     let (first, token) = find(behind, "").await.unwrap();
@@ -39,7 +49,24 @@ async fn a_node_that_lags_gives_the_leaders_later_pages() {
     let first = behind.audit().list_lifecycle(timed(request.clone())).await;
     request.page_token = first.unwrap().into_inner().next_page_token;
     let second = behind.audit().list_lifecycle(timed(request)).await;
-    assert_eq!(second.unwrap().into_inner().entries[0].index, older);
+    let second = second.unwrap().into_inner();
+    assert_eq!(second.entries[0].index, older);
+
+    let size = second.checkpoint.unwrap().size;
+    let link = GetConsistencyRequest {
+        old_size: 1,
+        new_size: size,
+    };
+    let link = behind.audit().get_consistency(timed(link)).await;
+    assert!(!link.unwrap().into_inner().path.is_empty());
+    let range = ListRangeRequest {
+        start: older,
+        end: older + 1,
+        size,
+        page_size: 0,
+    };
+    let range = behind.audit().list_range(timed(range)).await;
+    assert_eq!(range.unwrap().into_inner().items.len(), 1);
     assert!(behind.status().await.ledger_size <= older, "it still lags");
 
     behind.syncs.at_once();
@@ -54,13 +81,13 @@ async fn a_node_that_lags_and_has_no_leader_gives_no_page_with_gaps() {
     let mut nodes = founded_under(RULES_V2, dir.path(), &Ahead::default(), Params::DEFAULT).await;
     let oldest = write(&nodes[0], 0).await;
     write(&nodes[0], 1).await;
-    let (_, old_token) = find(&nodes[0], "").await.unwrap();
+    let old_token = first_token(&nodes[0]).await;
     settle(&nodes, 30).await;
     let mut behind = nodes.remove((leader_of(&nodes).await + 1) % 3);
     behind.stop().await;
     write(&nodes[0], 2).await;
     let newest = write(&nodes[0], 3).await;
-    let (_, new_token) = find(&nodes[0], "").await.unwrap();
+    let new_token = first_token(&nodes[0]).await;
     for node in &mut nodes {
         node.stop().await;
     }
@@ -74,6 +101,12 @@ async fn a_node_that_lags_and_has_no_leader_gives_no_page_with_gaps() {
         let refused = find(&behind, &token).await.unwrap_err();
         assert_eq!(refusal_of(&refused), "NO_LEADER");
     }
+    let entry = GetEntryRequest {
+        seq: newest,
+        known_size: 0,
+    };
+    let refused = behind.audit().get_entry(timed(entry)).await.unwrap_err();
+    assert_eq!(refusal_of(&refused), "NO_LEADER");
     assert_eq!(find(&behind, &old_token).await.unwrap().0, [oldest]);
     behind.stop().await;
 }
@@ -87,6 +120,10 @@ async fn write(node: &TestNode, number: usize) -> u64 {
     });
     let result = set(node, &request).await.result.unwrap();
     result.recorded.unwrap().seq
+}
+
+async fn first_token(node: &TestNode) -> String {
+    retried(async || find(node, "").await.map(|(_, token)| Response::new(token))).await
 }
 
 /// A page of one of the decision's entries, and the token of the next page.
