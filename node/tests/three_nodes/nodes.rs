@@ -524,7 +524,8 @@ pub(crate) fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
 /// free a moment ago may be taken by a connection of these very nodes otherwise.
 fn free_port() -> u16 {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
-    let first = 25_000 + u16::try_from(std::process::id() % 6_000).unwrap();
+    // Runs that start together have neighbouring ids, and each takes up to 200 ports.
+    let first = 25_000 + 200 * u16::try_from(std::process::id() % 31).unwrap();
     loop {
         let port = first + TAKEN.fetch_add(1, Ordering::Relaxed);
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
