@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
-use candor_client::{Client, Fields, FingerprintFields, GetOptions};
+use candor_client::{Client, Fields, FingerprintFields, GetOptions, Lookup};
 use candor_jepsen::real::Cluster;
 
 use super::bare::Bare;
@@ -110,7 +110,8 @@ impl Call for Batches {
             let found = client.get_batch(&asked, GetOptions::default()).await?;
             let mut done = 0;
             for one in found {
-                one?;
+                let is_hit = matches!(one?, Lookup::Hit(_));
+                anyhow::ensure!(is_hit, "a result that was set is not found");
                 done += 1;
             }
             Ok(done)
