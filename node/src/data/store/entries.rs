@@ -146,7 +146,7 @@ pub(super) fn check(seq: Seq, entry: &[u8]) -> Result<(), StoreError> {
         "it is empty".to_owned()
     } else if bytes_of(entry) > ENTRY_BYTES_MAX {
         format!("its `{}` bytes are above {ENTRY_BYTES_MAX}", entry.len())
-    } else if entry.contains(&b'\n') {
+    } else if memchr::memchr(b'\n', entry).is_some() {
         "it holds a line feed".to_owned()
     } else {
         return Ok(());
