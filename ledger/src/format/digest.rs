@@ -179,10 +179,20 @@ impl TaggedDigest {
 
 impl fmt::Display for TaggedDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.algorithm.tag())?;
-        f.write_str(":")?;
-        f.write_str(hex::Buffer::<32>::new().format(&self.bytes))
+        write_tagged(self.algorithm.tag(), &self.bytes, f)
     }
+}
+
+/// Writes `<tag>:<hex>` in one piece, so that a string grows once for it.
+pub(super) fn write_tagged(tag: &str, bytes: &[u8; 32], f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let mut buffer = [b':'; 96];
+    let (text, _) = buffer.split_at_mut(tag.len() + 1 + 64);
+    text.split_at_mut(tag.len())
+        .0
+        .copy_from_slice(tag.as_bytes());
+    let (_, digits) = text.split_at_mut(tag.len() + 1);
+    hex::encode_to_slice(bytes, digits).map_err(|_| fmt::Error)?;
+    f.write_str(core::str::from_utf8(text).map_err(|_| fmt::Error)?)
 }
 
 #[cfg(test)]

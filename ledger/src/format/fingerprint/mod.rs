@@ -20,7 +20,7 @@ use core::fmt;
 
 use crate::format::canonical::{self, Object, Value};
 use crate::format::decimal::Decimal;
-use crate::format::digest::{TaggedDigest, sha3_256, sha3_256_each};
+use crate::format::digest::{TaggedDigest, sha3_256, sha3_256_each, write_tagged};
 use crate::format::shown;
 use crate::format::text::parse_hex;
 
@@ -78,8 +78,7 @@ impl Fingerprint {
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("fingerprint:")?;
-        fmt::Display::fmt(&TaggedDigest::sha3(self.0), f)
+        write_tagged("fingerprint:sha3-256", &self.0, f)
     }
 }
 
