@@ -9,6 +9,7 @@ use candor_ledger::entry::ENTRY_LEN_MAX;
 use candor_ledger::replay::ReadEntry;
 
 use crate::ahead::Ahead;
+use crate::records::Checked;
 
 /// Bytes that one core looks at in one go. With what is read from them, they stay in its cache.
 const PIECE: usize = 1 << 17;
@@ -26,6 +27,8 @@ pub(crate) struct Piece {
     pub(crate) entries: Vec<ReadEntry>,
     /// Lengths of their lines, LF included.
     lengths: Vec<u64>,
+    /// Of the records and erasures among them, by their index.
+    pub(crate) checked: Vec<(u64, Checked)>,
 }
 
 /// Why no entry follows.
@@ -110,8 +113,10 @@ fn look(lines: Lines) -> Looked {
     let too_long = good < lines.len();
     lines.truncate(good);
     let length = |line: &&[u8]| u64::try_from(line.len() + 1).unwrap_or(u64::MAX);
+    let entries = ReadEntry::each(&lines);
     let piece = Piece {
-        entries: ReadEntry::each(&lines),
+        checked: Checked::each(&entries),
+        entries,
         lengths: lines.iter().map(length).collect(),
     };
     Looked::More(piece, too_long)

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use candor_client::{Error, Source, Surroundings, TlsFiles};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::replay::{LedgerReport, Replay};
+use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
 use tokio::runtime::Runtime;
 
 use crate::progress::Progress;
 use crate::read::CouldNotRead;
+use crate::records::{Checked, Records};
 use crate::tiles::stated_size;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,7 +36,11 @@ pub(crate) struct Node {
 ///
 /// # Errors
 /// When the node does not answer, or refuses; nothing is said about the ledger then.
-pub(crate) fn audit(node: &Node, mut replay: Replay<'_>) -> Result<LedgerReport, CouldNotRead> {
+pub(crate) fn audit(
+    node: &Node,
+    mut replay: Replay<'_>,
+    records: &mut Records,
+) -> Result<LedgerReport, CouldNotRead> {
     let newest = node.ask(node.source.newest_note())?;
     let size = stated_size(&newest).map_err(|problem| node.unusable(problem))?;
     let progress = Progress::counting(size.0);
@@ -45,9 +50,11 @@ pub(crate) fn audit(node: &Node, mut replay: Replay<'_>) -> Result<LedgerReport,
         if page.is_empty() {
             break;
         }
-        for line in page {
+        let lines: Vec<&[u8]> = page.iter().map(AsRef::as_ref).collect();
+        let (start, entries) = (replay.size(), ReadEntry::each(&lines));
+        for entry in &entries {
             // Entries that are not sealed when the audit begins do not belong to it.
-            if replay.size() == size || !replay.push_entry(line.as_ref(), &mut |_, _, _| ()) {
+            if replay.size() == size || !replay.push_read(entry, &mut |_, _, _| ()) {
                 break;
             }
             progress.advance(1);
@@ -55,6 +62,7 @@ pub(crate) fn audit(node: &Node, mut replay: Replay<'_>) -> Result<LedgerReport,
                 take_checkpoint(node, &mut replay)?;
             }
         }
+        records.take_each(start..replay.size(), Checked::each(&entries));
     }
     progress.finish();
     if replay.stopped().is_none() {

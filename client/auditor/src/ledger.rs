@@ -1,6 +1,5 @@
 //! `candor-audit ledger`.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -16,7 +15,7 @@ use candor_ledger::verify::{Fault, Finding};
 
 use crate::Done;
 use crate::args::{LedgerArgs, Output};
-use crate::entries::{End, Entries, Next};
+use crate::entries::{End, Entries, Next, Piece};
 use crate::folder::{
     Derived, Difference, Folder, checkpoint_file, entry_file, offsets_file, tree_file,
 };
@@ -36,9 +35,7 @@ const TOKEN_LEN_MAX: usize = 1_024;
 
 pub(crate) fn run(args: &LedgerArgs, output: Output) -> Done {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
-    let records = RefCell::new(Records::default());
-    let mut replay = Replay::new(&policy)
-        .watched_but_lookups_and_writes(|entry| records.borrow_mut().look(entry));
+    let mut replay = Replay::new(&policy);
     if let Some(since) = &args.since {
         let note = read::text(since, NOTE_LEN_MAX)?;
         replay.since(
@@ -49,8 +46,8 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> Done {
     if let Some(max_age) = args.max_age {
         replay.require_sealed_since(before_now(max_age));
     }
-    let (report, compared) = look(args, replay)?;
-    let records = &records.borrow();
+    let mut records = Records::new(output);
+    let (report, compared) = look(args, replay, &mut records)?;
     read::print(&match output {
         Output::Json => format!(
             "{:#}\n",
@@ -77,20 +74,20 @@ type Looked = Result<(LedgerReport, &'static str), CouldNotRead>;
 const URLS: [&str; 4] = ["http://", "https://", "grpc://", "grpcs://"];
 
 #[cfg(not(feature = "online"))]
-fn look(args: &LedgerArgs, replay: Replay<'_>) -> Looked {
+fn look(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> Looked {
     let place = args.dir.to_string_lossy();
     if URLS.iter().any(|scheme| place.starts_with(scheme)) {
         let problem = "this build knows no network: it lacks the feature `online`";
         return Err(CouldNotRead::new(&args.dir, problem));
     }
-    look_into_folder(args, replay)
+    look_into_folder(args, replay, records)
 }
 
 #[cfg(feature = "online")]
-fn look(args: &LedgerArgs, replay: Replay<'_>) -> Looked {
+fn look(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> Looked {
     let place = args.dir.to_string_lossy();
     if !URLS.iter().any(|scheme| place.starts_with(scheme)) {
-        return look_into_folder(args, replay);
+        return look_into_folder(args, replay, records);
     }
     let over_grpc = place.starts_with("grpc");
     let tls = match &args.ca {
@@ -114,7 +111,7 @@ fn look(args: &LedgerArgs, replay: Replay<'_>) -> Looked {
         let node = grpc::Node::new(&place, token.as_deref(), tls)?;
         // What a folder holds beside the entries, and a node does not show.
         let compared = "chain, tree, rules (over gRPC: not the node's files of offsets and tree)";
-        return Ok((grpc::audit(&node, replay)?, compared));
+        return Ok((grpc::audit(&node, replay, records)?, compared));
     }
     let remote = tiles::Remote::new(&place, token, tls.as_ref())?;
     if args.hashes_only {
@@ -122,22 +119,23 @@ fn look(args: &LedgerArgs, replay: Replay<'_>) -> Looked {
         return Ok((report, "hash tiles alone"));
     }
     Ok((
-        tiles::audit(&remote, replay)?,
+        tiles::audit(&remote, replay, records)?,
         "chain, tree, rules, hash tiles",
     ))
 }
 
-fn look_into_folder(args: &LedgerArgs, replay: Replay<'_>) -> Looked {
+fn look_into_folder(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> Looked {
     let folder = Folder::open(&args.dir)?;
     let compared = "chain, tree, rules, stored tree and offsets";
-    Ok((audit(&folder, replay), compared))
+    Ok((audit(&folder, replay, records), compared))
 }
 
-fn audit(folder: &Folder, replay: Replay<'_>) -> LedgerReport {
+fn audit(folder: &Folder, replay: Replay<'_>, records: &mut Records) -> LedgerReport {
     let files = folder.entry_files.iter();
     let mut audit = Audit {
         folder,
         replay,
+        records,
         entries: Entries::of(files.map(|first| folder.path(&entry_file(*first)))),
         tree: Tree::default(),
         checkpoints: folder.checkpoints.iter().copied().peekable(),
@@ -156,6 +154,7 @@ fn audit(folder: &Folder, replay: Replay<'_>) -> LedgerReport {
 struct Audit<'a, I: Iterator<Item = u64>> {
     folder: &'a Folder,
     replay: Replay<'a>,
+    records: &'a mut Records,
     entries: Entries,
     tree: Tree,
     checkpoints: std::iter::Peekable<I>,
@@ -212,16 +211,10 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                     return Ok(());
                 }
                 Next::Entries(piece) => {
-                    let start = end;
-                    self.replay.prefetch(&piece.entries);
-                    for (entry, len) in piece.iter() {
-                        end += len;
-                        self.take(entry, first, end, &mut offsets);
-                        if self.replay.stopped().is_some() {
-                            return Ok(());
-                        }
+                    end = self.take_piece(piece, first, end, &mut offsets);
+                    if self.replay.stopped().is_some() {
+                        return Ok(());
                     }
-                    self.progress.advance(end - start);
                 }
             }
         }
@@ -236,6 +229,23 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         let file = entry_file(first);
         let problem = format!("it stands in {file}, which ends before it");
         self.stop("entry-out-of-order", problem, |finding| finding);
+    }
+
+    /// Takes the entries of a file that stand from byte `start` on, and returns where they end.
+    fn take_piece(&mut self, piece: Piece, first: u64, start: u64, offsets: &mut Derived) -> u64 {
+        let (size, mut end) = (self.replay.size(), start);
+        self.replay.prefetch(&piece.entries);
+        for (entry, len) in piece.iter() {
+            end += len;
+            self.take(entry, first, end, offsets);
+            if self.replay.stopped().is_some() {
+                break;
+            }
+        }
+        self.records
+            .take_each(size..self.replay.size(), piece.checked);
+        self.progress.advance(end - start);
+        end
     }
 
     /// Takes the next entry of a file, whose line ends there.

@@ -2,145 +2,216 @@
 //! schema was not changed, and its proof holds.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use candor_ledger::canonical::{Object, Value as Canonical};
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
-use candor_ledger::ids::Seq;
+use candor_ledger::entry::{Body, Entry, Op, Subject};
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::replay::{ReadEntry, RecordText};
 use candor_ledger::shown::shown;
-use candor_records::{Verdict, check, follows, schema_of};
+use candor_records::{Verdict, check_text, follows};
 use serde_json::{Value, json};
 
+use crate::args::Output;
 use crate::report::{Page, count};
 
 /// How many of each the text form lists; the JSON form has them all.
 const SHOWN_MAX: usize = 10;
 
 /// What was found in the records so far.
-#[derive(Default)]
 pub(crate) struct Records {
     fit: u64,
     not_checked: u64,
-    differ: Vec<(Seq, String)>,
-    /// What was erased: the entry that says so, and its digest, reason and approver in words.
-    erased: Vec<(Seq, String)>,
-    /// The steps in the life of each model, by tenant and subject.
-    lives: BTreeMap<(String, Subject), Vec<String>>,
+    differ: Listed,
+    erased: Listed,
+    /// The steps in the life of each model. Of a repeated step, only the last time matters.
+    lives: BTreeMap<Life, Vec<String>>,
 }
 
-impl Records {
-    /// Takes the next entry.
-    pub(crate) fn look(&mut self, entry: &Entry) {
+/// A tenant and its model.
+type Life = (String, Subject);
+
+/// What a record or an erasure shows by itself, in any order and on any thread.
+pub(crate) enum Checked {
+    Fits,
+    UnknownSchema,
+    Differs(String),
+    /// A step in the life of a model. It fits if it can follow those before it.
+    Step(Box<(Life, String)>),
+    /// Digest, reason and approver in words.
+    Erasure(String),
+}
+
+impl Checked {
+    pub(crate) fn of(entry: &Entry) -> Option<Self> {
         match &entry.body {
-            Body::RecordAdd(record) => self.look_at(entry, record),
+            Body::RecordAdd(_) => Some(Self::of_record(&RecordText::of(entry)?, || step(entry))),
             Body::Erase(erase) => {
                 let digest = TaggedDigest::sha3(erase.digest);
                 let (reason, approver) = (shown(&erase.reason), shown(&erase.approver));
                 let words = format!("{digest}, approved by {approver}, because: {reason}");
-                self.erased.push((entry.seq, words));
+                Some(Self::Erasure(words))
             }
-            _ => {}
+            _ => None,
         }
     }
 
-    fn look_at(&mut self, entry: &Entry, record: &RecordAdd) {
-        let problems = match check(&record.kind, &record.schema, &json_object(&record.record)) {
-            Verdict::NotChecked => {
-                self.not_checked += 1;
-                return;
-            }
-            Verdict::Fits => self.out_of_order(entry, record).into_iter().collect(),
-            Verdict::Differs(problems) => problems.iter().map(ToString::to_string).collect(),
-        };
-        let problems: Vec<String> = problems;
-        if problems.is_empty() {
-            self.fit += 1;
-        } else {
-            self.differ.push((entry.seq, problems.join("; ")));
+    /// Of the records and erasures among entries, by their index.
+    pub(crate) fn each(entries: &[ReadEntry]) -> Vec<(u64, Self)> {
+        let checked = |(index, read)| Some((index, Self::of_read(read)?));
+        (0..).zip(entries).filter_map(checked).collect()
+    }
+
+    /// As [`Checked::of`], mostly without building the entry.
+    fn of_read(read: &ReadEntry) -> Option<Self> {
+        match read.op()? {
+            Op::RecordAdd => Some(Self::of_record(&read.record()?, || step(&*read.entry()?))),
+            Op::ValueErase => Self::of(&*read.entry()?),
+            _ => None,
         }
     }
 
-    /// Why a step in the life of a model cannot follow those before it.
-    fn out_of_order(&mut self, entry: &Entry, record: &RecordAdd) -> Option<String> {
-        if record.schema != schema_of("model") {
-            return None;
+    fn of_record(record: &RecordText<'_>, step: impl FnOnce() -> Option<Self>) -> Self {
+        match check_text(record.kind, record.schema, &record.json) {
+            Verdict::Fits if record.kind == "model" => step().unwrap_or(Self::Fits),
+            Verdict::Fits => Self::Fits,
+            Verdict::NotChecked => Self::UnknownSchema,
+            Verdict::Differs(problems) => {
+                let problems: Vec<_> = problems.iter().map(ToString::to_string).collect();
+                Self::Differs(problems.join("; "))
+            }
         }
-        let step = record.record.get("event")?.as_str()?;
-        let life = (entry.tenant.clone(), entry.subject.clone());
-        let life = self.lives.entry(life).or_default();
-        let problem = follows(life.iter().map(String::as_str), step).err();
-        life.push(step.to_owned());
-        problem
+    }
+}
+
+fn step(entry: &Entry) -> Option<Checked> {
+    let Body::RecordAdd(body) = &entry.body else {
+        return None;
+    };
+    let event = body.record.get("event")?.as_str()?.to_owned();
+    let life = (entry.tenant.clone(), entry.subject.clone());
+    Some(Checked::Step(Box::new((life, event))))
+}
+
+impl Records {
+    /// Keeps no more than this form of output shows.
+    pub(crate) fn new(output: Output) -> Self {
+        Self {
+            fit: 0,
+            not_checked: 0,
+            differ: Listed::new(output),
+            erased: Listed::new(output),
+            lives: BTreeMap::new(),
+        }
+    }
+
+    /// Takes what the next entry shows.
+    pub(crate) fn take(&mut self, seq: Seq, checked: Checked) {
+        match checked {
+            Checked::Fits => self.fit += 1,
+            Checked::UnknownSchema => self.not_checked += 1,
+            Checked::Differs(problems) => self.differ.push(seq, problems),
+            Checked::Step(step) => self.take_step(seq, *step),
+            Checked::Erasure(words) => self.erased.push(seq, words),
+        }
+    }
+
+    /// Takes [`Checked::each`] of the entries from `replayed.start` on, as far as the replay came.
+    pub(crate) fn take_each(&mut self, replayed: Range<TreeSize>, each: Vec<(u64, Checked)>) {
+        for (index, checked) in each {
+            let seq = Seq(replayed.start.0 + index);
+            if replayed.end.covers(seq) {
+                self.take(seq, checked);
+            }
+        }
     }
 
     pub(crate) fn to_text(&self) -> String {
         let mut page = Page::default();
-        if self.fit + self.not_checked > 0 || !self.differ.is_empty() {
+        if self.fit + self.not_checked > 0 || self.differ.count > 0 {
             page.gap();
-            let differ = u64::try_from(self.differ.len()).unwrap_or(u64::MAX);
             let line = format!(
                 "{} by their schema, {} not; {} not checked, for want of the schema",
                 count(self.fit, "record"),
-                differ,
+                self.differ.count,
                 self.not_checked
             );
             page.line("records", line);
-            list(&mut page, "", &self.differ);
+            self.differ.write(&mut page, "");
         }
-        if !self.erased.is_empty() {
+        if self.erased.count > 0 {
             page.gap();
-            list(&mut page, "erased", &self.erased);
+            self.erased.write(&mut page, "erased");
         }
         page.text
     }
 
     pub(crate) fn to_json(&self) -> Value {
-        let list = |found: &[(Seq, String)], name: &str| {
-            let found = found.iter();
-            let found = found.map(|(seq, text)| json!({ "seq": seq.0, name: text }));
-            found.collect::<Vec<_>>()
-        };
         json!({
             "fit": self.fit,
             "not_checked": self.not_checked,
-            "differ": list(&self.differ, "problem"),
-            "erased": list(&self.erased, "what"),
+            "differ": self.differ.to_json("problem"),
+            "erased": self.erased.to_json("what"),
         })
     }
-}
 
-fn json_object(object: &Object) -> Value {
-    let members = object.iter();
-    Value::Object(
-        members
-            .map(|(key, value)| (key.to_owned(), json_of(value)))
-            .collect(),
-    )
-}
-
-fn json_of(value: &Canonical) -> Value {
-    match value {
-        Canonical::Null => Value::Null,
-        Canonical::Bool(truth) => (*truth).into(),
-        Canonical::Int(number) => (*number).into(),
-        Canonical::Str(text) => text.as_str().into(),
-        Canonical::Array(items) => items.iter().map(json_of).collect(),
-        Canonical::Object(object) => json_object(object),
+    fn take_step(&mut self, seq: Seq, (life, step): (Life, String)) {
+        let life = self.lives.entry(life).or_default();
+        match follows(life.iter().map(String::as_str), &step) {
+            Ok(()) => self.fit += 1,
+            Err(problem) => self.differ.push(seq, problem),
+        }
+        life.retain(|earlier| *earlier != step);
+        life.push(step);
     }
 }
 
-fn list(page: &mut Page, label: &str, found: &[(Seq, String)]) {
-    for (at, (seq, text)) in found.iter().take(SHOWN_MAX).enumerate() {
-        page.line(
-            if at == 0 { label } else { "" },
-            format_args!("entry {seq}: {text}"),
-        );
+/// Entries that the report names, each with what it says of them.
+struct Listed {
+    count: usize,
+    kept: Vec<(Seq, String)>,
+    kept_max: usize,
+}
+
+impl Listed {
+    fn new(output: Output) -> Self {
+        let kept_max = match output {
+            Output::Text => SHOWN_MAX,
+            Output::Json => usize::MAX,
+        };
+        Self {
+            count: 0,
+            kept: Vec::new(),
+            kept_max,
+        }
     }
-    if found.len() > SHOWN_MAX {
-        let more = found.len() - SHOWN_MAX;
-        page.line(
-            "",
-            format_args!("and {more} more: --output json lists them all"),
-        );
+
+    fn push(&mut self, seq: Seq, text: String) {
+        self.count += 1;
+        if self.count <= self.kept_max {
+            self.kept.push((seq, text));
+        }
+    }
+
+    fn write(&self, page: &mut Page, label: &str) {
+        for (at, (seq, text)) in self.kept.iter().enumerate() {
+            page.line(
+                if at == 0 { label } else { "" },
+                format_args!("entry {seq}: {text}"),
+            );
+        }
+        let more = self.count - self.kept.len();
+        if more > 0 {
+            page.line(
+                "",
+                format_args!("and {more} more: --output json lists them all"),
+            );
+        }
+    }
+
+    fn to_json(&self, name: &str) -> Value {
+        let kept = self.kept.iter();
+        kept.map(|(seq, text)| json!({ "seq": seq.0, name: text }))
+            .collect()
     }
 }

@@ -24,6 +24,7 @@ use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
 use crate::progress::Progress;
 use crate::read::{self, CouldNotRead};
+use crate::records::{Checked, Records};
 
 /// A question that brings no answer is asked again after so many pauses, each twice the one before.
 const TRIES: u32 = 6;
@@ -44,7 +45,11 @@ pub(crate) struct Remote {
 ///
 /// # Errors
 /// When it does not answer, or refuses; nothing is said about the ledger then.
-pub(crate) fn audit(remote: &Remote, replay: Replay<'_>) -> Result<LedgerReport, CouldNotRead> {
+pub(crate) fn audit(
+    remote: &Remote,
+    replay: Replay<'_>,
+    records: &mut Records,
+) -> Result<LedgerReport, CouldNotRead> {
     let (size, note) = remote.newest()?;
     let mut audit = Audit::new(remote, replay, size);
     audit.replay.excuse_unkept();
@@ -53,7 +58,7 @@ pub(crate) fn audit(remote: &Remote, replay: Replay<'_>) -> Result<LedgerReport,
             break;
         };
         let bundle = remote.need(&tile.to_string(), BUNDLE_LEN_MAX)?;
-        if !audit.take_bundle(tile, &bundle)? {
+        if !audit.take_bundle(tile, &bundle, records)? {
             break;
         }
     }
@@ -261,19 +266,29 @@ impl<'a> Audit<'a> {
     }
 
     /// Replays the entries of a bundle; `false` when the replay stopped.
-    fn take_bundle(&mut self, tile: TileId, bundle: &[u8]) -> Result<bool, CouldNotRead> {
+    fn take_bundle(
+        &mut self,
+        tile: TileId,
+        bundle: &[u8],
+        records: &mut Records,
+    ) -> Result<bool, CouldNotRead> {
         let entries = match bundle_entries(bundle, tile.width) {
             Ok(entries) => entries,
             Err(error) => return Err(self.remote.unusable(&tile.to_string(), &error)),
         };
-        for entry in ReadEntry::each(&entries) {
+        let (start, entries) = (self.replay.size(), ReadEntry::each(&entries));
+        for entry in &entries {
             let mut completed = Vec::new();
             let mut collect = |level, _, hash| completed.push((level, hash));
-            if !self.replay.push_read(&entry, &mut collect) {
-                return Ok(false);
+            if !self.replay.push_read(entry, &mut collect) {
+                break;
             }
             self.rows.take(completed);
             self.take_checkpoint()?;
+        }
+        records.take_each(start..self.replay.size(), Checked::each(&entries));
+        if self.replay.stopped().is_some() {
+            return Ok(false);
         }
         self.progress.advance(u64::from(tile.width));
         self.compare_tiles(0)?;

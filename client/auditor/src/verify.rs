@@ -8,7 +8,7 @@ use candor_ledger::verify::{Question, verify_evidence};
 use crate::Done;
 use crate::args::{Output, Requirement, VerifyArgs};
 use crate::read::{self, CouldNotRead};
-use crate::records::Records;
+use crate::records::{Checked, Records};
 use crate::report;
 use crate::trust::TrustSummary;
 
@@ -21,11 +21,13 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> Done {
     if args.require == Some(Requirement::Complete) {
         report = report.require_complete();
     }
-    let mut records = Records::default();
+    let mut records = Records::new(output);
     for shown in &evidence.entries {
         // One that cannot be read is among the findings.
-        if let Ok(entry) = Entry::parse(shown.line.as_bytes()) {
-            records.look(&entry);
+        if let Ok(entry) = Entry::parse(shown.line.as_bytes())
+            && let Some(checked) = Checked::of(&entry)
+        {
+            records.take(entry.seq, checked);
         }
     }
     read::print(&match output {

@@ -586,3 +586,32 @@ fn completions_know_the_commands_and_bash_reads_them() {
         assert!(read.status.success() && said.is_empty(), "{said}");
     }
 }
+
+#[test]
+fn records_are_held_against_their_schemas_as_far_as_the_ledger_holds() {
+    static SAMPLE: OnceLock<Sample> = OnceLock::new();
+    let desk = Desk::with(SAMPLE.get_or_init(|| Sample::of_records("desk")));
+    let seqs = |listed: &Value| -> Vec<u64> {
+        let listed = listed.as_array().unwrap().iter();
+        listed.map(|it| it["seq"].as_u64().unwrap()).collect()
+    };
+    let differ: Vec<_> = (20..300).step_by(20).chain([304]).collect();
+    let report = desk.ledger(&[]);
+    assert_eq!(report["exit_code"], 0, "{report:#}");
+    assert_eq!(seqs(&report["records"]["differ"]), differ);
+    assert_eq!(seqs(&report["records"]["erased"]), [305]);
+    let said = text(&desk.run(&["ledger", "node", "--trust", "policy"]));
+    for words in [
+        "286 records by their schema, 15 not; 1 not checked",
+        "entry 200: `model`: is missing",
+        "and 5 more",
+    ] {
+        assert!(said.contains(words), "{said}");
+    }
+
+    desk.change_lines(|lines| lines[24] = lines[24].replace("purpose", "comment"));
+    let report = desk.ledger(&[]);
+    assert_tampered(&report, "rule-broken", 280);
+    assert_eq!(seqs(&report["records"]["differ"]), differ[..13]);
+    assert_eq!(report["records"]["fit"], 264);
+}

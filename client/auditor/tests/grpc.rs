@@ -47,9 +47,13 @@ struct Shown {
 
 impl Shown {
     fn honest() -> Self {
-        let notes = shared().notes.iter();
+        Self::of(shared())
+    }
+
+    fn of(sample: &Sample) -> Self {
+        let notes = sample.notes.iter();
         Self {
-            lines: shared().lines.clone(),
+            lines: sample.lines.clone(),
             notes: notes
                 .map(|(size, note)| (*size, note.clone().into_bytes()))
                 .collect(),
@@ -319,4 +323,13 @@ fn no_flipped_bit_of_an_answer_is_accepted() {
         assert_ne!(status, 0, "{what}, byte {at}, bit {bit}: {report:#}");
         assert_ne!(report["outcome"], "proved");
     }
+}
+
+#[test]
+fn records_are_checked_over_grpc_as_in_the_folder() {
+    let sample = Sample::of_records("grpc");
+    let (desk, (url, _)) = (Desk::of(&sample), serve(Shown::of(&sample)));
+    let (_, online, _) = desk.audit(&url, &["--token-file", "token"]);
+    desk.assert_as_folder(&online);
+    assert_eq!(online["records"]["fit"], 286);
 }

@@ -259,3 +259,12 @@ fn whatever_a_server_changes_is_found_and_named() {
         assert_eq!(desk.audit(&serve(pages, 0), who).0, 3, "{path}");
     }
 }
+
+#[test]
+fn records_are_checked_over_tiles_as_in_the_folder() {
+    let sample = Sample::of_records("online");
+    let desk = Desk::of(&sample);
+    let (_, online, _) = desk.audit(&serve(honest(&sample), 0), READER);
+    desk.assert_as_folder(&online);
+    assert_eq!(online["records"]["fit"], 286);
+}

@@ -1,4 +1,4 @@
-//! The members around the body of a lookup or a write, read in one go.
+//! The members around the body of a lookup, a write or a record, read in one go.
 
 use std::sync::Arc;
 
@@ -16,13 +16,13 @@ const TIME_LEN: usize = 27;
 /// How many values [`Recent`] looks through.
 const RECENT: usize = 8;
 
-/// A client's entry about a fingerprint, without its body.
+/// A client's entry without its body.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Envelope<A = Arc<Asker>> {
+pub(crate) struct Envelope<S = Fingerprint, A = Arc<Asker>> {
     pub(crate) seq: Seq,
     pub(crate) prev: ChainHash,
     pub(crate) time: Micros,
-    pub(crate) fingerprint: Fingerprint,
+    pub(crate) subject: S,
     pub(crate) n: u64,
     pub(crate) subject_prev: Option<Seq>,
     pub(crate) asker: A,
@@ -41,13 +41,15 @@ pub(crate) struct Asker {
 #[derive(Debug)]
 pub(super) struct Recent<T>(Vec<Arc<T>>);
 
-impl<A> Envelope<A> {
-    /// Reads from the end of the body to the end of the line. `asker` is given the tenant.
+impl<S, A> Envelope<S, A> {
+    /// Reads from the end of the body to the end of the line. `subject` reads on from its opening
+    /// quotation mark, and `asker` is given the tenant.
     #[inline]
-    pub(super) fn read(
-        line: &mut Line<'_>,
+    pub(super) fn read<'a>(
+        line: &mut Line<'a>,
         op: Op,
         moments: &mut Moments,
+        subject: impl FnOnce(&mut Line<'a>) -> Option<S>,
         asker: impl FnOnce(&[u8]) -> Option<A>,
     ) -> Option<Self> {
         let n = line.after(b"},\"n\":")?.number()?;
@@ -56,13 +58,13 @@ impl<A> Envelope<A> {
             Op::CacheReadHit => line.after(b"\",\"op\":\"cache.read_hit\"")?,
             Op::CacheReadMiss => line.after(b"\",\"op\":\"cache.read_miss\"")?,
             Op::CacheWrite => line.after(b"\",\"op\":\"cache.write\"")?,
+            Op::RecordAdd => line.after(b"\",\"op\":\"record.add\"")?,
             _ => return None,
         };
         let prev = ChainHash(line.after(b",\"prev\":\"")?.digest()?);
         let request_id = line.after(b",\"request_id\":\"")?.request_id()?;
         let seq = Seq(line.after(b"\",\"seq\":")?.number()?);
-        let subject = line.after(b",\"subject\":\"fingerprint:")?;
-        let fingerprint = Fingerprint(subject.digest()?);
+        let subject = subject(line.after(b",\"subject\":\"")?)?;
         let subject_prev = match line.after(b",\"subject_prev\":")?.after(b"null") {
             Some(_) => None,
             None => Some(Seq(line.number()?)),
@@ -77,7 +79,7 @@ impl<A> Envelope<A> {
             seq,
             prev,
             time,
-            fingerprint,
+            subject,
             n,
             subject_prev,
             asker: asker(tenant)?,
@@ -85,14 +87,16 @@ impl<A> Envelope<A> {
             nonce,
         })
     }
+}
 
+impl<A> Envelope<Fingerprint, A> {
     pub(super) fn to_entry(&self, Asker { tenant, actor }: Asker, body: Body) -> Entry {
         Entry {
             seq: self.seq,
             prev: self.prev,
             time: self.time,
             tenant,
-            subject: Subject::Fingerprint(self.fingerprint),
+            subject: Subject::Fingerprint(self.subject),
             n: self.n,
             subject_prev: self.subject_prev,
             actor,
@@ -109,6 +113,26 @@ impl Asker {
             tenant: name(tenant)?,
             actor: name(actor)?,
         })
+    }
+
+    /// Appends a canonical request. The members of its `args`, and its subject, come in pieces.
+    pub(super) fn append_request(
+        &self,
+        args: &[&[u8]],
+        op: Op,
+        subject: &[&[u8]],
+        bytes: &mut Vec<u8>,
+    ) {
+        let mut append = |pieces: &[&[u8]]| {
+            for piece in pieces {
+                bytes.extend_from_slice(piece);
+            }
+        };
+        append(&[b"{\"actor\":\"", self.actor.as_bytes(), b"\",\"args\":{"]);
+        append(args);
+        append(&[b"},\"op\":\"", op.as_str().as_bytes(), b"\",\"subject\":\""]);
+        append(subject);
+        append(&[b"\",\"tenant\":\"", self.tenant.as_bytes(), b"\"}"]);
     }
 }
 

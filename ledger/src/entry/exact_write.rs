@@ -60,7 +60,8 @@ impl ExactWrites {
         let mut raw = RawBody::default();
         let own = raw.read(line.after(b",\"body\":{")?)?;
         let asker = |tenant: &[u8]| self.askers.read(tenant, actor);
-        let envelope = Envelope::read(line, Op::CacheWrite, &mut self.moments, asker)?;
+        let moments = &mut self.moments;
+        let envelope = Envelope::read(line, Op::CacheWrite, moments, Line::fingerprint, asker)?;
         let settings = self
             .settings
             .find_or_add(|known| raw.has(known), || raw.settings())?;
@@ -215,17 +216,11 @@ impl<'a> RawBody<'a> {
 
     /// The canonical request: its arguments are the body without `request` and `version`.
     fn append_request(&self, envelope: &Envelope, bytes: &mut Vec<u8>) {
-        bytes.extend(b"{\"actor\":\"");
-        bytes.extend(envelope.asker.actor.as_bytes());
-        bytes.extend(b"\",\"args\":{");
-        bytes.extend(self.before_request);
-        bytes.extend(self.after_request);
-        bytes.extend(b"},\"op\":\"cache.write\",\"subject\":\"fingerprint:sha3-256:");
         let mut digits = hex::Buffer::<32>::new();
-        bytes.extend(digits.format(&envelope.fingerprint.0).as_bytes());
-        bytes.extend(b"\",\"tenant\":\"");
-        bytes.extend(envelope.asker.tenant.as_bytes());
-        bytes.extend(b"\"}");
+        let digits = digits.format(&envelope.subject.0).as_bytes();
+        let subject = [b"fingerprint:sha3-256:", digits];
+        let (asker, args) = (&envelope.asker, [self.before_request, self.after_request]);
+        asker.append_request(&args, Op::CacheWrite, &subject, bytes);
     }
 }
 

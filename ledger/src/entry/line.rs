@@ -1,7 +1,7 @@
 //! A cursor for entries whose members are known in advance.
 
 use crate::format::canonical::{INT_MAX, plain_len};
-use crate::format::fingerprint::name_problem;
+use crate::format::fingerprint::{Fingerprint, name_problem};
 use crate::format::ids::RequestId;
 use crate::format::text::parse_hex;
 
@@ -55,6 +55,12 @@ impl<'a> Line<'a> {
         let digest = parse_hex(self.after(b"sha3-256:")?.part(64)?)?;
         self.after(b"\"")?;
         Some(digest)
+    }
+
+    /// A fingerprint as a subject, and the quotation mark after it.
+    #[inline(always)]
+    pub(super) fn fingerprint(&mut self) -> Option<Fingerprint> {
+        self.after(b"fingerprint:")?.digest().map(Fingerprint)
     }
 
     pub(super) fn request_id(&mut self) -> Option<RequestId> {

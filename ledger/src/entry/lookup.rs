@@ -8,13 +8,14 @@ use super::envelope::{Asker, Envelope, Recent};
 use super::line::Line;
 use super::{Body, ENTRY_LEN_USUAL, Entry, MissReason, Op, ReadHit, ReadMiss, Subject};
 use crate::format::canonical::{INT_MAX, plain_len};
+use crate::format::fingerprint::Fingerprint;
 use crate::format::ids::Seq;
 use crate::format::time::Moments;
 
 /// The entry of a hit, or of the miss of what was never set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lookup<A = Arc<Asker>> {
-    pub(crate) envelope: Envelope<A>,
+    pub(crate) envelope: Envelope<Fingerprint, A>,
     /// `None` for a miss.
     pub(crate) hit: Option<Hit>,
 }
@@ -166,7 +167,8 @@ fn read<A>(
         }),
     };
     let op = hit.map_or(Op::CacheReadMiss, |_| Op::CacheReadHit);
-    let envelope = Envelope::read(line, op, moments, |tenant| asker(tenant, actor))?;
+    let asker = |tenant: &[u8]| asker(tenant, actor);
+    let envelope = Envelope::read(line, op, moments, Line::fingerprint, asker)?;
     Some(Lookup { envelope, hit })
 }
 

@@ -31,6 +31,7 @@ mod lookup;
 mod nonce;
 mod op;
 mod record;
+mod record_line;
 mod refusal;
 mod subject;
 mod write;
@@ -62,6 +63,8 @@ pub(crate) use fields::text_problem;
 pub(crate) use log::{members_problem, origin_problem};
 pub(crate) use lookup::{Hit, Lookup, Lookups};
 pub(crate) use record::{contents_problem, record_problem};
+pub(crate) use record_line::{RecordLine, RecordLines};
+pub(crate) use subject::SubjectKey;
 pub(crate) use subject::escape;
 pub(crate) use write::{media_type_problem, number_problem};
 

@@ -2,6 +2,7 @@
 
 use core::fmt;
 
+use crate::format::digest::sha256_parts;
 use crate::format::fingerprint::{Fingerprint, name_problem};
 use crate::format::text::parse_hex;
 
@@ -38,6 +39,10 @@ pub struct Model {
 )]
 pub struct SubjectError(pub String);
 
+/// Stands for a subject in tables whose keys are fingerprints. Nobody finds two subjects with one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SubjectKey(pub(crate) Fingerprint);
+
 impl Subject {
     /// Reads the text form and nothing else.
     ///
@@ -55,10 +60,17 @@ impl Subject {
             Some(("model", pair)) => Model::parse(pair).map(Self::Model),
             _ => None,
         };
-        // Writing it again catches escapes that were not needed and those in lower case.
-        subject
-            .filter(|subject| subject.to_string() == text)
-            .ok_or_else(|| SubjectError(text.to_owned()))
+        subject.ok_or_else(|| SubjectError(text.to_owned()))
+    }
+
+    pub(crate) fn key(&self) -> SubjectKey {
+        SubjectKey::of_text(&self.to_string())
+    }
+}
+
+impl SubjectKey {
+    pub(super) fn of_text(subject: &str) -> Self {
+        Self(Fingerprint(sha256_parts(&[subject.as_bytes()])))
     }
 }
 
@@ -96,7 +108,13 @@ pub(crate) fn escape(part: &str) -> String {
 }
 
 fn parse_part(text: &str) -> Option<String> {
-    let part = text.replace("%2F", "/").replace("%25", "%");
+    let part = if text.bytes().any(|byte| matches!(byte, b'%' | b'/')) {
+        let part = text.replace("%2F", "/").replace("%25", "%");
+        // Writing it again catches escapes that are missing, not needed or in lower case.
+        (escape(&part) == text).then_some(part)?
+    } else {
+        text.to_owned()
+    };
     name_problem(&part).is_none().then_some(part)
 }
 

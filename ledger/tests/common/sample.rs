@@ -6,17 +6,18 @@
 
 use std::collections::BTreeMap;
 
+use candor_ledger::canonical;
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic, assemble_note};
 use candor_ledger::digest::{ChainHash, TaggedDigest, sha3_256, sha3_256_parts};
 use candor_ledger::entry::{
-    Attestation, Body, ClusterId, Entry, Genesis, LOG_ACTOR, LogKeys, Member, Nonce, Params,
-    ReadHit, Revocation, Seal, Subject, Told, Verdict, Write,
+    Attestation, Body, ClusterId, Entry, Erase, Genesis, LOG_ACTOR, LogKeys, Member, Nonce, Params,
+    ReadHit, RecordAdd, Revocation, RulesChange, Seal, Subject, Told, Verdict, Write,
 };
 use candor_ledger::evidence::{Evidence, EvidenceBuilder};
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields};
 use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
 use candor_ledger::policy::Policy;
-use candor_ledger::rules::{Operation, Request, Revoke, Set};
+use candor_ledger::rules::{AddRecord, EraseValue, Operation, RULES_V2, Request, Revoke, Set};
 use candor_ledger::signature::{AttestKey, CosignerKey, SigningKeys};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{MemoryNodes, inclusion_path, leaf_hash, root_at};
@@ -68,6 +69,36 @@ impl Sample {
         while sample.lines.len() < entries - 1 {
             sample.hit(write);
         }
+        sample.seal();
+        sample
+    }
+
+    /// Decisions up to entry 299, of which each twentieth lacks its model. Then a record of an unknown
+    /// kind, four steps in a model's life of which the last is out of order, and an erasure.
+    pub(crate) fn of_records(seed: &str) -> Self {
+        let mut sample = Self::new(seed);
+        let rules = Body::Rules(RulesChange { rules: RULES_V2 });
+        sample.push_by("operator", Subject::Ledger, rules);
+        for seq in 3..300 {
+            let member = if seq % 20 == 0 { "purpose" } else { "model" };
+            // The quotation mark takes an entry off an audit's fast path.
+            let subject = if seq % 3 == 0 {
+                "decision:\""
+            } else {
+                "decision:d"
+            };
+            sample.record(subject, "decision", (member, "m"));
+        }
+        sample.record("decision:d", "meeting", ("room", "7"));
+        for step in [
+            "training_started",
+            "training_completed",
+            "training_started",
+            "retired",
+        ] {
+            sample.record("model:m/1", "model", ("event", step));
+        }
+        sample.erase(Subject::Decision("d".to_owned()));
         sample.seal();
         sample
     }
@@ -266,6 +297,41 @@ impl Sample {
         };
         let subject = Subject::Fingerprint(fingerprint);
         self.push(TENANT, subject, Body::Revoke(revocation))
+    }
+
+    /// A record of one member.
+    fn record(&mut self, subject: &str, kind: &str, (key, value): (&str, &str)) {
+        let add = AddRecord {
+            subject: Subject::parse(subject).unwrap(),
+            kind: kind.to_owned(),
+            schema: format!("candor.{kind}/1"),
+            record: canonical::Object::from([(key, value.into())]),
+            content: BTreeMap::new(),
+        };
+        let body = RecordAdd {
+            request: digest(Operation::AddRecord(Box::new(add.clone()))),
+            kind: add.kind,
+            schema: add.schema,
+            record: add.record,
+            content: add.content,
+        };
+        self.push(TENANT, add.subject, Body::RecordAdd(Box::new(body)));
+    }
+
+    fn erase(&mut self, subject: Subject) {
+        let erase = EraseValue {
+            subject,
+            digest: [0; 32],
+            reason: "gdpr-17".to_owned(),
+            approver: "dpo".to_owned(),
+        };
+        let body = Erase {
+            request: digest(Operation::Erase(Box::new(erase.clone()))),
+            digest: erase.digest,
+            reason: erase.reason,
+            approver: erase.approver,
+        };
+        self.push(TENANT, erase.subject, Body::Erase(Box::new(body)));
     }
 
     /// An auditor's signed finding about a subject, as of the newest checkpoint.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::LazyLock;
 
+use jsonschema::json::JsonText;
 use jsonschema::{Registry, ValidationError, Validator};
 use serde_json::Value;
 
@@ -67,6 +68,11 @@ pub fn schema_of(kind: &str) -> String {
 
 /// Holds a record against the schema that it names.
 pub fn check(kind: &str, schema: &str, record: &Value) -> Verdict {
+    check_text(kind, schema, &record.to_string())
+}
+
+/// As [`check`], of a record's JSON text.
+pub fn check_text(kind: &str, schema: &str, record: &str) -> Verdict {
     let named = schema.strip_prefix("candor.");
     let named = named.and_then(|schema| schema.strip_suffix("/1"));
     let Some((named, check)) = named.and_then(|kind| CHECKS.by_kind.get_key_value(kind)) else {
@@ -76,6 +82,11 @@ pub fn check(kind: &str, schema: &str, record: &Value) -> Verdict {
         let problem = format!("must be `{named}`, for its schema is `{schema}`");
         return Verdict::Differs(vec![Problem::new("kind", problem)]);
     }
+    let document = match JsonText::parse(record.as_bytes()) {
+        Ok(document) => document,
+        Err(error) => return Verdict::Differs(vec![Problem::new("", error.to_string())]),
+    };
+    let record = document.root();
     // To find nothing is quicker than to list what was found.
     if check.is_valid(record) {
         return Verdict::Fits;
@@ -100,7 +111,7 @@ pub fn check(kind: &str, schema: &str, record: &Value) -> Verdict {
 }
 
 struct Checks {
-    by_kind: BTreeMap<&'static str, Validator>,
+    by_kind: BTreeMap<&'static str, Validator<JsonText>>,
     /// By address, to find what a failed part says about itself.
     texts: BTreeMap<String, Value>,
 }
@@ -117,7 +128,9 @@ impl Checks {
         let mut by_kind = BTreeMap::new();
         for (kind, text) in SCHEMAS {
             let schema = parse(text);
-            let options = jsonschema::options().with_registry(&registry).offline();
+            let options = jsonschema::options_for::<JsonText>()
+                .with_registry(&registry)
+                .offline();
             let check = options
                 .build(&schema)
                 .expect("invariant: each schema is one");

@@ -69,6 +69,7 @@ impl Desk {
             "checkpoints",
             "tests",
             "findings",
+            "records",
         ] {
             assert_eq!(online[key], folder[key], "{key}");
         }

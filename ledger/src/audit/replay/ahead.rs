@@ -3,9 +3,12 @@
 use std::borrow::Cow;
 use std::mem::MaybeUninit;
 
-use crate::entry::{Entry, EntryError, Envelope, ExactWrite, ExactWrites, Lookup, Lookups};
+use crate::entry::{
+    Body, Entry, EntryError, Envelope, ExactWrite, ExactWrites, Lookup, Lookups, Op, RecordLine,
+    RecordLines, SubjectKey,
+};
+use crate::format::canonical::Value;
 use crate::format::digest::{ChainHash, sha3_256_each};
-use crate::format::fingerprint::Fingerprint;
 use crate::format::ids::Seq;
 use crate::format::lanes::Messages;
 use crate::format::time::Micros;
@@ -15,6 +18,17 @@ use crate::rules::Digests;
 /// An entry that was read and hashed, and not yet held against those before it.
 #[derive(Debug)]
 pub struct ReadEntry(pub(super) Result<Read, EntryError>);
+
+/// What a check of its schema needs of a [`crate::entry::RecordAdd`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordText<'a> {
+    /// What kind of record it is.
+    pub kind: &'a str,
+    /// By which schema it was written.
+    pub schema: &'a str,
+    /// The record as canonical JSON.
+    pub json: Cow<'a, str>,
+}
 
 #[derive(Debug)]
 pub(super) struct Read {
@@ -29,6 +43,8 @@ pub(super) enum Said {
     Lookup(Lookup),
     /// Its fingerprint and its request digest are right.
     Write(Box<ExactWrite>),
+    /// Its request digest is right.
+    Record(Box<RecordLine>),
     Other(Box<(Entry, Digests)>),
 }
 
@@ -45,9 +61,53 @@ impl ReadEntry {
             let said = parser.parse(line, head);
             entries.push(Self(said.map(|said| Read { head, leaf, said })));
         }
-        parser.check_writes(&mut entries);
+        parser.check_digests(&mut entries);
         add_digests(&mut entries, lines);
         entries
+    }
+
+    /// The entry, if it is well-formed. Most are built anew by each call.
+    pub fn entry(&self) -> Option<Cow<'_, Entry>> {
+        self.0.as_ref().ok().map(Read::entry)
+    }
+
+    /// Its operation, if it is well-formed.
+    #[inline]
+    pub fn op(&self) -> Option<Op> {
+        Some(match &self.0.as_ref().ok()?.said {
+            Said::Lookup(Lookup { hit: None, .. }) => Op::CacheReadMiss,
+            Said::Lookup(_) => Op::CacheReadHit,
+            Said::Write(_) => Op::CacheWrite,
+            Said::Record(_) => Op::RecordAdd,
+            Said::Other(other) => other.0.op(),
+        })
+    }
+
+    /// The record of a `record.add`, at far less cost than [`ReadEntry::entry`].
+    pub fn record(&self) -> Option<RecordText<'_>> {
+        match &self.0.as_ref().ok()?.said {
+            Said::Record(line) => Some(RecordText {
+                kind: line.kind(),
+                schema: line.schema(),
+                json: line.record().into(),
+            }),
+            Said::Other(other) => RecordText::of(&other.0),
+            Said::Lookup(_) | Said::Write(_) => None,
+        }
+    }
+}
+
+impl<'a> RecordText<'a> {
+    /// The record of a `record.add`.
+    pub fn of(entry: &'a Entry) -> Option<Self> {
+        let Body::RecordAdd(body) = &entry.body else {
+            return None;
+        };
+        Some(Self {
+            kind: &body.kind,
+            schema: &body.schema,
+            json: Value::from(body.record.clone()).to_text().into(),
+        })
     }
 }
 
@@ -55,7 +115,8 @@ impl ReadEntry {
 struct Parser {
     lookups: Lookups,
     writes: ExactWrites,
-    /// Two for each [`Said::Write`].
+    records: RecordLines,
+    /// Two for each [`Said::Write`], one for each [`Said::Record`].
     preimages: Messages,
 }
 
@@ -64,6 +125,7 @@ impl Parser {
         Self {
             lookups: Lookups::default(),
             writes: ExactWrites::default(),
+            records: RecordLines::default(),
             preimages: Messages::with_capacity(lines.iter().map(|line| line.len()).sum()),
         }
     }
@@ -72,21 +134,27 @@ impl Parser {
         if let Some(lookup) = self.lookups.read(line) {
             return Ok(Said::Lookup(lookup));
         }
-        Ok(match self.writes.read(line, &mut self.preimages) {
-            Some(write) => Said::Write(Box::new(write)),
+        if let Some(write) = self.writes.read(line, &mut self.preimages) {
+            return Ok(Said::Write(Box::new(write)));
+        }
+        Ok(match self.records.read(line, &mut self.preimages) {
+            Some(record) => Said::Record(Box::new(record)),
             None => Said::other(Entry::parse(line)?, head),
         })
     }
 
-    /// Takes each write with a wrong fingerprint or request digest off the fast path.
-    fn check_writes(self, entries: &mut [ReadEntry]) {
+    /// Takes each entry with a wrong fingerprint or request digest off the fast path.
+    fn check_digests(self, entries: &mut [ReadEntry]) {
         let digests = self.preimages.into_digests();
-        let mut pairs = digests.as_chunks().0.iter();
+        let mut digests = digests.as_slice();
         for read in entries.iter_mut().flat_map(|entry| &mut entry.0) {
-            if let Said::Write(write) = &read.said
-                && pairs.next() != Some(&[write.envelope.fingerprint.0, write.own.request])
-            {
-                read.said = Said::other(write.to_entry(), read.head);
+            let stated: &[_] = match &read.said {
+                Said::Write(write) => &[write.envelope.subject.0, write.own.request],
+                Said::Record(record) => &[record.body.request],
+                Said::Lookup(_) | Said::Other(_) => continue,
+            };
+            if digests.split_off(..stated.len()) != Some(stated) {
+                read.said = Said::other(read.entry().into_owned(), read.head);
             }
         }
     }
@@ -115,24 +183,32 @@ impl Said {
 }
 
 impl Read {
-    /// The tenant and fingerprint of a lookup or a write.
-    pub(super) fn asked(&self) -> Option<(&str, &Fingerprint)> {
-        let Envelope {
-            asker, fingerprint, ..
-        } = match &self.said {
-            Said::Lookup(lookup) => &lookup.envelope,
-            Said::Write(write) => &write.envelope,
-            Said::Other(_) => return None,
-        };
-        Some((&asker.tenant, fingerprint))
+    /// The envelope of a lookup or a write on the fast path.
+    pub(super) fn of_result(&self) -> Option<&Envelope> {
+        match &self.said {
+            Said::Lookup(lookup) => Some(&lookup.envelope),
+            Said::Write(write) => Some(&write.envelope),
+            Said::Record(_) | Said::Other(_) => None,
+        }
+    }
+
+    /// The envelope of a record on the fast path.
+    pub(super) fn of_record(&self) -> Option<&Envelope<SubjectKey>> {
+        match &self.said {
+            Said::Record(record) => Some(&record.envelope),
+            _ => None,
+        }
     }
 
     /// Its position, the hash of the entry before and its time, as it says.
     pub(super) fn place(&self) -> (Seq, ChainHash, Micros) {
-        let of = |envelope: &Envelope| (envelope.seq, envelope.prev, envelope.time);
+        fn of<S>(envelope: &Envelope<S>) -> (Seq, ChainHash, Micros) {
+            (envelope.seq, envelope.prev, envelope.time)
+        }
         match &self.said {
             Said::Lookup(lookup) => of(&lookup.envelope),
             Said::Write(write) => of(&write.envelope),
+            Said::Record(record) => of(&record.envelope),
             Said::Other(other) => (other.0.seq, other.0.prev, other.0.time),
         }
     }
@@ -141,16 +217,17 @@ impl Read {
         match &self.said {
             Said::Lookup(lookup) => Cow::Owned(lookup.to_entry()),
             Said::Write(write) => Cow::Owned(write.to_entry()),
+            Said::Record(record) => Cow::Owned(record.to_entry()),
             Said::Other(other) => Cow::Borrowed(&other.0),
         }
     }
 
     pub(super) fn digests(&self) -> Digests {
         match &self.said {
-            Said::Lookup(_) => Digests::of_chain(self.head),
+            Said::Lookup(_) | Said::Record(_) => Digests::of_chain(self.head),
             Said::Write(write) => Digests {
                 head: self.head,
-                fingerprint: Some(write.envelope.fingerprint),
+                fingerprint: Some(write.envelope.subject),
                 request: Some(write.own.request),
             },
             Said::Other(other) => other.1,

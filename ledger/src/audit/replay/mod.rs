@@ -38,8 +38,8 @@ mod end;
 mod hashes;
 mod trust;
 
-pub use ahead::ReadEntry;
 use ahead::{Read, Said};
+pub use ahead::{ReadEntry, RecordText};
 pub use end::LedgerReport;
 use trust::Trust;
 
@@ -278,8 +278,10 @@ impl<'p> Replay<'p> {
     /// Loads the state that the next few hundred entries need into the processor's cache. It saves
     /// time where the state is large, and changes nothing.
     pub fn prefetch(&self, next: &[ReadEntry]) {
-        let asked = next.iter().filter_map(|read| read.0.as_ref().ok()?.asked());
-        self.state.prefetch(asked);
+        let next = || next.iter().flat_map(|read| &read.0);
+        let of_results = next().filter_map(Read::of_result);
+        let of_records = next().filter_map(Read::of_record);
+        self.state.prefetch(of_results, of_records);
     }
 
     /// As [`Replay::push_entry`], of an entry that was read ahead.
@@ -346,7 +348,7 @@ impl<'p> Replay<'p> {
         Ok(read)
     }
 
-    /// The fast path, for lookups and writes that the rules surely allow.
+    /// The fast path, for lookups, writes and records that the rules surely allow.
     fn take_fast(&mut self, read: &Read, seq: Seq, time: Micros) -> bool {
         let Some(log) = &mut self.log else {
             return false;
@@ -354,6 +356,7 @@ impl<'p> Replay<'p> {
         let taken = match &read.said {
             Said::Lookup(lookup) => self.state.take_lookup(log, lookup),
             Said::Write(write) => self.state.take_write(log, write),
+            Said::Record(record) => self.state.take_record(log, record),
             Said::Other(_) => false,
         };
         if taken {
@@ -385,6 +388,7 @@ impl<'p> Replay<'p> {
         let is_shown = match &read.said {
             Said::Lookup(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.lookups),
             Said::Write(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.writes),
+            Said::Record(_) => true,
             Said::Other(other) => {
                 self.note_entry(&other.0);
                 true

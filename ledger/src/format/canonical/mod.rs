@@ -19,7 +19,7 @@ mod members;
 mod parser;
 mod strict;
 
-pub(crate) use strict::{Part, RawMember, plain_len, raw_members};
+pub(crate) use strict::{Part, RawMember, object_len, plain_len, raw_members};
 
 pub(crate) use members::Members;
 

@@ -29,6 +29,13 @@ pub(super) fn read(bytes: &[u8]) -> Option<Part<'_>> {
     (reader.at == text.len()).then_some(part)
 }
 
+/// The length of the canonical object that a text begins with, if it has at most so many levels.
+pub(crate) fn object_len(text: &str, levels: usize) -> Option<usize> {
+    let mut reader = Reader { text, at: 0 };
+    let part = reader.part(DEPTH_MAX.saturating_sub(levels))?;
+    matches!(part, Part::Object(_)).then_some(reader.at)
+}
+
 /// A member as it stands in an object, and its key without quotation marks and with its escapes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RawMember<'a> {

@@ -42,7 +42,7 @@ impl Default for Active {
 impl Active {
     /// Takes a new result in. Most need no key in either order.
     pub(super) fn add(&mut self, write: &ExactWrite, deadline: Micros) {
-        let (asker, fingerprint) = (&write.envelope.asker, write.envelope.fingerprint);
+        let (asker, fingerprint) = (&write.envelope.asker, write.envelope.subject);
         if self.is_soon(deadline) {
             let key = Key::Deadline {
                 deadline,

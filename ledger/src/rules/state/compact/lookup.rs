@@ -5,24 +5,31 @@
 
 use super::CompactState;
 use super::packed::model_of_hit;
-use crate::entry::{Envelope, LOG_ACTOR, Lookup};
+use crate::entry::{Envelope, LOG_ACTOR, Lookup, SubjectKey};
 use crate::format::codec::{Reader, Writer};
 use crate::format::fingerprint::Fingerprint;
 use crate::format::ids::Seq;
 use crate::rules::state::LogState;
 
 impl CompactState {
-    /// Loads these tenants' results into the processor's cache.
-    pub(crate) fn prefetch<'a>(&self, asked: impl Iterator<Item = (&'a str, &'a Fingerprint)>) {
+    /// Loads what is held of these entries' subjects into the processor's cache.
+    pub(crate) fn prefetch<'a>(
+        &self,
+        of_results: impl Iterator<Item = &'a Envelope>,
+        of_records: impl Iterator<Item = &'a Envelope<SubjectKey>>,
+    ) {
         // Neighbours share the text of their tenant.
         let (mut last, mut number) = ("", None);
-        let named = |(tenant, fingerprint): (&'a str, _)| {
+        let mut named = |tenant: &'a str, key: &'a Fingerprint| {
             if !std::ptr::eq(tenant, last) {
                 (last, number) = (tenant, self.texts.number(tenant));
             }
-            Some((number?, fingerprint))
+            Some((number?, key))
         };
-        self.results.prefetch(asked.filter_map(named));
+        let results = of_results.filter_map(|it| named(&it.asker.tenant, &it.subject));
+        self.results.prefetch(results);
+        let lifecycles = of_records.filter_map(|it| named(&it.asker.tenant, &it.subject.0));
+        self.lifecycles.prefetch(lifecycles);
     }
 
     /// Takes in a lookup that stands at its place in the ledger, if the rules surely allow it there.
@@ -51,7 +58,7 @@ impl CompactState {
             }
         };
         let lifecycle = after.varint(envelope.n).varint(envelope.seq.0).written();
-        if let Some(before) = self.results.get_mut(tenant, &envelope.fingerprint) {
+        if let Some(before) = self.results.get_mut(tenant, &envelope.subject) {
             let Some(rest) = continued(before, envelope).filter(is_right) else {
                 return false;
             };
@@ -65,26 +72,24 @@ impl CompactState {
         } else if hit.is_some() || !is_first(envelope) {
             return false;
         }
-        let put = self
-            .results
-            .put(tenant, &envelope.fingerprint, after.written());
+        let put = self.results.put(tenant, &envelope.subject, after.written());
         put.is_ok()
     }
 }
 
 /// Whether it is a client's, and no earlier than the entry before.
-pub(super) fn may_follow(log: &LogState, envelope: &Envelope) -> bool {
+pub(super) fn may_follow<S>(log: &LogState, envelope: &Envelope<S>) -> bool {
     envelope.time >= log.time && envelope.asker.actor != LOG_ACTOR
 }
 
 /// Whether it begins a lifecycle.
-pub(super) fn is_first(envelope: &Envelope) -> bool {
+pub(super) fn is_first<S>(envelope: &Envelope<S>) -> bool {
     envelope.n == 1 && envelope.subject_prev.is_none()
 }
 
 /// What stands after the lifecycle of a packed result, if the entry continues that lifecycle.
 #[inline]
-pub(super) fn continued<'b>(before: &'b [u8], envelope: &Envelope) -> Option<&'b [u8]> {
+pub(super) fn continued<'b, S>(before: &'b [u8], envelope: &Envelope<S>) -> Option<&'b [u8]> {
     let mut reader = Reader::new("packed result", before);
     let (n, last) = (reader.varint().ok()?, Seq(reader.varint().ok()?));
     let is_next = envelope.n == n.saturating_add(1) && envelope.subject_prev == Some(last);

@@ -6,15 +6,15 @@ use super::{
     Counted, Edits, Key, Kind, Lifecycle, ModelSuperseded, Prefix, Record, ResultRecord, StateView,
     ViewError, next_in, read,
 };
-use crate::entry::{Model, Subject};
+use crate::entry::{Model, Subject, SubjectKey};
 use crate::format::codec::{Reader, Writer};
-use crate::format::digest::sha256_parts;
 use crate::format::fingerprint::Fingerprint;
 use crate::format::ids::Seq;
 
 mod active;
 mod lookup;
 mod packed;
+mod record;
 mod requests;
 mod table;
 mod write;
@@ -31,7 +31,7 @@ use table::{Full, Table};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CompactState {
     results: Table,
-    /// Of decisions and models, by [`name_of`].
+    /// Of decisions and models, by [`SubjectKey`].
     lifecycles: Table,
     requests: Requests,
     texts: Texts,
@@ -73,7 +73,8 @@ impl CompactState {
                     self.requests.change(key, record);
                 }
                 (Key::Subject { tenant, subject }, Some(Record::Lifecycle(lifecycle))) => {
-                    self.put_lifecycle(&tenant, &subject, lifecycle)?;
+                    let tenant = self.texts.number_for(&tenant);
+                    self.put_lifecycle(tenant, subject.key(), lifecycle)?;
                 }
                 (key, Some(record)) => self.put_other(&key, record),
                 (key, None) => {
@@ -119,16 +120,13 @@ impl CompactState {
 
     fn put_lifecycle(
         &mut self,
-        tenant: &str,
-        subject: &Subject,
+        tenant: u64,
+        subject: SubjectKey,
         lifecycle: Lifecycle,
     ) -> Result<(), ViewError> {
-        let tenant = self.texts.number_for(tenant);
         let mut bytes = Writer::with_capacity(16);
         bytes.varint(lifecycle.n).varint(lifecycle.last.0);
-        let put = self
-            .lifecycles
-            .put(tenant, &name_of(subject), bytes.written());
+        let put = self.lifecycles.put(tenant, &subject.0, bytes.written());
         put.map_err(full)
     }
 
@@ -136,7 +134,7 @@ impl CompactState {
         let Some(tenant) = self.texts.number(tenant) else {
             return Ok(None);
         };
-        let Some(bytes) = self.lifecycles.get(tenant, &name_of(subject)) else {
+        let Some(bytes) = self.lifecycles.get(tenant, &subject.key().0) else {
             return Ok(None);
         };
         let mut reader = Reader::new("lifecycle", bytes);
@@ -159,11 +157,6 @@ impl CompactState {
 
 fn full(_: Full) -> ViewError {
     ViewError("there are more subjects than can be held".to_owned())
-}
-
-/// What a decision or model is held by. Nobody finds two subjects with one name.
-fn name_of(subject: &Subject) -> Fingerprint {
-    Fingerprint(sha256_parts(&[subject.to_string().as_bytes()]))
 }
 
 impl StateView for CompactState {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::entry::Envelope;
+use crate::entry::{Envelope, Params};
 use crate::format::codec::{Malformed, Reader};
 use crate::format::ids::RequestId;
-use crate::rules::state::{DedupFloor, Key, Prefix, Record, RequestRecord};
+use crate::format::time::Micros;
+use crate::rules::state::{Answer, DedupFloor, Key, Prefix, Record, RequestRecord};
 
 /// By tenant.
 #[derive(Clone, Debug, Default)]
@@ -36,13 +37,13 @@ impl Requests {
         }
     }
 
-    /// Whether the entry's request was surely never seen.
-    pub(super) fn is_new(
-        &self,
-        Envelope {
-            asker, request_id, ..
-        }: &Envelope,
-    ) -> bool {
+    /// Whether the entry's request was surely never seen, and its id is not from the future.
+    pub(super) fn is_new<S>(&self, params: &Params, envelope: &Envelope<S>) -> bool {
+        let (asker, request_id) = (&envelope.asker, &envelope.request_id);
+        let sent = Micros::from_millis(request_id.unix_millis());
+        if sent > envelope.time.plus_millis(params.max_skew_ms) {
+            return false;
+        }
         self.0.get(&asker.tenant).is_none_or(|remembered| {
             let floor = remembered.floor.and_then(|floor| floor.floor);
             floor < Some(*request_id) && remembered.find(*request_id, &asker.actor).is_none()
@@ -50,7 +51,19 @@ impl Requests {
     }
 
     /// Remembers a new request, and forgets the smallest above the window, as the rules do.
-    pub(super) fn remember(&mut self, envelope: &Envelope, record: RequestRecord, window: u64) {
+    pub(super) fn remember<S>(
+        &mut self,
+        params: &Params,
+        envelope: &Envelope<S>,
+        digest: [u8; 32],
+        answer: Answer,
+    ) {
+        let record = RequestRecord {
+            digest,
+            seq: envelope.seq,
+            time: envelope.time,
+            answer,
+        };
         let Remembered { floor, known } = self.of(envelope.asker.tenant.clone());
         known.insert(
             (envelope.request_id, envelope.asker.actor.clone()),
@@ -58,7 +71,7 @@ impl Requests {
         );
         let floor = floor.get_or_insert_default();
         floor.count = floor.count.saturating_add(1);
-        for _ in (window..floor.count).take(DedupFloor::FORGET_MAX) {
+        for _ in (params.dedup_window..floor.count).take(DedupFloor::FORGET_MAX) {
             let smallest = known.pop_first().map(|((request_id, _), _)| request_id);
             floor.floor = floor.floor.max(smallest);
             floor.count -= 1;

@@ -8,8 +8,7 @@ use super::lookup::{continued, is_first, may_follow};
 use super::packed::pack_first;
 use crate::entry::{Envelope, ExactWrite, Params};
 use crate::format::codec::Writer;
-use crate::format::time::Micros;
-use crate::rules::state::{Answer, LogState, RequestRecord};
+use crate::rules::state::{Answer, LogState};
 
 impl CompactState {
     /// Takes in a write that stands at its place in the ledger, if the rules surely allow it there.
@@ -26,7 +25,7 @@ impl CompactState {
             && self.was_never_set(tenant, envelope)
             && !self.superseded.contains(&model)
             && !self.erased.contains(&write.own.output_hash)
-            && self.requests.is_new(envelope);
+            && self.requests.is_new(&log.params, envelope);
         if !is_allowed {
             return false;
         }
@@ -35,7 +34,7 @@ impl CompactState {
         self.room = packed.finish();
         if self
             .results
-            .put(tenant, &envelope.fingerprint, &self.room)
+            .put(tenant, &envelope.subject, &self.room)
             .is_err()
         {
             return false;
@@ -43,40 +42,25 @@ impl CompactState {
         let deadline = envelope.time.plus_millis(write.own.ttl_ms);
         self.active.add(write, deadline);
         self.shorten_deadlines();
-        let record = request_record(write, deadline);
+        let answer = Answer::Written {
+            version: write.own.version,
+            renewed: false,
+            deadline,
+        };
         self.requests
-            .remember(envelope, record, log.params.dedup_window);
+            .remember(&log.params, envelope, write.own.request, answer);
         true
     }
 
     /// Whether the entry comes next in the lifecycle of a fingerprint that has had no result.
     fn was_never_set(&self, tenant: u64, envelope: &Envelope) -> bool {
-        match self.results.get(tenant, &envelope.fingerprint) {
+        match self.results.get(tenant, &envelope.subject) {
             Some(before) => continued(before, envelope).is_some_and(<[u8]>::is_empty),
             None => is_first(envelope),
         }
     }
 }
 
-fn is_within(params: &Params, ExactWrite { envelope, own, .. }: &ExactWrite) -> bool {
-    let asked = Micros::from_millis(envelope.request_id.unix_millis());
-    own.output_len <= params.value_len_max
-        && (1..=params.ttl_ms_max).contains(&own.ttl_ms)
-        && asked <= envelope.time.plus_millis(params.max_skew_ms)
-}
-
-fn request_record(
-    ExactWrite { envelope, own, .. }: &ExactWrite,
-    deadline: Micros,
-) -> RequestRecord {
-    RequestRecord {
-        digest: own.request,
-        seq: envelope.seq,
-        time: envelope.time,
-        answer: Answer::Written {
-            version: own.version,
-            renewed: false,
-            deadline,
-        },
-    }
+fn is_within(params: &Params, ExactWrite { own, .. }: &ExactWrite) -> bool {
+    own.output_len <= params.value_len_max && (1..=params.ttl_ms_max).contains(&own.ttl_ms)
 }

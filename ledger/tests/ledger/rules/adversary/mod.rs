@@ -19,6 +19,7 @@ use crate::rules::support::{
 mod first_writes;
 mod log;
 mod place;
+mod records;
 mod refusals;
 mod results;
 mod rewritten;

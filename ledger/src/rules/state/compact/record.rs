@@ -1,0 +1,41 @@
+//! A record about a decision or a model, checked and counted in one go.
+//!
+//! Errors are unknown here. What is not taken is held against the rules one by one, which tells what is
+//! wrong.
+
+use super::CompactState;
+use super::lookup::{continued, is_first, may_follow};
+use crate::entry::{Op, RecordLine};
+use crate::rules::state::{Answer, Lifecycle, LogState};
+
+impl CompactState {
+    /// Takes in a record that stands at its place in the ledger, if the rules surely allow it there.
+    /// The caller has checked its request digest.
+    pub(crate) fn take_record(&mut self, log: &LogState, record: &RecordLine) -> bool {
+        let RecordLine { envelope, body, .. } = record;
+        let tenant = self.texts.number_for(&envelope.asker.tenant);
+        let is_next = match self.lifecycles.get(tenant, &envelope.subject.0) {
+            Some(before) => continued(before, envelope).is_some(),
+            None => is_first(envelope),
+        };
+        let is_allowed = is_next
+            && may_follow(log, envelope)
+            && Op::RecordAdd.rules() <= log.rules
+            && body.longest_content <= log.params.value_len_max
+            && self.requests.is_new(&log.params, envelope);
+        let lifecycle = Lifecycle {
+            n: envelope.n,
+            last: envelope.seq,
+        };
+        if !is_allowed
+            || self
+                .put_lifecycle(tenant, envelope.subject, lifecycle)
+                .is_err()
+        {
+            return false;
+        }
+        self.requests
+            .remember(&log.params, envelope, body.request, Answer::Recorded);
+        true
+    }
+}
