@@ -234,7 +234,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
     /// Takes the entries of a file that stand from byte `start` on, and returns where they end.
     fn take_piece(&mut self, piece: Piece, first: u64, start: u64, offsets: &mut Derived) -> u64 {
         let (size, mut end) = (self.replay.size(), start);
-        self.replay.prefetch(&piece.entries);
+        self.replay.foresee(&piece.entries);
         for (entry, len) in piece.iter() {
             end += len;
             self.take(entry, first, end, offsets);

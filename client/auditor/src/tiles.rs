@@ -277,6 +277,7 @@ impl<'a> Audit<'a> {
             Err(error) => return Err(self.remote.unusable(&tile.to_string(), &error)),
         };
         let (start, entries) = (self.replay.size(), ReadEntry::each(&entries));
+        self.replay.foresee(&entries);
         for entry in &entries {
             let mut completed = Vec::new();
             let mut collect = |level, _, hash| completed.push((level, hash));

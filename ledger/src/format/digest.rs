@@ -31,18 +31,6 @@ pub fn sha256_parts(parts: &[&[u8]]) -> [u8; 32] {
     hasher.finalize().into()
 }
 
-/// The state of SHA-256 before any block: FIPS 180-4, section 5.3.3.
-pub(crate) const SHA256_START: [u32; 8] = [
-    0x6a09_e667,
-    0xbb67_ae85,
-    0x3c6e_f372,
-    0xa54f_f53a,
-    0x510e_527f,
-    0x9b05_688c,
-    0x1f83_d9ab,
-    0x5be0_cd19,
-];
-
 /// Head of the hash chain: SHA3-256 of the last entry's bytes, zero for an empty ledger.
 ///
 /// Text form: `sha3-256:<64 lower-case hex>`.

@@ -91,7 +91,7 @@ impl Replay<'_> {
             outcome: Outcome::of(&self.findings),
             origin: log.as_ref().map(|log| log.origin.clone()),
             size: self.size(),
-            root: self.frontier.root(),
+            root: self.tree.frontier().root(),
             head: self.head,
             time: log.map(|log| log.time),
             checkpoints: self.checkpoints,

@@ -24,7 +24,7 @@ impl Replay<'_> {
 
     /// Takes the next leaf's hash, and reports every node of the tree that it completes.
     pub fn push_hash(&mut self, leaf: NodeHash, completed: &mut impl FnMut(u8, u64, NodeHash)) {
-        self.frontier.push_with(leaf, completed);
+        self.tree.push_with(leaf, completed);
         self.check_known_roots();
     }
 
@@ -34,7 +34,7 @@ impl Replay<'_> {
     pub fn finish_hashes(mut self) -> LedgerReport {
         self.check_rollback();
         self.check_age();
-        let (size, root) = (self.size(), self.frontier.root());
+        let (size, root) = (self.size(), self.tree.frontier().root());
         let signed = self.newest.as_ref().map(|(checkpoint, _)| checkpoint);
         let agrees = signed.is_some_and(|signed| signed.size == size && signed.root == root);
         if let Some(signed) = signed.filter(|_| !agrees) {

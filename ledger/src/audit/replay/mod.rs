@@ -24,7 +24,7 @@ use crate::entry::{Body, Entry, Genesis, Member, Params};
 use crate::format::digest::ChainHash;
 use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::Micros;
-use crate::merkle::tree::{Frontier, NodeHash};
+use crate::merkle::tree::{Foreseeing, NodeHash};
 use crate::rules::{
     Beside, CompactState, Digests, EvolveError, LogState, evolve_beside, evolve_first,
 };
@@ -51,7 +51,7 @@ pub struct Replay<'p> {
     /// The log as its entries have it, once there is a genesis.
     log: Option<LogState>,
     state: CompactState,
-    frontier: Frontier,
+    tree: Foreseeing,
     head: ChainHash,
     /// Roots that the auditor knows already, by ascending size, until they were met.
     known: VecDeque<KnownRoot>,
@@ -129,7 +129,7 @@ impl<'p> Replay<'p> {
             trust: Trust::new(policy),
             log: None,
             state: CompactState::default(),
-            frontier: Frontier::new(),
+            tree: Foreseeing::default(),
             head: ChainHash::EMPTY,
             known: VecDeque::new(),
             known_newest: None,
@@ -209,7 +209,7 @@ impl<'p> Replay<'p> {
 
     /// The entries taken so far.
     pub fn size(&self) -> TreeSize {
-        self.frontier.size()
+        self.tree.frontier().size()
     }
 
     /// Whether the last entry was a seal, so that a checkpoint may stand here.
@@ -259,7 +259,7 @@ impl<'p> Replay<'p> {
 
     /// Stops the audit here: what follows could not be read.
     pub fn stop(&mut self) {
-        self.stopped.get_or_insert(Seq(self.frontier.size().0));
+        self.stopped.get_or_insert(Seq(self.size().0));
     }
 
     /// Takes the next entry, without LF, and reports every node of the tree that it completes.
@@ -273,6 +273,14 @@ impl<'p> Replay<'p> {
         let mut read = ReadEntry::each(&[line]);
         read.pop()
             .is_some_and(|read| self.push_read(&read, completed))
+    }
+
+    /// Makes the next few hundred entries quicker to take: hashes their part of the tree at once,
+    /// and calls [`Replay::prefetch`]. If other entries come instead, no verdict changes.
+    pub fn foresee(&mut self, next: &[ReadEntry]) {
+        let leaves = next.iter().flat_map(|read| &read.0).map(|read| read.leaf);
+        self.tree.foresee(leaves.collect());
+        self.prefetch(next);
     }
 
     /// Loads the state that the next few hundred entries need into the processor's cache. It saves
@@ -295,7 +303,7 @@ impl<'p> Replay<'p> {
         }
         match self.follow(read) {
             Ok(read) => {
-                self.frontier.push_with(read.leaf, completed);
+                self.tree.push_with(read.leaf, completed);
                 self.head = read.head;
                 self.note(read);
                 true
@@ -494,7 +502,7 @@ impl<'p> Replay<'p> {
                 .push(finding.but(format_args!("a seal at {size}"), checkpoint.size));
             return false;
         };
-        let root = self.frontier.root();
+        let root = self.tree.frontier().root();
         let lines = [
             ("root", root.to_string(), checkpoint.root.to_string()),
             ("chain", self.head.to_string(), checkpoint.chain.to_string()),
@@ -603,7 +611,7 @@ impl<'p> Replay<'p> {
             let Some(known) = self.known.pop_front() else {
                 return;
             };
-            let root = self.frontier.root();
+            let root = self.tree.frontier().root();
             self.compared = true;
             if known.root != root {
                 let problem = format!(

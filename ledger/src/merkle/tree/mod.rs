@@ -20,10 +20,12 @@ use core::fmt;
 use crate::format::ids::TreeSize;
 use crate::format::text::base64;
 
+mod ahead;
 mod hash;
 mod path;
 mod verify;
 
+pub(crate) use ahead::Foreseeing;
 pub use hash::{empty_root, leaf_hash, leaf_hashes, node_hash};
 pub use path::{PathError, consistency_path, inclusion_path, root_at};
 pub use verify::{ProofError, verify_consistency, verify_inclusion};
@@ -116,22 +118,31 @@ impl Frontier {
     /// The reports of one level come in the order of its indices, so that each level can be kept
     /// as an append-only list.
     pub fn push_with(&mut self, leaf: NodeHash, report: &mut impl FnMut(u8, u64, NodeHash)) {
-        let (mut level, mut index, mut hash) = (0, self.size, leaf);
-        report(level, index, hash);
-        // An odd index is the right child of a node that is complete now.
-        while index & 1 == 1 {
-            let left = self
-                .nodes
-                .pop()
-                .expect("invariant: the frontier has a node for each bit of the size");
-            (level, index, hash) = (level + 1, index >> 1, node_hash(&left, &hash));
-            report(level, index, hash);
+        self.climb(leaf, node_hash, report);
+    }
+
+    /// Appends entries by their leaf hashes, in less time than one by one.
+    ///
+    /// Returns the nodes that became complete, level by level from the leaves upwards: the index
+    /// of the first, and their hashes.
+    pub fn extend(&mut self, leaves: Vec<NodeHash>) -> Vec<(u64, Vec<NodeHash>)> {
+        let count = u64::try_from(leaves.len()).ok();
+        let size = count.and_then(|count| self.size.checked_add(count));
+        let size = size.expect("invariant: a frontier starts at 2^53 at most");
+        let (mut first, mut nodes) = (std::mem::replace(&mut self.size, size), leaves);
+        let (mut levels, mut edge) = (Vec::new(), Vec::new());
+        while let Some(last) = nodes.last() {
+            // An odd index is the right child of a node that is complete now.
+            let left = (first & 1 == 1).then(|| self.nodes.pop()).flatten();
+            let parents = hash::parents(left.into_iter().chain(nodes.iter().copied()));
+            if size >> levels.len() & 1 == 1 {
+                edge.push(*last);
+            }
+            levels.push((first, nodes));
+            (first, nodes) = (first >> 1, parents);
         }
-        self.nodes.push(hash);
-        self.size = self
-            .size
-            .checked_add(1)
-            .expect("invariant: a frontier starts at 2^53 at most and grows by one");
+        self.nodes.extend(edge.iter().rev());
+        levels
     }
 
     /// The root of the tree.
@@ -140,6 +151,31 @@ impl Frontier {
         from_the_right
             .reduce(|right, left| node_hash(&left, &right))
             .unwrap_or_else(empty_root)
+    }
+
+    /// As [`Frontier::push_with`]. `parent` gives each node above the leaf, of its children.
+    fn climb(
+        &mut self,
+        leaf: NodeHash,
+        mut parent: impl FnMut(&NodeHash, &NodeHash) -> NodeHash,
+        report: &mut impl FnMut(u8, u64, NodeHash),
+    ) {
+        let (mut level, mut index, mut hash) = (0, self.size, leaf);
+        report(level, index, hash);
+        // An odd index is the right child of a node that is complete now.
+        while index & 1 == 1 {
+            let left = self
+                .nodes
+                .pop()
+                .expect("invariant: the frontier has a node for each bit of the size");
+            (level, index, hash) = (level + 1, index >> 1, parent(&left, &hash));
+            report(level, index, hash);
+        }
+        self.nodes.push(hash);
+        self.size = self
+            .size
+            .checked_add(1)
+            .expect("invariant: a frontier starts at 2^53 at most and grows by one");
     }
 }
 

@@ -409,3 +409,45 @@ fn agrees_with_an_independent_implementation() {
 fn bytes(path: &[NodeHash]) -> Vec<u8> {
     path.iter().flat_map(|hash| hash.0).collect()
 }
+
+#[test]
+fn leaves_appended_at_once_complete_the_nodes_that_they_complete_one_by_one() {
+    let leaves: Vec<_> = (0..70).map(|index| leaf_hash(&entry(index))).collect();
+    for (start, end) in (0..=70).flat_map(|end| (0..=end).map(move |start| (start, end))) {
+        let mut single = Frontier::new();
+        leaves[..start].iter().for_each(|leaf| single.push(*leaf));
+        let (mut at_once, mut levels) = (single.clone(), BTreeMap::new());
+        for leaf in &leaves[start..end] {
+            single.push_with(*leaf, &mut |level, index, hash| {
+                let (_, nodes) = levels.entry(level).or_insert((index, Vec::new()));
+                nodes.push(hash);
+            });
+        }
+        let levels: Vec<_> = levels.into_values().collect();
+        assert_eq!(at_once.extend(leaves[start..end].to_vec()), levels);
+        assert_eq!(at_once, single);
+    }
+}
+
+#[test]
+fn a_tree_is_that_of_the_leaves_that_came_whichever_were_foreseen() {
+    let leaves: Vec<_> = (0..40).map(|index| leaf_hash(&entry(index))).collect();
+    let expected = tree_of(40);
+    // Beyond the twentieth, none is wrong.
+    for (start, wrong) in (0..12).flat_map(|start| (0..=20).map(move |wrong| (start, wrong))) {
+        let mut foreseen = leaves[start..start + 20].to_vec();
+        if let Some(leaf) = foreseen.get_mut(wrong) {
+            *leaf = empty_root();
+        }
+        let mut tree = Foreseeing::default();
+        for (at, leaf) in leaves.iter().enumerate() {
+            if at == start {
+                tree.foresee(foreseen.clone());
+            }
+            tree.push_with(*leaf, &mut |level, index, hash| {
+                assert_eq!(Ok(hash), expected.node(level, index));
+            });
+        }
+        assert_eq!(tree.frontier().root(), expected.root());
+    }
+}

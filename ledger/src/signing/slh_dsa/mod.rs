@@ -1,16 +1,17 @@
 //! Secret keys of SLH-DSA-SHA2-128f (FIPS 205).
 //!
-//! The library that verifies can sign as well, but groups of writes wait for the signature, and there
-//! it takes twice as long. So signing is done here, and the library checks every signature before
-//! anyone sees it.
+//! The library can sign as well, but groups of writes wait for the signature, and there it takes at
+//! least twice as long. So signing is done here. Every signature is checked before anyone sees it.
 
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use sha2::Sha256;
 use zeroize::Zeroizing;
 
 use super::Signer;
-use hashes::{Hashes, Node, randomizer};
-use trees::{Choice, LAYERS, Tree, forest, forest_signature};
+use crate::trust::signature::slh_dsa::choice::{Choice, LAYERS};
+use crate::trust::signature::slh_dsa::hashes::{Hashes, Node};
+use trees::{Tree, forest, forest_signature};
 
-mod hashes;
 mod trees;
 
 /// Bytes that make a key: SK.seed, SK.prf and PK.seed, 16 each.
@@ -79,6 +80,14 @@ impl Signer for Secret {
         }
         Some(signature)
     }
+}
+
+/// `PRF_msg`.
+fn randomizer(prf: &Node, hedge: &Node, message: &[u8]) -> Node {
+    let hmac = Hmac::<Sha256>::new_from_slice(prf).expect("invariant: any length will do");
+    let bytes = hmac.chain_update(hedge).chain_update(message).finalize();
+    let bytes = bytes.into_bytes();
+    bytes.first_chunk().copied().expect("invariant: 32 bytes")
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use ::ml_dsa::{MlDsa44, MlDsa65};
 
 mod ed25519;
 mod ml_dsa;
-mod slh_dsa;
+pub(crate) mod slh_dsa;
 
 /// A signature algorithm with its parameter set; each stands for one hardness family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

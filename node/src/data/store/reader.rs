@@ -9,7 +9,7 @@ use candor_ledger::entry::{Body, Entry, MemberChange};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{
-    Frontier, NodeHash, Nodes, PathError, consistency_path, inclusion_path, leaf_hash, root_at,
+    Frontier, NodeHash, Nodes, PathError, consistency_path, inclusion_path, leaf_hashes, root_at,
 };
 use tokio::sync::watch;
 
@@ -334,8 +334,7 @@ impl<D: Disk> LedgerFiles<D> {
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         let entries = self.unchecked_run(from, until, bytes_max)?;
         let leaves = self.leaves(from, entries.len())?;
-        for ((seq, entry), stored) in (from..).zip(&entries).zip(leaves) {
-            let leaf = leaf_hash(entry);
+        for ((seq, leaf), stored) in (from..).zip(leaf_hashes(&entries)).zip(leaves) {
             if leaf != stored {
                 return Err(self.blame_entry(seq, &leaf, &stored));
             }

@@ -112,13 +112,9 @@ impl<D: Disk> TreeWriter<D> {
         dirty: &Dirty<D>,
         entries: &[B],
     ) -> Result<Grown, StoreError> {
-        let mut grown = Grown::new();
-        for leaf in leaf_hashes(entries) {
-            self.frontier.push_with(leaf, &mut |level, index, hash| {
-                let (_, nodes) = grown.entry(level).or_insert_with(|| (index, Vec::new()));
-                nodes.push(hash);
-            });
-        }
+        let grown: Grown = (0..)
+            .zip(self.frontier.extend(leaf_hashes(entries)))
+            .collect();
         for (level, (first, nodes)) in &grown {
             self.append_level(dirty, *level, *first, nodes)?;
         }

@@ -1,12 +1,23 @@
 //! SLH-DSA-SHA2-128f (FIPS 205), pure mode.
+//!
+//! The library verifies. Only on processors without SHA instructions, where it takes several times
+//! as long, [`lanes`] does.
 
 use std::sync::Arc;
 
 use ::slh_dsa::{Sha2_128f, Signature, VerifyingKey};
 
 use super::Verifier;
+use crate::format::lanes::sha256;
+
+pub(crate) mod choice;
+pub(crate) mod hashes;
+mod lanes;
 
 pub(super) fn decode(bytes: &[u8]) -> Option<Arc<dyn Verifier>> {
+    if sha256::has_wide_lanes() {
+        return Some(Arc::new(lanes::Key::decode(bytes)?));
+    }
     Some(Arc::new(VerifyingKey::<Sha2_128f>::try_from(bytes).ok()?))
 }
 
