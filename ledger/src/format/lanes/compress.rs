@@ -8,12 +8,14 @@
 
 use archmage::autoversion;
 
-/// States and the blocks that they take in next: by word, then by lane.
+/// States, and the blocks that they take in next.
 #[repr(align(64))]
 pub(super) struct Words {
+    /// By word, then by lane.
     states: [[u32; Words::LANES]; 8],
-    /// As little-endian words: one instruction turns those of all lanes.
-    blocks: [[u32; Words::LANES]; 16],
+    blocks: [[u8; 64]; Words::LANES],
+    /// The blocks by word, then by lane; and room to bring them into that order.
+    turned: [[u32; 16 * Words::LANES]; 2],
 }
 
 impl Words {
@@ -31,15 +33,15 @@ impl Words {
     pub(super) fn new(state: [u32; 8]) -> Self {
         Self {
             states: state.map(|word| [word; Self::LANES]),
-            blocks: Default::default(),
+            blocks: [[0; 64]; _],
+            turned: [[0; _]; _],
         }
     }
 
+    /// What a lane takes in next.
     #[inline]
-    pub(super) fn load(&mut self, lane: usize, block: &[u8; 64]) {
-        for (words, word) in self.blocks.iter_mut().zip(block.as_chunks().0) {
-            words[lane] = u32::from_le_bytes(*word);
-        }
+    pub(super) fn block(&mut self, lane: usize) -> &mut [u8; 64] {
+        &mut self.blocks[lane]
     }
 
     /// Takes the state of a lane out, and leaves another there.
@@ -58,13 +60,14 @@ impl Words {
 
 #[autoversion(v4, v3, scalar)]
 fn compress(words: &mut Words) {
+    turn(words);
     for lane in 0..Words::LANES {
         let (mut state, mut schedule) = ([0; 8], [0; 16]);
         unrolled!(at in [0 1 2 3 4 5 6 7] { state[at] = words.states[at][lane] });
         unrolled!(first in [0 16 32 48] {
             unrolled!(at in [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15] {
                 schedule[at] = match first {
-                    0 => words.blocks[at][lane].swap_bytes(),
+                    0 => words.turned[0][at * Words::LANES + lane],
                     _ => next_word(&schedule, at),
                 };
                 state = round(state, schedule[at].wrapping_add(ROUND_CONSTANTS[first + at]));
@@ -73,6 +76,36 @@ fn compress(words: &mut Words) {
         unrolled!(at in [0 1 2 3 4 5 6 7] {
             words.states[at][lane] = words.states[at][lane].wrapping_add(state[at]);
         });
+    }
+}
+
+/// Transposes the blocks. Four perfect shuffles do that to 16 times 16 words, in vector registers.
+#[inline(always)]
+fn turn(words: &mut Words) {
+    let [turned, room] = &mut words.turned;
+    for (to, word) in turned
+        .iter_mut()
+        .zip(words.blocks.as_flattened().as_chunks().0)
+    {
+        *to = u32::from_be_bytes(*word);
+    }
+    for _ in 0..2 {
+        shuffle(turned, room);
+        shuffle(room, turned);
+    }
+}
+
+/// Takes words from the first and the second half in turn.
+#[inline(always)]
+fn shuffle(from: &[u32], to: &mut [u32]) {
+    let (first, second) = from.split_at(from.len() / 2);
+    for (pair, (one, other)) in to
+        .as_chunks_mut()
+        .0
+        .iter_mut()
+        .zip(first.iter().zip(second))
+    {
+        *pair = [*one, *other];
     }
 }
 
@@ -143,7 +176,7 @@ mod tests {
         for _ in 0..3 {
             for (lane, state) in states.iter_mut().enumerate() {
                 let block = core::array::from_fn(|_| bytes.next().unwrap_or_default());
-                words.load(lane, &block);
+                *words.block(lane) = block;
                 compress256(state, &[block]);
             }
             compress(&mut words);

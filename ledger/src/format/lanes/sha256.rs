@@ -85,7 +85,7 @@ fn compress_wide(
     let mut words = Words::new(start);
     for blocks in blocks.chunks_mut(Words::LANES) {
         for (lane, block) in blocks.iter().enumerate() {
-            words.load(lane, block);
+            *words.block(lane) = *block;
         }
         words.compress();
         for (lane, block) in blocks.iter_mut().enumerate() {
@@ -107,12 +107,10 @@ impl Lanes for Wide {
         let Self(prefix, words) = self;
         let rest = (block * BLOCK).checked_sub(1);
         if let Some(whole) = rest.and_then(|start| message.get(start..)?.first_chunk()) {
-            words.load(lane, whole);
+            *words.block(lane) = *whole;
             return false;
         }
-        let (bytes, is_last) = block_at_an_end(*prefix, message, block);
-        words.load(lane, &bytes);
-        is_last
+        write_end(words.block(lane), *prefix, message, block)
     }
 
     fn advance(&mut self) {
@@ -125,10 +123,11 @@ impl Lanes for Wide {
     }
 }
 
-/// A block with the prefix or with padding, and whether it is the last.
+/// Writes a block that has the prefix or padding. `true` for the last one.
 #[inline]
-fn block_at_an_end(prefix: u8, message: &[u8], block: usize) -> ([u8; BLOCK], bool) {
-    let (mut bytes, start, len) = ([0; BLOCK], block * BLOCK, 1 + message.len());
+fn write_end(bytes: &mut [u8; BLOCK], prefix: u8, message: &[u8], block: usize) -> bool {
+    let (start, len) = (block * BLOCK, 1 + message.len());
+    bytes.fill(0);
     let (room, rest) = if let Some(taken) = start.checked_sub(1) {
         (&mut bytes[..], message.get(taken..).unwrap_or_default())
     } else {
@@ -146,7 +145,7 @@ fn block_at_an_end(prefix: u8, message: &[u8], block: usize) -> ([u8; BLOCK], bo
     if is_last {
         bytes[BLOCK - 8..].copy_from_slice(&bits(len));
     }
-    (bytes, is_last)
+    is_last
 }
 
 /// Given the blocks of two strings in turn, SHA instructions work on both at once.
