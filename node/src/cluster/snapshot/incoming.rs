@@ -14,7 +14,7 @@ use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
+use candor_ledger::tree::{Frontier, NodeHash, leaf_hashes};
 
 use crate::data::store::{LedgerReader, StoreError};
 use crate::env::{Disk, DiskFile, OpenMode};
@@ -65,7 +65,7 @@ impl<D: Disk> Incoming<D> {
             of_the_log: Vec::new(),
         };
         for line in Lines::of(disk, first)? {
-            this.took(&line?);
+            this.took(&[line?]);
         }
         this.file.set_len(this.bytes)?;
         if this.size() < base {
@@ -95,9 +95,7 @@ impl<D: Disk> Incoming<D> {
     /// Root and head after these entries as well; nothing is kept.
     pub fn tried(&self, entries: &[Bytes]) -> (TreeSize, NodeHash) {
         let mut frontier = self.frontier.clone();
-        for entry in entries {
-            frontier.push(leaf_hash(entry));
-        }
+        frontier.extend(leaf_hashes(entries));
         (frontier.size(), frontier.root())
     }
 
@@ -109,9 +107,7 @@ impl<D: Disk> Incoming<D> {
             lines.push(b'\n');
         }
         self.file.write_all_at(&lines, self.bytes)?;
-        for entry in entries {
-            self.took(entry);
-        }
+        self.took(entries);
         Ok(())
     }
 
@@ -141,13 +137,17 @@ impl<D: Disk> Incoming<D> {
         self.disk.sync_dir("")
     }
 
-    fn took(&mut self, entry: &[u8]) {
-        self.frontier.push(leaf_hash(entry));
-        self.head = ChainHash::of(entry);
-        self.bytes += u64::try_from(entry.len()).unwrap_or(u64::MAX) + 1;
-        let of_the_log = entry.windows(OF_THE_LOG.len()).any(|at| at == OF_THE_LOG);
-        if of_the_log && let Ok(entry) = Entry::parse(entry) {
-            self.of_the_log.push(entry);
+    fn took(&mut self, entries: &[impl AsRef<[u8]>]) {
+        self.frontier.extend(leaf_hashes(entries));
+        if let Some(last) = entries.last() {
+            self.head = ChainHash::of(last.as_ref());
+        }
+        for entry in entries.iter().map(AsRef::as_ref) {
+            self.bytes += u64::try_from(entry.len()).unwrap_or(u64::MAX) + 1;
+            let of_the_log = memchr::memmem::find(entry, OF_THE_LOG).is_some();
+            if of_the_log && let Ok(entry) = Entry::parse(entry) {
+                self.of_the_log.push(entry);
+            }
         }
     }
 }
