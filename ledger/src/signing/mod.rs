@@ -328,6 +328,11 @@ trait Signer: Send + Sync {
     /// Signs in pure mode with an empty context; hedged with fresh bytes from `fill` where the
     /// family knows hedging. `None` when the algorithm gave up.
     fn sign(&self, message: &[u8], fill: &mut dyn FnMut(&mut [u8])) -> Option<Vec<u8>>;
+
+    /// Where the verifier shares code with this signer: whether another one accepts a signature.
+    fn is_confirmed(&self, _message: &[u8], _signature: &[u8]) -> bool {
+        true
+    }
 }
 
 const LOG_KEYS: &str = "candor-log-keys v1";
@@ -379,6 +384,9 @@ fn log_line(
     let blob = secret
         .sign(text, fill)
         .ok_or(SignError::Exhausted(algorithm))?;
+    if !secret.is_confirmed(text, &blob) {
+        return Err(SignError::Faulty(algorithm));
+    }
     let text = core::str::from_utf8(text).expect("invariant: a checkpoint was parsed from it");
     checked_line(key, text, blob)
 }

@@ -155,7 +155,7 @@ const ROUND_CONSTANTS: [u32; 64] = [
 
 #[cfg(test)]
 mod tests {
-    use archmage::{ScalarToken, SimdToken as _};
+    use archmage::ScalarToken;
     use sha2::block_api::compress256;
 
     use super::*;
@@ -165,7 +165,7 @@ mod tests {
         check(|words| compress_scalar(ScalarToken, words));
         check(Words::compress);
         #[cfg(target_arch = "x86_64")]
-        if let Some(avx2) = archmage::X64V3Token::summon() {
+        if let Some(avx2) = <archmage::X64V3Token as archmage::SimdToken>::summon() {
             check(|words| compress_v3(avx2, words));
         }
     }

@@ -1,7 +1,8 @@
 //! Secret keys of SLH-DSA-SHA2-128f (FIPS 205).
 //!
 //! The library can sign as well, but groups of writes wait for the signature, and there it takes at
-//! least twice as long. So signing is done here. Every signature is checked before anyone sees it.
+//! least twice as long. So signing is done here, and the library checks every signature before
+//! anyone sees it.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
@@ -10,6 +11,7 @@ use zeroize::Zeroizing;
 use super::Signer;
 use crate::trust::signature::slh_dsa::choice::{Choice, LAYERS};
 use crate::trust::signature::slh_dsa::hashes::{Hashes, Node};
+use crate::trust::signature::slh_dsa::{is_left_to_library, library_accepts};
 use trees::{Tree, forest, forest_signature};
 
 mod trees;
@@ -79,6 +81,10 @@ impl Signer for Secret {
             signed = tree.root;
         }
         Some(signature)
+    }
+
+    fn is_confirmed(&self, message: &[u8], signature: &[u8]) -> bool {
+        is_left_to_library() || library_accepts(&self.public_bytes(), message, signature)
     }
 }
 

@@ -21,3 +21,13 @@ fn keys_and_signatures_are_those_of_the_library() {
         assert!(own.unwrap() == signed.unwrap().to_vec(), "{length} bytes");
     }
 }
+
+#[test]
+fn the_library_confirms_a_signature_and_not_a_changed_one() {
+    let key = from_seed(&[7; SEED_LEN]).unwrap();
+    let signature = key.sign(b"text", &mut bytes_from("hedge")).unwrap();
+    assert!(library_accepts(&key.public_bytes(), b"text", &signature));
+    assert!(key.is_confirmed(b"text", &signature));
+    assert!(!library_accepts(&key.public_bytes(), b"next", &signature));
+    assert_eq!(key.is_confirmed(b"next", &signature), is_left_to_library());
+}

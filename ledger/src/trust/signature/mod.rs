@@ -5,7 +5,8 @@
 //! others standing. All are used in pure mode with an empty context over the note text, so that
 //! OpenSSL, Node and Python check them without this crate.
 //!
-//! Neither of the two post-quantum implementations beneath has been audited by a third party.
+//! None of the post-quantum implementations beneath has been audited by a third party. That of
+//! SLH-DSA is our own on some processors.
 
 use core::fmt;
 use std::sync::Arc;

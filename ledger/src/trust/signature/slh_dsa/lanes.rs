@@ -132,9 +132,10 @@ mod tests {
     use ::slh_dsa::{Sha2_128f, SigningKey, VerifyingKey};
 
     use super::*;
+    use crate::trust::signature::slh_dsa::library_key;
 
     #[test]
-    fn what_the_library_signs_is_accepted_and_no_change_of_it() {
+    fn both_verifiers_accept_what_the_library_signs_and_no_change_of_it() {
         for (seed, context) in [(1, &[][..]), (2, b"context"), (3, &[7; 255])] {
             let [secret, prf, public] = [[seed; 16], [seed + 10; 16], [seed + 20; 16]];
             let signer = SigningKey::<Sha2_128f>::slh_keygen_internal(&secret, &prf, &public);
@@ -143,7 +144,11 @@ mod tests {
             let signature = signer.try_sign_with_context(&message, context, None);
             let signature = signature.unwrap().to_vec();
             let judge = |public: &[u8], message: &[u8], context: &[u8], signature: &[u8]| {
-                Key::decode(public).is_some_and(|key| key.verifies(message, context, signature))
+                let own = Key::decode(public).unwrap();
+                let verdict = own.verifies(message, context, signature);
+                let library = library_key(public).unwrap();
+                assert_eq!(verdict, library.verifies(message, context, signature));
+                verdict
             };
             assert!(judge(&public, &message, context, &signature));
 

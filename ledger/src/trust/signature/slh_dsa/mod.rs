@@ -15,10 +15,25 @@ pub(crate) mod hashes;
 mod lanes;
 
 pub(super) fn decode(bytes: &[u8]) -> Option<Arc<dyn Verifier>> {
-    if sha256::has_wide_lanes() {
-        return Some(Arc::new(lanes::Key::decode(bytes)?));
+    if is_left_to_library() {
+        return Some(Arc::new(library_key(bytes)?));
     }
-    Some(Arc::new(VerifyingKey::<Sha2_128f>::try_from(bytes).ok()?))
+    Some(Arc::new(lanes::Key::decode(bytes)?))
+}
+
+/// Whether the library verifies on this processor.
+pub(crate) fn is_left_to_library() -> bool {
+    !sha256::has_wide_lanes()
+}
+
+/// The library's verdict on any processor, under an empty context.
+#[cfg(feature = "sign")]
+pub(crate) fn library_accepts(public: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    library_key(public).is_some_and(|key| key.verifies(message, &[], signature))
+}
+
+fn library_key(bytes: &[u8]) -> Option<VerifyingKey<Sha2_128f>> {
+    VerifyingKey::try_from(bytes).ok()
 }
 
 impl Verifier for VerifyingKey<Sha2_128f> {
