@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
+use candor_ledger::tree::{Frontier, NodeHash};
 
 use super::entries::OFFSET_BYTES;
 use super::files::LedgerFiles;
@@ -21,7 +21,7 @@ use super::marker;
 use super::redo::{self, Redo};
 use super::register::{Damage, DamageKind};
 use super::tails::BLOCK_BYTES;
-use super::tree::{Grown, NODE_BYTES};
+use super::tree::{Grown, NODE_BYTES, grow};
 use super::values::HashedValue;
 use super::{LedgerReader, StoreError, names};
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
@@ -146,16 +146,12 @@ impl<D: Disk> Repairer<D> {
             to.line = 0;
         }
         let start = to.line;
-        let (mut ends, mut nodes) = (Vec::with_capacity(entries.len()), Grown::new());
+        let mut ends = Vec::with_capacity(entries.len());
         for entry in entries {
             to.line += bytes_of(entry) + 1;
             ends.push(to.line);
-            to.frontier
-                .push_with(leaf_hash(entry), &mut |level, index, hash| {
-                    let (_, grown) = nodes.entry(level).or_insert_with(|| (index, Vec::new()));
-                    grown.push(hash);
-                });
         }
+        let nodes = grow(&mut to.frontier, entries);
         Stretch {
             first: from.size().0,
             to,

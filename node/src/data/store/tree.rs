@@ -77,6 +77,11 @@ pub(super) fn files(size: u64, per_file: u64) -> impl Iterator<Item = TreeFile> 
 /// Nodes that became complete with one append, by level: the index of the first, then all.
 pub(super) type Grown = BTreeMap<u8, (u64, Vec<NodeHash>)>;
 
+/// Appends entries to a frontier, and returns the nodes that they complete.
+pub(super) fn grow<B: AsRef<[u8]>>(frontier: &mut Frontier, entries: &[B]) -> Grown {
+    (0..).zip(frontier.extend(leaf_hashes(entries))).collect()
+}
+
 /// The right edge of the tree; owned by apply.
 pub(super) struct TreeWriter<D: Disk> {
     disk: D,
@@ -112,9 +117,7 @@ impl<D: Disk> TreeWriter<D> {
         dirty: &Dirty<D>,
         entries: &[B],
     ) -> Result<Grown, StoreError> {
-        let grown: Grown = (0..)
-            .zip(self.frontier.extend(leaf_hashes(entries)))
-            .collect();
+        let grown = grow(&mut self.frontier, entries);
         for (level, (first, nodes)) in &grown {
             self.append_level(dirty, *level, *first, nodes)?;
         }
