@@ -26,8 +26,8 @@ const LOOK: Duration = Duration::from_millis(300);
 /// Processor time in a [`LOOK`] of servers that only wait.
 const IDLE_MS: f64 = 60.0;
 
-/// For servers to get to rest.
-const REST_MAX: Duration = Duration::from_mins(1);
+/// For servers to get to rest. Ten minutes into a run, nodes begin to read all their files again.
+const REST_MAX: Duration = Duration::from_mins(5);
 
 /// How much is measured.
 #[derive(Args)]
