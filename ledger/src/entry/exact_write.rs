@@ -276,7 +276,7 @@ mod tests {
             let digests = Digests::of(&entry, line);
             [digests.fingerprint.unwrap().0, digests.request.unwrap()]
         });
-        assert_eq!(preimages.into_digests(), digests.as_slice().as_flattened());
+        assert_eq!(preimages.take_digests(), digests.as_slice().as_flattened());
         digests.is_some()
     }
 }

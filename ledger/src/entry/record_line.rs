@@ -229,7 +229,7 @@ mod tests {
             assert_eq!(read.envelope.subject, entry.subject.key());
             Digests::of(&entry, line).request.unwrap()
         });
-        assert_eq!(preimages.into_digests(), digest.as_slice());
+        assert_eq!(preimages.take_digests(), digest.as_slice());
         digest.is_some()
     }
 }

@@ -42,6 +42,6 @@ pub(crate) use state::CompactState;
 pub use state::{
     Answer, Cascade, Changes, DedupFloor, Held, Key, KeysetName, Lifecycle, LogState, MemoryState,
     ModelSuperseded, Prefix, RECORD_VERSION, REVOKED_MAX, Record, RequestRecord, ResultKind,
-    ResultRecord, Standing, StateDigest, StateView, ViewError, get_lifecycle as lifecycle,
-    get_log as log, get_result as lookup, resolve_prefix,
+    ResultRecord, Standing, StateDigest, StateHasher, StateView, ViewError,
+    get_lifecycle as lifecycle, get_log as log, get_result as lookup, resolve_prefix,
 };

@@ -144,8 +144,8 @@ impl Parser {
     }
 
     /// Takes each entry with a wrong fingerprint or request digest off the fast path.
-    fn check_digests(self, entries: &mut [ReadEntry]) {
-        let digests = self.preimages.into_digests();
+    fn check_digests(mut self, entries: &mut [ReadEntry]) {
+        let digests = self.preimages.take_digests();
         let mut digests = digests.as_slice();
         for read in entries.iter_mut().flat_map(|entry| &mut entry.0) {
             let stated: &[_] = match &read.said {

@@ -22,7 +22,7 @@ pub fn sha3_256_each(messages: &[&[u8]]) -> Vec<[u8; 32]> {
 }
 
 /// Byte strings that are written into one buffer, and then hashed at once.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Messages {
     bytes: Vec<u8>,
     ranges: Vec<Range<usize>>,
@@ -43,14 +43,20 @@ impl Messages {
         self.ranges.push(start..self.bytes.len());
     }
 
-    /// SHA3-256 of each, in their order.
-    pub(crate) fn into_digests(self) -> Vec<[u8; 32]> {
+    pub(crate) fn len(&self) -> usize {
+        self.ranges.len()
+    }
+
+    /// SHA3-256 of each, in their order. The buffer is empty afterwards, and keeps its memory.
+    pub(crate) fn take_digests(&mut self) -> Vec<[u8; 32]> {
         let message = |range| {
             self.bytes
                 .get(range)
                 .expect("invariant: the buffer only grows")
         };
-        sha3_256_each(&self.ranges.into_iter().map(message).collect::<Vec<_>>())
+        let digests = sha3_256_each(&self.ranges.drain(..).map(message).collect::<Vec<_>>());
+        self.bytes.clear();
+        digests
     }
 }
 

@@ -9,16 +9,17 @@ use std::ops::Bound;
 
 use crate::entry::Model;
 use crate::format::codec::Malformed;
-use crate::format::digest::{sha3_256, sha3_256_each};
 use crate::format::fingerprint::Fingerprint;
 
 mod compact;
+mod digest;
 mod encoding;
 mod keys;
 mod read;
 mod records;
 
 pub(crate) use compact::CompactState;
+pub use digest::{StateDigest, StateHasher};
 pub use encoding::RECORD_VERSION;
 use keys::Kind;
 pub use keys::{Key, Prefix};
@@ -121,18 +122,6 @@ pub struct MemoryState {
     records: BTreeMap<Vec<u8>, Record>,
     digest: StateDigest,
 }
-
-/// The digest of a set of records, independent of order and of how they came to be:
-///
-/// ```text
-/// sum over all records, modulo 2^256, of SHA3-256( u32 length of key || key || record )
-/// ```
-///
-/// with big-endian numbers. It finds states that differ by a fault. A sum of hashes does not
-/// withstand somebody who may choose millions of records, so nothing but a node's own state rests
-/// on it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StateDigest(pub [u8; 32]);
 
 impl Changes {
     /// Whether nothing changes.
@@ -328,57 +317,6 @@ fn next_in(
     }
 }
 
-impl StateDigest {
-    /// Takes a record in.
-    pub fn add(&mut self, key: &[u8], record: &[u8]) {
-        self.add_all(Self(record_hash(key, record)));
-    }
-
-    /// Takes in all records of another digest.
-    pub fn add_all(&mut self, other: Self) {
-        let mut carry = 0;
-        for (sum, byte) in self.0.iter_mut().zip(other.0).rev() {
-            let [high, low] = (u16::from(*sum) + u16::from(byte) + carry).to_be_bytes();
-            (carry, *sum) = (u16::from(high), low);
-        }
-    }
-
-    /// Takes changes in, each a key with its record before and after; several records are hashed at a time.
-    pub fn change_all<'r>(
-        &mut self,
-        changes: impl IntoIterator<Item = (&'r [u8], [Option<&'r [u8]>; 2])>,
-    ) {
-        let mut hashed = Vec::new();
-        for (key, records) in changes {
-            for (record, is_after) in records.into_iter().zip([false, true]) {
-                hashed.extend(record.map(|record| (is_after, preimage(key, record))));
-            }
-        }
-        let preimages: Vec<&[u8]> = hashed.iter().map(|(_, bytes)| bytes.as_slice()).collect();
-        for ((is_after, _), hash) in hashed.iter().zip(sha3_256_each(&preimages)) {
-            if *is_after {
-                self.add_all(Self(hash));
-            } else {
-                self.subtract_all(Self(hash));
-            }
-        }
-    }
-
-    /// Takes a record out that was taken in.
-    pub fn subtract(&mut self, key: &[u8], record: &[u8]) {
-        self.subtract_all(Self(record_hash(key, record)));
-    }
-
-    fn subtract_all(&mut self, other: Self) {
-        let mut borrow = false;
-        for (sum, byte) in self.0.iter_mut().zip(other.0).rev() {
-            let (less, below) = sum.overflowing_sub(byte);
-            let (less, below_too) = less.overflowing_sub(u8::from(borrow));
-            (borrow, *sum) = (below || below_too, less);
-        }
-    }
-}
-
 impl From<Malformed> for ViewError {
     fn from(error: Malformed) -> Self {
         Self(error.to_string())
@@ -388,13 +326,4 @@ impl From<Malformed> for ViewError {
 /// Where a walk within a prefix starts.
 fn start<'a>(within: &'a [u8], after: Option<&'a [u8]>) -> Bound<&'a [u8]> {
     after.map_or(Bound::Included(within), Bound::Excluded)
-}
-
-fn record_hash(key: &[u8], record: &[u8]) -> [u8; 32] {
-    sha3_256(&preimage(key, record))
-}
-
-fn preimage(key: &[u8], record: &[u8]) -> Vec<u8> {
-    let len = u32::try_from(key.len()).expect("invariant: keys are short");
-    [&len.to_be_bytes(), key, record].concat()
 }

@@ -5,7 +5,7 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-use candor_ledger::fold::StateDigest;
+use candor_ledger::fold::{StateDigest, StateHasher};
 
 use super::filter::Place;
 use super::kept::Kept;
@@ -61,7 +61,7 @@ struct Reader<'a> {
     stretch: Stretch,
     /// The key read last; empty before the first.
     last: Vec<u8>,
-    digest: StateDigest,
+    hasher: StateHasher,
     /// Read since the others were last thought of.
     records: usize,
     /// Subjects among those.
@@ -97,7 +97,7 @@ impl Readers {
                     readers: self,
                     stretch,
                     last: Vec::new(),
-                    digest: StateDigest::default(),
+                    hasher: StateHasher::default(),
                     records: 0,
                     subjects: Vec::with_capacity(CHECK_RECORDS),
                 });
@@ -127,7 +127,7 @@ impl Reader<'_> {
         kept.expect_all(&self.subjects);
         let mut shared = self.readers.shared();
         match read.and(seen) {
-            Ok(_) => shared.digest.add_all(self.digest),
+            Ok(_) => shared.digest.add_all(self.hasher.digest()),
             Err(error) => drop(shared.failed.get_or_insert(error)),
         }
     }
@@ -145,7 +145,7 @@ impl Reader<'_> {
         if key <= &self.last[..] {
             return Err(KeepError("its keys are out of order".to_owned()));
         }
-        self.digest.add(key, open_record(key, sealed)?);
+        self.hasher.add(key, open_record(key, sealed)?);
         self.subjects.extend(kept.place(key));
         self.last.clear();
         self.last.extend_from_slice(key);
