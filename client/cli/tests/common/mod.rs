@@ -35,11 +35,14 @@ impl Installed {
             PathBuf::from,
         );
         let folder = tempfile::tempdir().unwrap();
-        for program in [candor, &auditor] {
-            let copy = folder.path().join(program.file_name().unwrap());
-            let copied = std::fs::copy(program, copy);
-            assert!(copied.is_ok(), "{}: {copied:?}", program.display());
-        }
+        // Another process writes the copies. A child that another test starts would inherit our
+        // open file for a moment, and a program that is open for writing cannot be run.
+        let mut copy = Command::new("cp");
+        let copied = copy
+            .args([candor, &auditor, folder.path()])
+            .output()
+            .unwrap();
+        assert!(copied.status.success(), "{}", said(&copied));
         Self(folder)
     }
 
