@@ -99,7 +99,8 @@ pub fn free_ports(count: u16) -> u16 {
     static ASKED: AtomicU16 = AtomicU16::new(0);
     let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     let before = ASKED.fetch_add(100, Ordering::Relaxed);
-    let start = 20_000 + before + u16::try_from(std::process::id() % 20_000).unwrap();
+    // All stay below 32,768, from where the system gives ports to outgoing connections.
+    let start = 20_000 + before + u16::try_from(std::process::id() % 7_000).unwrap();
     (start..start + 5_000)
         .step_by(usize::from(count))
         .find(|base| (1..=count).all(|offset| free(base + offset)))
