@@ -224,10 +224,10 @@ async fn each_call_takes_the_rights_of_the_table_and_no_expired_revoked_or_unkno
     running.await.unwrap().unwrap();
 }
 
-/// The first of three free ones.
+/// The first of three free ones, below 32,768, from where the system gives ports to outgoing connections.
 fn free_ports() -> u16 {
     let free = |port| std::net::TcpListener::bind((HOST, port)).is_ok();
-    let start = 41_000 + u16::try_from(std::process::id() % 10_000).unwrap();
+    let start = 12_000 + u16::try_from(std::process::id() % 10_000).unwrap();
     let found = (start..start + 9_000).find(|port| (*port..port + 3).all(free));
     found.expect("three free ports in a row")
 }
