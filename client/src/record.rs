@@ -192,6 +192,7 @@ impl Client {
         }
         record.record = self.recorded_as(&record);
         let text = Value::Object(record.record.clone()).to_text();
+        #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;
         let contents = record.contents.iter().map(|content| content.value.len());
         Ok(AddOne {

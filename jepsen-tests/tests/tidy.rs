@@ -11,9 +11,10 @@ use std::process::Command;
 mod modules;
 
 /// What each crate of ours may use of ours, in normal dependencies.
-const DIRECTION: [(&str, &[&str]); 12] = [
+const DIRECTION: [(&str, &[&str]); 15] = [
     ("candor-proto", &[]),
-    ("candor-ledger", &[]),
+    ("candor-verify", &[]),
+    ("candor-ledger", &["candor-verify"]),
     ("candor-node", &["candor-proto", "candor-ledger"]),
     ("candor-records", &["candor-ledger"]),
     (
@@ -39,6 +40,7 @@ const DIRECTION: [(&str, &[&str]); 12] = [
     (
         "candor",
         &[
+            "candor-audit",
             "candor-client",
             "candor-gateway",
             "candor-ledger",
@@ -62,9 +64,20 @@ const DIRECTION: [(&str, &[&str]); 12] = [
             "candor-proto",
         ],
     ),
+    ("candor-fuzz", &["candor-ledger", "candor-records"]),
+    (
+        "candor-sim",
+        &[
+            "candor-client",
+            "candor-jepsen",
+            "candor-ledger",
+            "candor-node",
+            "candor-proto",
+        ],
+    ),
 ];
-/// What an auditor must trust stays small: crates in the ledger's normal tree, itself included.
-const LEDGER_TREE_MAX: usize = 60;
+/// Crates that the trusted core is built from, itself and macros included.
+const CORE_CRATES_MAX: usize = 50;
 const FILE_LINES_MAX: usize = 1_000;
 const BLOB_BYTES_MAX: u64 = 512 * 1024;
 /// Named only where the seam lies.
@@ -115,11 +128,11 @@ fn dependencies_point_one_way() {
 }
 
 #[test]
-fn the_ledger_crate_stays_small_enough_to_trust() {
+fn the_trusted_core_stays_small_enough_to_trust() {
     let output = cargo(&[
         "tree",
         "-p",
-        "candor-ledger",
+        "candor-verify",
         "-e",
         "normal",
         "--prefix",
@@ -131,9 +144,26 @@ fn the_ledger_crate_stays_small_enough_to_trust() {
         .collect();
     assert!(crates.len() > 5, "cargo tree printed nothing to count");
     assert!(
-        crates.len() <= LEDGER_TREE_MAX,
-        "{} crates in the ledger's tree, at most {LEDGER_TREE_MAX}",
+        crates.len() <= CORE_CRATES_MAX,
+        "{} crates in the core's tree, at most {CORE_CRATES_MAX}",
         crates.len()
+    );
+}
+
+#[test]
+fn both_commands_of_the_readme_build_dependencies_with_the_same_features() {
+    let features = |selection: &[&str]| -> BTreeSet<String> {
+        let format = ["tree", "--prefix", "none", "--format", "{p} {f}"];
+        let tree = cargo(&[&format, selection].concat()).replace(" (*)", "");
+        tree.lines().map(str::to_owned).collect()
+    };
+    let run = features(&["--edges", "normal"]);
+    let test = features(&["--workspace", "--edges", "normal,dev"]);
+    assert!(run.len() > 100, "cargo tree printed nothing to compare");
+    let twice: Vec<_> = run.difference(&test).collect();
+    assert!(
+        twice.is_empty(),
+        "the tests add features to {twice:#?}: add them in jepsen-tests/Cargo.toml"
     );
 }
 
@@ -153,7 +183,7 @@ fn seams_are_named_only_where_they_lie() {
     let mut seen = 0;
     for (path, text) in sources("rs") {
         let in_node = path.starts_with("node/src/") && !path.starts_with("node/src/env/");
-        let in_ledger = path.starts_with("ledger/src/");
+        let in_ledger = path.starts_with("ledger/src/") || path.starts_with("ledger/verify/src/");
         let bans: &[&str] = match (in_node, in_ledger) {
             (true, _) => &NODE_SEAM,
             (_, true) => &LEDGER_BANS,

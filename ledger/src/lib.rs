@@ -1,50 +1,34 @@
-//! What an auditor of a Candor ledger must trust: its formats, its rules, and the checks.
+//! The rules of a Candor ledger, its full audit, and signing.
 //!
-//! **What is proved:** that entries are the ones that the log committed to, each at its place, and
-//! that none was changed, removed or reordered since. Of a whole ledger also that the cluster kept
-//! every rule.
+//! Receipts, evidence files and exports are verified by the trusted core, `candor-verify`. This crate
+//! re-exports its modules and adds what nodes and a full audit need:
 //!
-//! **To whom:** to anyone who has the bytes. No node is asked, and nothing is believed because a
-//! file says so.
-//!
-//! **With which keys:** those that the auditor's own [`policy`] names. The log signs with three, of
-//! which all must verify; nodes and outside witnesses cosign, as many as the policy demands.
-//!
-//! **What this is not:** there is no clock here, no file, no network, no randomness and no logging.
-//! No check says that an output was right, that a caller told the truth about its model, or that
-//! nothing went unrecorded.
-//!
-//! To check an entry begin with [`receipt`], a subject's story with [`verify`], a range with
-//! [`export`], a whole ledger with [`replay`]. To read the source, take the folders in this order;
-//! each uses only those before it:
-//!
-//! | folder | holds |
+//! | module | holds |
 //! | --- | --- |
-//! | `format` | how values are spelled: canonical JSON, digests, numbers, times, fingerprints |
-//! | `merkle` | the tree over all entries: hashes, proofs, tiles |
-//! | `trust` | public keys, signed notes, checkpoints, the policy |
-//! | `entry` | what one record of the ledger says |
-//! | `rules` | what may follow what: `decide` makes entries, `evolve` checks them |
-//! | `audit` | receipts, evidence, exports, the replay, and their verdicts |
+//! | [`rules`] | which entry may follow which: `decide` makes entries, `evolve` checks them |
+//! | [`replay`] | the audit of a whole ledger, which runs `evolve` on every entry |
+//! | `fast` | parsers for the most frequent entries; [`replay::Mode::Plain`] turns them off |
+//! | [`tile`], [`codec`] | C2SP tiles, and the binary encoding of a node's state |
 //! | `signing` | secret keys, only with feature `sign`; no check needs them |
 //!
-//! `FORMAT.md` has every byte that is hashed or signed; a second verifier can be written from it.
+//! Like the core, it has no clock, files, network, randomness or logging. `FORMAT.md` specifies every
+//! byte that is hashed or signed; a second verifier can be written from it.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-mod audit;
-pub mod entry;
-mod format;
-mod merkle;
+pub mod codec;
+mod fast;
+pub mod replay;
 pub mod rules;
 #[cfg(feature = "sign")]
 pub mod signing;
-mod trust;
+pub mod tile;
 
-pub use audit::{evidence, export, proof, receipt, replay, succession, verify};
-pub use format::{canonical, codec, decimal, digest, fingerprint, ids, shown, text, time};
-pub use merkle::{tile, tree};
-pub use trust::{checkpoint, note, policy};
+#[doc(inline)]
+pub use candor_verify::{
+    canonical, checkpoint, decimal, digest, entry, evidence, export, fingerprint, ids, note,
+    policy, proof, receipt, shown, succession, text, time, tree, verify,
+};
 
 /// The older name of [`rules`], with the older names of what is in it.
 pub mod fold {
@@ -60,8 +44,8 @@ pub mod fold {
 
 /// Public keys and signatures; with feature `sign` also what is in [`signing`].
 pub mod signature {
+    pub use candor_verify::signature::*;
+
     #[cfg(feature = "sign")]
     pub use crate::signing::{AttestKey, CosignerKey, KeyFileError, SignError, SigningKeys};
-    pub use crate::trust::keyset::{KeySet, KeySetError, ORIGIN_LEN_MAX, SUITE_1};
-    pub use crate::trust::signature::{Algorithm, InvalidSignature, KeyError, PublicKey};
 }

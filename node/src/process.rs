@@ -25,7 +25,6 @@ use crate::node::NodeError;
 ///
 /// What a node holds comes and goes on other threads than it was made on; the C library's arenas
 /// keep half as much again of it for ever.
-#[cfg(not(tokio_unstable))]
 pub use tikv_jemallocator::Jemalloc as Allocator;
 
 /// A node that is slower than this is no use to whoever checks it.

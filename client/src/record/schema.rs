@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::FieldError;
-use candor_records::Verdict;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -18,7 +17,10 @@ const MODEL: &str = "model";
 ///
 /// # Errors
 /// Names the members at fault.
+#[cfg(feature = "schemas")]
 pub(crate) fn check(record: &NewRecord, text: &str) -> Result<(), FieldError> {
+    use candor_records::Verdict;
+
     let said = serde_json::from_str(text).map_err(|problem| refused(problem.to_string()))?;
     match candor_records::check(&record.kind, &record.schema, &said) {
         Verdict::Fits | Verdict::NotChecked => Ok(()),

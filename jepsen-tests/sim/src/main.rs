@@ -17,11 +17,6 @@
 //! | `meta`, `sweep`, `shrink` | one seed twice; many seeds; fewer faults |
 #![forbid(unsafe_code)]
 
-#[cfg(not(tokio_unstable))]
-compile_error!(
-    "build it by `cargo sim`: without `--cfg tokio_unstable` tokio makes choices that no seed decides"
-);
-
 mod calls;
 mod canon;
 mod clock;
@@ -72,6 +67,9 @@ enum Command {
 fn main() -> ExitCode {
     let program = Program::parse();
     let done = match &program.command {
+        _ if !cfg!(tokio_unstable) => Err(anyhow!(
+            "run it with `cargo sim`: without `--cfg tokio_unstable`, tokio makes choices that no seed decides"
+        )),
         Some(Command::Meta(arguments)) => meta::run(arguments),
         Some(Command::Mutants) => Err(anyhow!("it is now `cargo run -p candor-jepsen -- mutants`")),
         Some(Command::Sweep(arguments)) => sweep::run(arguments),

@@ -25,6 +25,9 @@ pub(crate) struct Arguments {
     /// Begins no further seed so many seconds after the first new one.
     #[arg(long)]
     within: Option<f64>,
+    /// Skips the seeds that failed once, which otherwise run first.
+    #[arg(long)]
+    only_new: bool,
     #[command(flatten)]
     chosen: Chosen,
     /// Writes what was covered to this file, under `## Simulation`. Fails if an operation or a checker was not met
@@ -69,7 +72,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         .unwrap_or_else(|| rand::random::<u64>() >> 16);
     println!("seeds from {from}");
     let began = uptime()?;
-    let known = KNOWN.lines().filter(|line| !line.starts_with('#'));
+    let known = KNOWN
+        .lines()
+        .filter(|line| !arguments.only_new && !line.starts_with('#'));
     let known = known.map(|line| Ok(line.split_whitespace().next().context("a seed")?.parse()?));
     let known: Vec<u64> = known.collect::<anyhow::Result<_>>()?;
     let old = u64::try_from(known.len())?;

@@ -175,9 +175,9 @@ impl Copy {
     }
 
     /// Cargo, which finds crates of others as the sources' own workspace has compiled them.
-    fn cargo(&self, workspace: &str) -> anyhow::Result<Command> {
+    fn cargo(&self) -> anyhow::Result<Command> {
         let target = std::env::var_os("CARGO_TARGET_DIR").map(PathBuf::from);
-        let target = target.unwrap_or_else(|| sources().join(workspace).join("target"));
+        let target = target.unwrap_or_else(|| sources().join("target"));
         let mut cargo = Command::new("cargo");
         cargo
             .current_dir(&self.tree)
@@ -188,7 +188,7 @@ impl Copy {
 
     /// Whether tests pass, and what they print.
     fn test(&self, test: &str, mutant: &str) -> anyhow::Result<(bool, String)> {
-        let mut cargo = self.cargo("")?;
+        let mut cargo = self.cargo()?;
         cargo.args(["test", "--workspace"]).args(test.split(' '));
         let ran = cargo.env(VARIABLE, mutant).output()?;
         let said = String::from_utf8_lossy(&ran.stdout).into_owned();
@@ -234,10 +234,7 @@ fn by_seeds(mutants: &[Mutant], copy: &Copy, arguments: &Arguments) -> anyhow::R
         return Ok(0);
     }
     // Builds it, too.
-    let help = copy
-        .cargo("jepsen-tests/sim")?
-        .args(["sim", "--help"])
-        .output()?;
+    let help = copy.cargo()?.args(["sim", "--help"]).output()?;
     let problem = String::from_utf8_lossy(&help.stderr);
     ensure!(
         help.status.success(),

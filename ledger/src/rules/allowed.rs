@@ -7,15 +7,15 @@ use super::state::{
     Held, LogState, REVOKED_MAX, ResultRecord, Standing, StateView, ViewError,
     get_model_superseded, get_result,
 };
-use crate::entry::{
+use candor_verify::entry::{
     Genesis, KeysChange, MEMBERS_MAX, Member, MemberChange, MissReason, Model, ParamsChange,
     REASON_LEN_MAX, Refusal, Subject, SubjectState, Told, members_problem, number_problem,
     origin_problem, text_problem,
 };
-use crate::format::fingerprint::{Fingerprint, FingerprintFields, Pattern};
-use crate::format::ids::NodeId;
-use crate::format::time::Micros;
-use crate::trust::keyset::KeySet;
+use candor_verify::fingerprint::{Fingerprint, FingerprintFields, Pattern};
+use candor_verify::ids::NodeId;
+use candor_verify::signature::KeySet;
+use candor_verify::time::Micros;
 
 /// The first version of the rules.
 pub const RULES_V1: u32 = 1;

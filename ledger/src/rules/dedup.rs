@@ -9,8 +9,8 @@ use super::state::{
     DedupFloor, Edits, Key, LogState, Prefix, Record, RequestRecord, StateView, ViewError,
     wrong_kind,
 };
-use crate::format::ids::RequestId;
-use crate::format::time::Micros;
+use candor_verify::ids::RequestId;
+use candor_verify::time::Micros;
 
 /// Who asked under which name.
 #[derive(Clone, Copy)]

@@ -4,10 +4,12 @@
 //! entries that are known to be the ledger's.
 
 use super::state::{Held, Lifecycle, ResultKind, ResultRecord, Standing};
-use crate::entry::{Body, Entry, MissReason, Revocation, Subject, Supersede, SupersedeBy, Write};
-use crate::format::fingerprint::Pattern;
-use crate::format::time::Micros;
 use crate::rules::allowed::model_of;
+use candor_verify::entry::{
+    Body, Entry, MissReason, Revocation, Subject, Supersede, SupersedeBy, Write,
+};
+use candor_verify::fingerprint::Pattern;
+use candor_verify::time::Micros;
 
 /// Whether the rules let an entry of this kind change nothing of a result but that there is one more.
 pub(super) fn is_only_counted(body: &Body) -> bool {

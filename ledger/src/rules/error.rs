@@ -1,8 +1,8 @@
 //! The rules by name, and how an entry can break them.
 
 use super::state::ViewError;
-use crate::format::ids::Seq;
-use crate::format::words::words;
+use candor_verify::ids::Seq;
+use candor_verify::words;
 
 /// Why an entry could not be taken into the state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

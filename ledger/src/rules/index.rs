@@ -1,8 +1,8 @@
 //! Under which names entries are found again: what nodes look entries up by, and no rule reads.
 
-use crate::entry::{Body, Entry, Model, RecordAdd, Subject};
-use crate::format::fingerprint::name_problem;
-use crate::format::words::words;
+use candor_verify::entry::{Body, Entry, Model, RecordAdd, Subject};
+use candor_verify::fingerprint::name_problem;
+use candor_verify::words;
 
 words! {
     /// What a name is of.
@@ -71,7 +71,7 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
 
 /// A model's name as it stands in [`Index::Model`], whatever its version.
 pub fn model_name(name: &str) -> String {
-    crate::entry::escape(name)
+    candor_verify::entry::escape(name)
 }
 
 impl Index {

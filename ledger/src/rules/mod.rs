@@ -23,13 +23,13 @@ mod overlay;
 mod past;
 mod state;
 
-pub use crate::entry::Params;
 pub use allowed::{
     Effective, RULES_KNOWN, RULES_NEWEST, RULES_V1, RULES_V2, SUCCESSORS_MAX, effective, model_of,
 };
+pub use candor_verify::entry::Params;
 pub use decide::{DecideError, Ruling, SealDue, ValueName, decide};
 pub use error::{EvolveError, Rule};
-pub(crate) use evolve::{Beside, Digests, evolve_beside, evolve_first};
+pub(crate) use evolve::{Digests, advance};
 pub use evolve::{evolve, evolve_all};
 pub use index::{Index, model_name, names};
 pub use operation::{

@@ -4,19 +4,19 @@ use core::fmt;
 
 use std::collections::BTreeMap;
 
-use crate::entry::{
+use candor_verify::canonical::{Object, Value};
+use candor_verify::digest::sha3_256;
+use candor_verify::entry::{
     self, ATTEST_SIGNATURE_LEN, Attestation, Body, Content, Genesis, KeysChange, LOG_ACTOR,
     MemberChange, Model, Params, ParamsChange, REASON_LEN_MAX, Revocation, RulesChange,
     SemanticMatch, Subject, SupersedeBy, Told, Verdict, Write, contents_problem,
     media_type_problem, number_problem, record_problem, text_problem,
 };
-use crate::format::canonical::{Object, RawMember, Value, raw_members};
-use crate::format::digest::sha3_256;
 /// A request that no state could make good: the caller's fault.
-pub use crate::format::fingerprint::FieldError as RequestError;
-use crate::format::fingerprint::{Fingerprint, FingerprintFields, Pattern, name_problem};
-use crate::format::ids::{RequestId, Seq, TreeSize};
-use crate::format::time::Micros;
+pub use candor_verify::fingerprint::FieldError as RequestError;
+use candor_verify::fingerprint::{Fingerprint, FingerprintFields, Pattern, name_problem};
+use candor_verify::ids::{RequestId, Seq, TreeSize};
+use candor_verify::time::Micros;
 
 /// What the leader puts on a command, once for all its items.
 #[derive(Clone, Copy)]
@@ -508,31 +508,6 @@ impl fmt::Debug for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Stamp({}, rules {})", self.time, self.rules)
     }
-}
-
-/// What [`request_digest`] hashes, put together from the bytes of an entry that repeats the request:
-/// they have its canonical spelling already. `None` for bytes that are no entry.
-pub(super) fn request_preimage(encoded: &[u8]) -> Option<Vec<u8>> {
-    let [members, args] = raw_members(encoded, "body")?;
-    let of = |key| members.iter().find(|member| member.key == key);
-    let mut text = String::with_capacity(encoded.len());
-    text.push('{');
-    text.push_str(of("actor")?.whole);
-    text.push_str(",\"args\":{");
-    let asked = |member: &&RawMember<'_>| !matches!(member.key, "request" | "version");
-    for (number, member) in args.iter().filter(asked).enumerate() {
-        if number > 0 {
-            text.push(',');
-        }
-        text.push_str(member.whole);
-    }
-    text.push('}');
-    for key in ["op", "subject", "tenant"] {
-        text.push(',');
-        text.push_str(of(key)?.whole);
-    }
-    text.push('}');
-    Some(text.into_bytes())
 }
 
 /// See [`Request::digest`]; the body's own `request` and `version` are left out.

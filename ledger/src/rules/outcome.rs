@@ -2,9 +2,9 @@
 
 use super::operation::RequestError;
 use super::state::{Answer, Held};
-use crate::entry::{MissReason, ParamsError};
-use crate::format::ids::{NodeId, RequestId, Seq};
-use crate::format::time::Micros;
+use candor_verify::entry::{MissReason, ParamsError};
+use candor_verify::ids::{NodeId, RequestId, Seq};
+use candor_verify::time::Micros;
 
 /// What one item of a command is answered. Every variant has an entry but those that say so.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,7 +142,7 @@ pub enum ChangeError {
     /// The file layout is fixed at genesis.
     #[error("parameter `entries_per_file` is `{0}` for ever")]
     LayoutFixed(u64),
-    /// A log has at most [`crate::entry::MEMBERS_MAX`] members.
+    /// A log has at most [`candor_verify::entry::MEMBERS_MAX`] members.
     #[error("there are `{0}` members already")]
     MembersMax(usize),
     /// A node id is used once, and is at most 2^53 - 1; a machine that comes back gets a new one.

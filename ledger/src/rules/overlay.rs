@@ -7,7 +7,7 @@ use super::state::{
     Changes, Edits, Key, ModelSuperseded, Prefix, Record, StateView, ViewError,
     model_superseded_by_key,
 };
-use crate::entry::Model;
+use candor_verify::entry::Model;
 
 /// Changes over a view. What was read is kept: a rule, its entry and its check ask for the same
 /// records, and the view may read a disk.
@@ -138,8 +138,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::format::ids::Seq;
     use crate::rules::state::{Lifecycle, MemoryState};
+    use candor_verify::ids::Seq;
 
     fn change(at: u64, number: Option<u64>) -> Changes {
         let cause = Seq(at);

@@ -18,9 +18,9 @@ use std::collections::BTreeSet;
 use super::allowed::{Effective, effective_given};
 use super::effect::effect;
 use super::state::{Lifecycle, ResultRecord};
-use crate::entry::{Body, Entry, Model, Subject};
-use crate::format::ids::{Seq, TreeSize};
-use crate::format::time::Micros;
+use candor_verify::entry::{Body, Entry, Model, Subject};
+use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::time::Micros;
 
 /// What stood as of a size.
 #[derive(Clone, Debug, PartialEq, Eq)]

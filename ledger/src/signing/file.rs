@@ -4,8 +4,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use zeroize::Zeroizing;
 
 use super::Signer;
-use crate::trust::keyset::KeySetError;
-use crate::trust::signature::Algorithm;
+use candor_verify::signature::Algorithm;
+use candor_verify::signature::KeySetError;
 
 /// A key file that cannot be read. Says where, never what stands there.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,17 +8,15 @@
 //! cryptographic generator. The order and number of its calls are part of each function's
 //! documentation, so that a simulation can replay them.
 
-use crate::entry::ATTEST_CONTEXT;
-use crate::format::ids::NodeId;
-use crate::trust::checkpoint::{Checkpoint, CheckpointError, CosignerPublic, parse_cosigner_name};
-use crate::trust::keyset::{KeySet, KeySetError, SUITE_1, check_origin};
-use crate::trust::note::{NoteSignature, VerifierKey, cosigned_message};
-use crate::trust::signature::{Algorithm, KeyError, PublicKey};
+use candor_verify::checkpoint::{Checkpoint, CheckpointError, CosignerPublic, parse_cosigner_name};
+use candor_verify::entry::ATTEST_CONTEXT;
+use candor_verify::ids::NodeId;
+use candor_verify::note::{NoteSignature, VerifierKey, cosigned_message};
+use candor_verify::signature::{Algorithm, KeyError, PublicKey};
+use candor_verify::signature::{KeySet, KeySetError, SUITE_1, check_origin};
 
 mod ed25519;
 mod file;
-#[cfg(test)]
-pub(crate) mod fixture;
 mod ml_dsa;
 mod slh_dsa;
 
@@ -128,7 +126,7 @@ impl SigningKeys {
     /// Signs a checkpoint text three ways and checks each signature before returning it.
     ///
     /// Takes 32 bytes from `fill` for ML-DSA-65, then 16 for SLH-DSA-SHA2-128f; signing again
-    /// gives other bytes. Cost: about 6 ms.
+    /// gives other bytes. Cost: about 12 ms.
     ///
     /// # Errors
     /// [`SignError`]; nothing is signed that is no checkpoint of this log under these keys.
@@ -291,7 +289,7 @@ impl AttestKey {
         &self.public
     }
 
-    /// Signs an [`Attestation::statement`](crate::entry::Attestation::statement) and checks the
+    /// Signs an [`Attestation::statement`](candor_verify::entry::Attestation::statement) and checks the
     /// signature before returning its 64 bytes.
     ///
     /// # Errors
@@ -328,11 +326,6 @@ trait Signer: Send + Sync {
     /// Signs in pure mode with an empty context; hedged with fresh bytes from `fill` where the
     /// family knows hedging. `None` when the algorithm gave up.
     fn sign(&self, message: &[u8], fill: &mut dyn FnMut(&mut [u8])) -> Option<Vec<u8>>;
-
-    /// Where the verifier shares code with this signer: whether another one accepts a signature.
-    fn is_confirmed(&self, _message: &[u8], _signature: &[u8]) -> bool {
-        true
-    }
 }
 
 const LOG_KEYS: &str = "candor-log-keys v1";
@@ -384,9 +377,6 @@ fn log_line(
     let blob = secret
         .sign(text, fill)
         .ok_or(SignError::Exhausted(algorithm))?;
-    if !secret.is_confirmed(text, &blob) {
-        return Err(SignError::Faulty(algorithm));
-    }
     let text = core::str::from_utf8(text).expect("invariant: a checkpoint was parsed from it");
     checked_line(key, text, blob)
 }
@@ -402,6 +392,3 @@ fn checked_line(key: &VerifierKey, text: &str, blob: Vec<u8>) -> Result<NoteSign
         blob,
     })
 }
-
-#[cfg(test)]
-mod tests;

@@ -13,6 +13,8 @@ mod entry;
 mod evidence;
 #[cfg(feature = "sign")]
 mod export;
+#[cfg(feature = "sign")]
+mod keys;
 mod note_vectors;
 mod older_names;
 #[cfg(feature = "sign")]

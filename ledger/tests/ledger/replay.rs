@@ -6,7 +6,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, Entry, MemberChange, Subject, Told};
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::policy::Policy;
-use candor_ledger::replay::{LedgerReport, Replay};
+use candor_ledger::replay::{LedgerReport, Mode, Replay};
 use candor_ledger::rules::{
     Get, Item, MemoryState, Operation, Request, Revoke, Set, Stamp, decide,
 };
@@ -44,9 +44,16 @@ pub(crate) fn files(sample: &Sample) -> Files {
     }
 }
 
-/// Replays lines and notes as they are, checkpoints where their size is reached.
+/// Replays lines and notes with and without the fast paths, which must give the same report.
 pub(crate) fn audit(files: &Files, policy: &Policy, since: Option<&str>) -> LedgerReport {
-    let mut replay = Replay::new(policy);
+    let report = audit_in(Mode::Fast, files, policy, since);
+    assert_eq!(report, audit_in(Mode::Plain, files, policy, since));
+    report
+}
+
+/// Replays lines and notes as they are, checkpoints where their size is reached.
+fn audit_in(mode: Mode, files: &Files, policy: &Policy, since: Option<&str>) -> LedgerReport {
+    let mut replay = Replay::with_mode(policy, mode);
     if let Some(note) = since {
         replay.since("the old checkpoint", note.as_bytes());
     }

@@ -363,7 +363,7 @@ enum SealError {
 
 type Signing = (String, oneshot::Sender<[NoteSignature; 3]>);
 
-/// The lane that makes the three log signatures, about 6 ms each time.
+/// The lane that makes the three log signatures, about 12 ms each time.
 #[derive(Clone, Debug)]
 pub struct Signer(mpsc::Sender<Signing>);
 

@@ -9,13 +9,13 @@ use std::collections::btree_map::Entry as Place;
 
 use super::transaction::{Appended, Transaction};
 use super::{DecideError, Item, Operation, Stamp, read_hit};
-use crate::entry::{Body, MissReason, ReadMiss};
-use crate::format::fingerprint::{Fingerprint, Pattern};
-use crate::format::ids::Seq;
 use crate::rules::allowed::{Effective, effective};
 use crate::rules::operation::{Get, Request};
 use crate::rules::outcome::{Hit, Miss, Outcome};
 use crate::rules::state::{Held, Lifecycle, ResultRecord, StateView, ViewError, get_result};
+use candor_verify::entry::{Body, MissReason, ReadMiss};
+use candor_verify::fingerprint::{Fingerprint, Pattern};
+use candor_verify::ids::Seq;
 
 /// What the lookups since the last other item have found. Nothing else changes meanwhile, not even the time.
 #[derive(Default)]

@@ -12,13 +12,13 @@ use super::operation::{
 };
 use super::outcome::{Answered, ChangeError, Hit, Miss, Outcome, PastRead};
 use super::state::{Held, Lifecycle, LogState, ResultRecord, StateView, get_result};
-use crate::entry::{
+use candor_verify::entry::{
     self, Body, Genesis, LOG_ACTOR, ReadHit, ReadMiss, RecordAdd, RecordRead, Refusal, Refused,
     SemanticMatch, Subject, SubjectState, SupersedeBy, Write, WriteConflict,
 };
-use crate::format::fingerprint::{Pattern, name_problem};
-use crate::format::ids::{Seq, TreeSize};
-use crate::format::time::Micros;
+use candor_verify::fingerprint::{Pattern, name_problem};
+use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::time::Micros;
 
 mod lookups;
 mod ruling;

@@ -1,12 +1,12 @@
 //! What the rules decide about one command.
 
-use crate::entry::Entry;
-use crate::format::digest::ChainHash;
-use crate::format::ids::{Seq, TreeSize};
-use crate::format::time::Micros;
 use crate::rules::error::EvolveError;
 use crate::rules::outcome::Outcome;
 use crate::rules::state::{Changes, ViewError};
+use candor_verify::digest::ChainHash;
+use candor_verify::entry::Entry;
+use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::time::Micros;
 
 /// What the rules decide about one command: entries to append, answers to give, records to keep.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,13 +2,13 @@
 
 use super::ruling::DecideError;
 use super::transaction::{Author, Transaction};
-use crate::entry::{Body, Expire, Subject, Supersede, SupersedeBy};
-use crate::format::fingerprint::Fingerprint;
-use crate::format::ids::Seq;
 use crate::rules::outcome::Ticked;
 use crate::rules::state::{
     Cascade, Key, Prefix, Record, StateView, get_model_superseded, get_result, wrong_kind,
 };
+use candor_verify::entry::{Body, Expire, Subject, Supersede, SupersedeBy};
+use candor_verify::fingerprint::Fingerprint;
+use candor_verify::ids::Seq;
 
 /// Lets results follow their models, the oldest supersession first and by fingerprint; then expires
 /// what is overdue, the earliest deadline first. At most `entries_max` entries in all.

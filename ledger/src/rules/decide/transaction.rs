@@ -1,17 +1,9 @@
 //! A command on its way: entries appended one after the other, each over the state that the one
 //! before left.
 
-use std::collections::VecDeque;
-use std::ops::Range;
-
 use super::ruling::{DecideError, Ruling, SealDue, ValueName};
-use crate::entry::{Body, ENTRY_LEN_MAX, Entry, LOG_ACTOR, Nonce, Seal, Subject};
-use crate::format::digest::{ChainHash, sha3_256_each};
-use crate::format::fingerprint::Fingerprint;
-use crate::format::ids::{RequestId, Seq, TreeSize};
-use crate::format::time::Micros;
-use crate::rules::error::EvolveError;
-use crate::rules::evolve::{Beside, Digests, evolve_beside, evolve_first};
+use crate::fast;
+use crate::rules::evolve::{Digests, Effects, advance};
 use crate::rules::operation::{Request, Stamp};
 use crate::rules::outcome::Outcome;
 use crate::rules::overlay::Overlay;
@@ -19,9 +11,11 @@ use crate::rules::state::{
     Answer, Edits, Key, Lifecycle, LogState, Record, ResultRecord, StateView, ViewError,
     get_lifecycle, get_log,
 };
-
-/// Nonces that are made at once, at most.
-const NONCES_AHEAD: usize = 32;
+use candor_verify::digest::{ChainHash, sha3_256_parts};
+use candor_verify::entry::{Body, ENTRY_LEN_MAX, Entry, LOG_ACTOR, Nonce, Seal, Subject};
+use candor_verify::fingerprint::Fingerprint;
+use candor_verify::ids::{RequestId, Seq, TreeSize};
+use candor_verify::time::Micros;
 
 /// The entries of one command so far, and the state after them.
 pub(super) struct Transaction<'a, V> {
@@ -32,10 +26,6 @@ pub(super) struct Transaction<'a, V> {
     entries: Vec<(Entry, Vec<u8>)>,
     values: Vec<ValueName>,
     erased: Vec<(String, [u8; 32])>,
-    /// Of the next entries, several of which are hashed in the time of one.
-    nonces: VecDeque<Nonce>,
-    /// How many entries the command makes at least, if nothing refuses them.
-    expected: usize,
 }
 
 /// Whose entry it is, and what about.
@@ -86,8 +76,6 @@ impl<'a, V: StateView> Transaction<'a, V> {
             entries: Vec::with_capacity(items.saturating_add(1)),
             values: Vec::new(),
             erased: Vec::new(),
-            nonces: VecDeque::new(),
-            expected: items,
         })
     }
 
@@ -127,7 +115,9 @@ impl<'a, V: StateView> Transaction<'a, V> {
         let before = self.before(&author)?;
         let (entry, encoded) = self.compose(author, before, body);
         check_form(&entry, &encoded)?;
-        let answer = self.evolve(&entry, &encoded)?;
+        let digests = Digests::of_chain(ChainHash::of(&encoded));
+        let Effects { edits, answer } = advance(&self.view, &mut self.log, &entry, &digests)?;
+        self.view.edit(edits);
         let (seq, time) = (entry.seq, entry.time);
         self.entries.push((entry, encoded));
         Ok(Appended { seq, time, answer })
@@ -170,7 +160,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
 
     /// The next entry and its bytes.
     fn compose(
-        &mut self,
+        &self,
         author: Author<'_>,
         before: Option<Lifecycle>,
         body: Body,
@@ -192,7 +182,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
             nonce: self.nonce(),
             body,
         };
-        let encoded = entry.encode();
+        let encoded = fast::encode(&entry);
         (entry, encoded)
     }
 
@@ -203,26 +193,6 @@ impl<'a, V: StateView> Transaction<'a, V> {
             (None, Subject::Ledger) => Ok(self.log.as_ref().map(|log| log.lifecycle)),
             (None, subject) => get_lifecycle(&self.view, author.tenant, subject),
         }
-    }
-
-    fn evolve(&mut self, entry: &Entry, encoded: &[u8]) -> Result<Option<Answer>, EvolveError> {
-        let digests = Digests::of(entry, encoded);
-        let Some(log) = &mut self.log else {
-            self.log = Some(evolve_first(entry, &digests)?);
-            return Ok(None);
-        };
-        let beside = evolve_beside(&self.view, log, entry, &digests)?;
-        let Beside {
-            edits,
-            log: after,
-            answer,
-        } = beside;
-        self.view.edit(edits);
-        if let Some(after) = after {
-            *log = after;
-        }
-        log.pass(entry.seq, entry.time, digests.head);
-        Ok(answer)
     }
 
     /// Appends the seal that closes the group; nothing before genesis.
@@ -265,35 +235,14 @@ impl<'a, V: StateView> Transaction<'a, V> {
         }
     }
 
-    fn nonce(&mut self) -> Nonce {
-        if self.nonces.is_empty() {
-            let made = self.entries.len();
-            let ahead = self.expected.saturating_sub(made).clamp(1, NONCES_AHEAD);
-            self.nonces = nonces(&self.stamp.seed, made..made + ahead).into();
-        }
-        let next = self.nonces.pop_front();
-        next.expect("invariant: at least one was made above")
-    }
-}
-
-/// `SHA3-256("candor.nonce.v1" || seed || u32 count)` of each count, the first half.
-fn nonces(seed: &[u8; 32], counts: Range<usize>) -> Vec<Nonce> {
-    let preimage = |count| {
-        let count = u32::try_from(count);
+    /// The first half of `SHA3-256("candor.nonce.v1" || seed || u32 count)`, where `count` is the
+    /// number of entries that the command has made so far.
+    fn nonce(&self) -> Nonce {
+        let count = u32::try_from(self.entries.len());
         let count = count.expect("invariant: a command has fewer than 2^32 entries");
-        let mut bytes = [0; 51];
-        bytes[..15].copy_from_slice(b"candor.nonce.v1");
-        bytes[15..47].copy_from_slice(seed);
-        bytes[47..].copy_from_slice(&count.to_be_bytes());
-        bytes
-    };
-    let preimages: Vec<_> = counts.map(preimage).collect();
-    let preimages: Vec<_> = preimages.iter().map(|bytes| &bytes[..]).collect();
-    let half = |hash: [u8; 32]| {
-        let (half, _) = hash.split_at(16);
-        Nonce(half.try_into().expect("invariant: half of 32 bytes"))
-    };
-    sha3_256_each(&preimages).into_iter().map(half).collect()
+        let hash = sha3_256_parts(&[b"candor.nonce.v1", &self.stamp.seed, &count.to_be_bytes()]);
+        Nonce(*hash.first_chunk().expect("invariant: half of 32 bytes"))
+    }
 }
 
 /// An entry that cannot be read would stop every auditor. What clients ask was validated by the

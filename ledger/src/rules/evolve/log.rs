@@ -1,14 +1,14 @@
 //! Entries about the log itself.
 
 use super::{Step, broken};
-use crate::entry::{Body, Entry, Genesis, LOG_ACTOR, MemberChange, Seal};
-use crate::format::digest::ChainHash;
-use crate::format::ids::{NodeId, Seq, TreeSize};
 use crate::rules::allowed::{RULES_KNOWN, check_genesis, judge_change};
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::operation::Change;
 use crate::rules::state::{KeysetName, Lifecycle, LogState, StateView};
-use crate::trust::keyset::KeySet;
+use candor_verify::digest::ChainHash;
+use candor_verify::entry::{Body, Entry, Genesis, LOG_ACTOR, MemberChange, Seal};
+use candor_verify::ids::{NodeId, Seq, TreeSize};
+use candor_verify::signature::KeySet;
 
 /// The entry of an empty ledger.
 pub(super) fn first(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveError> {

@@ -11,10 +11,10 @@ use super::state::{
     Answer, Changes, Edits, Key, Lifecycle, LogState, Record, RequestRecord, ResultRecord,
     Standing, StateView, get_lifecycle, get_log,
 };
-use crate::entry::{Body, Entry, LOG_ACTOR, Subject, SupersedeBy};
-use crate::format::digest::{ChainHash, TaggedDigest};
-use crate::format::fingerprint::Fingerprint;
-use crate::format::ids::Seq;
+use candor_verify::digest::{ChainHash, TaggedDigest};
+use candor_verify::entry::{Body, Entry, LOG_ACTOR, Subject, SupersedeBy};
+use candor_verify::fingerprint::Fingerprint;
+use candor_verify::ids::Seq;
 
 mod digests;
 mod log;
@@ -41,15 +41,12 @@ pub fn evolve<V: StateView>(
     encoded: &[u8],
 ) -> Result<Changes, EvolveError> {
     let digests = Digests::of_chain(ChainHash::of(encoded));
-    let Some(log) = get_log(view)? else {
-        let log = Record::Log(Box::new(log::first(entry, digests.head)?));
-        return Ok([(Key::Log, Some(log))].into_iter().collect());
-    };
-    let mut beside = evolve_beside(view, &log, entry, &digests)?;
-    let mut after = beside.log.unwrap_or(log);
-    after.pass(entry.seq, entry.time, digests.head);
-    beside.edits.put(Key::Log, Record::Log(Box::new(after)));
-    Ok(beside.edits.into_iter().collect())
+    let mut log = get_log(view)?;
+    let mut edits = advance(view, &mut log, entry, &digests)?.edits;
+    if let Some(log) = log {
+        edits.put(Key::Log, Record::Log(Box::new(log)));
+    }
+    Ok(edits.into_iter().collect())
 }
 
 /// Takes entries in, one after the other, and says what they change together: a record that each of
@@ -69,31 +66,30 @@ pub fn evolve_all<'e, V: StateView>(
     Ok(overlay.into_changes())
 }
 
-/// What an entry does, where the log is held apart from the records: see [`evolve_beside`].
-pub(crate) struct Beside {
+/// The effects of an entry on everything but the log's own record.
+#[derive(Default)]
+pub(crate) struct Effects {
     /// All changes but that of [`Key::Log`].
     pub(crate) edits: Edits,
-    /// The log, if more of it changes than size, head and time.
-    pub(crate) log: Option<LogState>,
-    /// What the client of a state-changing request is answered, now and on every retry.
+    /// The response to a state-changing request, now and on every retry.
     pub(super) answer: Option<Answer>,
 }
 
-/// The log after the entry of an empty ledger; its only change.
-pub(crate) fn evolve_first(entry: &Entry, digests: &Digests) -> Result<LogState, EvolveError> {
-    log::first(entry, digests.head)
-}
-
-/// As [`evolve`] after the genesis, for a caller who holds the log himself and has it [pass] the
-/// entry.
+/// Checks an entry against the rules and moves `log` past it. The caller applies the other effects.
 ///
-/// [pass]: LogState::pass
-pub(crate) fn evolve_beside<V: StateView>(
+/// [`evolve`], `decide` and the replay all take this step. The log is passed apart from the view
+/// because every entry changes it. It is `None` before the genesis, and unchanged after an error.
+pub(crate) fn advance<V: StateView>(
     view: &V,
-    log: &LogState,
+    log: &mut Option<LogState>,
     entry: &Entry,
     digests: &Digests,
-) -> Result<Beside, EvolveError> {
+) -> Result<Effects, EvolveError> {
+    let mut effects = Effects::default();
+    let Some(log) = log else {
+        *log = Some(log::first(entry, digests.head)?);
+        return Ok(effects);
+    };
     let step = Step {
         view,
         log,
@@ -104,19 +100,17 @@ pub(crate) fn evolve_beside<V: StateView>(
     step.check_operation()?;
     step.check_author()?;
     step.check_subject()?;
-    let mut edits = Edits::default();
     if entry.op().is_of_the_log() {
-        let mut after = log.clone();
+        let mut after = step.log.clone();
         step.change_log(&mut after)?;
         after.lifecycle = step.lifecycle();
-        let log = Some(after);
-        let answer = None;
-        return Ok(Beside { edits, log, answer });
+        *log = after;
+    } else {
+        effects.answer = step.change_tenant(before, &mut effects.edits)?;
+        step.remember(effects.answer.as_ref(), &mut effects.edits)?;
     }
-    let answer = step.change_tenant(before, &mut edits)?;
-    step.remember(answer.as_ref(), &mut edits)?;
-    let log = None;
-    Ok(Beside { edits, log, answer })
+    log.pass(entry.seq, entry.time, digests.head);
+    Ok(effects)
 }
 
 /// One entry before the state that it meets.

@@ -1,12 +1,12 @@
 //! Entries about models and decisions.
 
 use super::Step;
-use crate::entry::{Attestation, Body, ModelSupersede};
 use crate::rules::allowed::refuse_model_supersede;
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{
     Answer, Cascade, Edits, Key, ModelSuperseded, Prefix, Record, StateView,
 };
+use candor_verify::entry::{Attestation, Body, ModelSupersede};
 
 impl<V: StateView> Step<'_, V> {
     /// An entry whose subject is no fingerprint.

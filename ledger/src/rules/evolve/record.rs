@@ -1,10 +1,10 @@
 //! Records of decisions and models, their contents, and erasures.
 
 use super::Step;
-use crate::entry::{Erase, RecordAdd, RecordRead};
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::index::names;
 use crate::rules::state::{Answer, Edits, Key, Record, StateView};
+use candor_verify::entry::{Erase, RecordAdd, RecordRead};
 
 impl<V: StateView> Step<'_, V> {
     /// Nothing stands against a record. What it says of a content that was erased is kept, and the

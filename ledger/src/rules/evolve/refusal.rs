@@ -1,14 +1,14 @@
 //! Refusals must be right: what the state allows may not be refused.
 
 use super::Step;
-use crate::entry::{Op, Refusal, Refused, Subject, SubjectState};
-use crate::format::fingerprint::{Fingerprint, Pattern};
 use crate::rules::allowed::{
     Effective, SetVerdict, judge_reinstate, judge_revoke, judge_set, judge_supersede,
     refuse_erased, refuse_model, refuse_model_supersede, state_of,
 };
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{Answer, ResultRecord, StateView};
+use candor_verify::entry::{Op, Refusal, Refused, Subject, SubjectState};
+use candor_verify::fingerprint::{Fingerprint, Pattern};
 
 impl<V: StateView> Step<'_, V> {
     /// Nothing stands against what was done.

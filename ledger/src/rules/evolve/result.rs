@@ -1,12 +1,6 @@
 //! Entries about results.
 
 use super::Step;
-use crate::entry::{
-    Body, Expire, ReadAsOf, ReadHit, ReadMiss, Revocation, SubjectState, Supersede, SupersedeBy,
-    Write, WriteConflict,
-};
-use crate::format::fingerprint::{Fingerprint, Pattern};
-use crate::format::ids::TreeSize;
 use crate::rules::allowed::{
     Effective, RULES_V2, SetVerdict, effective, judge_reinstate, judge_revoke, judge_set,
     judge_supersede, refuse_erased, refuse_fields,
@@ -16,6 +10,12 @@ use crate::rules::state::{
     Answer, Cascade, Edits, Key, Prefix, Record, ResultRecord, Standing, StateView,
     get_model_superseded,
 };
+use candor_verify::entry::{
+    Body, Expire, ReadAsOf, ReadHit, ReadMiss, Revocation, SubjectState, Supersede, SupersedeBy,
+    Write, WriteConflict,
+};
+use candor_verify::fingerprint::{Fingerprint, Pattern};
+use candor_verify::ids::TreeSize;
 
 impl<V: StateView> Step<'_, V> {
     /// Whether the rules allow the entry here.

@@ -5,11 +5,11 @@ use super::records::{
     Answer, Cascade, DedupFloor, Held, KeysetName, Lifecycle, LogState, ModelSuperseded, Record,
     RequestRecord, ResultKind, ResultRecord, Standing,
 };
-use crate::entry::{ClusterId, Member, Model, Params, Refusal, Subject, SubjectState};
-use crate::format::codec::{Malformed, Reader, Writer};
-use crate::format::digest::ChainHash;
-use crate::format::fingerprint::Pattern;
-use crate::format::ids::{NodeId, RequestId, Seq, TreeSize};
+use crate::codec::{Malformed, Reader, Writer};
+use candor_verify::digest::ChainHash;
+use candor_verify::entry::{ClusterId, Member, Model, Params, Refusal, Subject, SubjectState};
+use candor_verify::fingerprint::Pattern;
+use candor_verify::ids::{NodeId, RequestId, Seq, TreeSize};
 
 /// Version of the byte form of records, its first byte.
 pub const RECORD_VERSION: u8 = 1;

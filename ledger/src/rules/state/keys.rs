@@ -1,11 +1,11 @@
 //! Names of records, with bytes whose order is the order in which ranges are walked.
 
-use crate::entry::{Model, Subject};
-use crate::format::codec::{Malformed, Reader, Writer};
-use crate::format::fingerprint::Fingerprint;
-use crate::format::ids::{RequestId, Seq};
-use crate::format::time::Micros;
+use crate::codec::{Malformed, Reader, Writer};
 use crate::rules::index::Index;
+use candor_verify::entry::{Model, Subject};
+use candor_verify::fingerprint::Fingerprint;
+use candor_verify::ids::{RequestId, Seq};
+use candor_verify::time::Micros;
 
 const LOG: u8 = 0x01;
 const RESULT: u8 = 0x10;

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::entry::Model;
-use crate::format::codec::Malformed;
-use crate::format::fingerprint::Fingerprint;
+use crate::codec::Malformed;
+use candor_verify::entry::Model;
+use candor_verify::fingerprint::Fingerprint;
 
 mod compact;
 mod digest;

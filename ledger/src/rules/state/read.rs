@@ -3,8 +3,8 @@
 use super::{
     Key, Lifecycle, LogState, ModelSuperseded, Prefix, Record, ResultRecord, StateView, ViewError,
 };
-use crate::entry::{Model, Subject};
-use crate::format::fingerprint::Fingerprint;
+use candor_verify::entry::{Model, Subject};
+use candor_verify::fingerprint::Fingerprint;
 
 /// The log; `None` before genesis.
 ///

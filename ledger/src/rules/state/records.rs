@@ -1,10 +1,10 @@
 //! What the rules remember: all that they may ever read.
 
-use crate::entry::{ClusterId, Member, Model, Params, Refusal, Subject, SubjectState};
-use crate::format::digest::ChainHash;
-use crate::format::fingerprint::Pattern;
-use crate::format::ids::{NodeId, RequestId, Seq, TreeSize};
-use crate::format::time::Micros;
+use candor_verify::digest::ChainHash;
+use candor_verify::entry::{ClusterId, Member, Model, Params, Refusal, Subject, SubjectState};
+use candor_verify::fingerprint::Pattern;
+use candor_verify::ids::{NodeId, RequestId, Seq, TreeSize};
+use candor_verify::time::Micros;
 
 /// One remembered thing. Which kind belongs to which [`super::Key`] is said there.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use super::CompactState;
 use super::packed::{active_deadline, unpack};
-use crate::entry::{Body, Entry, ExactWrite, Model, SupersedeBy};
-use crate::format::time::Micros;
+use crate::fast::ExactWrite;
 use crate::rules::state::{Key, Record, Standing, ViewError};
+use candor_verify::entry::{Body, Entry, Model, SupersedeBy};
+use candor_verify::time::Micros;
 
 /// Deadlines that are held at least, at about 100 bytes each.
 const SOON_LEAST: usize = if cfg!(test) { 4 } else { 1 << 17 };
@@ -191,9 +192,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::format::fingerprint::Fingerprint;
-    use crate::format::ids::Seq;
     use crate::rules::state::{Edits, Held, Lifecycle, Prefix, ResultRecord, StateView as _};
+    use candor_verify::fingerprint::Fingerprint;
+    use candor_verify::ids::Seq;
 
     const TENANT: &str = "acme";
 

@@ -5,11 +5,12 @@
 
 use super::CompactState;
 use super::packed::model_of_hit;
-use crate::entry::{Envelope, LOG_ACTOR, Lookup, SubjectKey};
-use crate::format::codec::{Reader, Writer};
-use crate::format::fingerprint::Fingerprint;
-use crate::format::ids::Seq;
+use crate::codec::{Reader, Writer};
+use crate::fast::{Envelope, Lookup, SubjectKey};
 use crate::rules::state::LogState;
+use candor_verify::entry::LOG_ACTOR;
+use candor_verify::fingerprint::Fingerprint;
+use candor_verify::ids::Seq;
 
 impl CompactState {
     /// Loads what is held of these entries' subjects into the processor's cache.

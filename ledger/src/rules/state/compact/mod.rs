@@ -6,10 +6,11 @@ use super::{
     Counted, Edits, Key, Kind, Lifecycle, ModelSuperseded, Prefix, Record, ResultRecord, StateView,
     ViewError, next_in, read,
 };
-use crate::entry::{Model, Subject, SubjectKey};
-use crate::format::codec::{Reader, Writer};
-use crate::format::fingerprint::Fingerprint;
-use crate::format::ids::Seq;
+use crate::codec::{Reader, Writer};
+use crate::fast::SubjectKey;
+use candor_verify::entry::{Model, Subject};
+use candor_verify::fingerprint::Fingerprint;
+use candor_verify::ids::Seq;
 
 mod active;
 mod lookup;
@@ -74,7 +75,7 @@ impl CompactState {
                 }
                 (Key::Subject { tenant, subject }, Some(Record::Lifecycle(lifecycle))) => {
                     let tenant = self.texts.number_for(&tenant);
-                    self.put_lifecycle(tenant, subject.key(), lifecycle)?;
+                    self.put_lifecycle(tenant, SubjectKey::of(&subject), lifecycle)?;
                 }
                 (key, Some(record)) => self.put_other(&key, record),
                 (key, None) => {
@@ -134,7 +135,7 @@ impl CompactState {
         let Some(tenant) = self.texts.number(tenant) else {
             return Ok(None);
         };
-        let Some(bytes) = self.lifecycles.get(tenant, &subject.key().0) else {
+        let Some(bytes) = self.lifecycles.get(tenant, &SubjectKey::of(subject).0) else {
             return Ok(None);
         };
         let mut reader = Reader::new("lifecycle", bytes);

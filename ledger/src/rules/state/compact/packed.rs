@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::entry::{ExactWrite, Hit, Model, Subject};
-use crate::format::codec::{Malformed, Reader, Writer};
-use crate::format::fingerprint::Pattern;
-use crate::format::ids::Seq;
-use crate::format::time::Micros;
+use crate::codec::{Malformed, Reader, Writer};
+use crate::fast::{ExactWrite, Hit};
 use crate::rules::state::{Held, Lifecycle, ResultKind, ResultRecord, Standing};
+use candor_verify::entry::{Model, Subject};
+use candor_verify::fingerprint::Pattern;
+use candor_verify::ids::Seq;
+use candor_verify::time::Micros;
 
 /// The numbers of the usual pattern and standing.
 const EXACT: u8 = 1;

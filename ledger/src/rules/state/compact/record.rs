@@ -5,8 +5,9 @@
 
 use super::CompactState;
 use super::lookup::{continued, is_first, may_follow};
-use crate::entry::{Op, RecordLine};
+use crate::fast::RecordLine;
 use crate::rules::state::{Answer, Lifecycle, LogState};
+use candor_verify::entry::Op;
 
 impl CompactState {
     /// Takes in a record that stands at its place in the ledger, if the rules surely allow it there.

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::entry::{Envelope, Params};
-use crate::format::codec::{Malformed, Reader};
-use crate::format::ids::RequestId;
-use crate::format::time::Micros;
+use crate::codec::{Malformed, Reader};
+use crate::fast::Envelope;
 use crate::rules::state::{Answer, DedupFloor, Key, Prefix, Record, RequestRecord};
+use candor_verify::entry::Params;
+use candor_verify::ids::RequestId;
+use candor_verify::time::Micros;
 
 /// By tenant.
 #[derive(Clone, Debug, Default)]

@@ -13,8 +13,8 @@
 use std::collections::BTreeMap;
 use std::hint::black_box;
 
-use crate::format::codec::{Reader, Writer};
-use crate::format::fingerprint::Fingerprint;
+use crate::codec::{Reader, Writer};
+use candor_verify::fingerprint::Fingerprint;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Table {

@@ -6,9 +6,10 @@
 use super::CompactState;
 use super::lookup::{continued, is_first, may_follow};
 use super::packed::pack_first;
-use crate::entry::{Envelope, ExactWrite, Params};
-use crate::format::codec::Writer;
+use crate::codec::Writer;
+use crate::fast::{Envelope, ExactWrite};
 use crate::rules::state::{Answer, LogState};
+use candor_verify::entry::Params;
 
 impl CompactState {
     /// Takes in a write that stands at its place in the ledger, if the rules surely allow it there.

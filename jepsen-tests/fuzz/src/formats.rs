@@ -1,0 +1,92 @@
+//! The formats that an auditor reads.
+
+use std::sync::LazyLock;
+
+use candor_ledger::canonical;
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::entry::Entry;
+use candor_ledger::evidence::Evidence;
+use candor_ledger::note::Note;
+use candor_ledger::policy::Policy;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::replay::ReadEntry;
+use candor_ledger::verify::{Outcome, Question, verify_evidence};
+
+/// The policy of the ledger that the seeds come from.
+static POLICY: LazyLock<Policy> =
+    LazyLock::new(|| Policy::parse(include_str!("../seeds/policy/cluster")).unwrap());
+
+/// The only evidence that the fuzzer has genuine entries from.
+static GENUINE: LazyLock<Evidence> =
+    LazyLock::new(|| Evidence::parse(include_bytes!("../seeds/evidence/lifecycle")).unwrap());
+
+/// Accepted JSON means the same to `serde_json`, and has one canonical form.
+pub fn canonical_json(bytes: &[u8]) -> bool {
+    let Ok(value) = canonical::parse(bytes) else {
+        assert!(canonical::parse_canonical(bytes).is_err());
+        return false;
+    };
+    let written = value.to_bytes();
+    assert_eq!(canonical::parse_canonical(&written), Ok(value));
+    assert_eq!(canonical::parse_canonical(bytes).is_ok(), bytes == written);
+    let other = |bytes| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
+    assert_eq!(other(bytes), other(&written));
+    true
+}
+
+/// An entry has one spelling, and the fast paths read what the plain parser reads.
+pub fn entry(bytes: &[u8]) -> bool {
+    let plain = Entry::parse(bytes).ok();
+    let fast = ReadEntry::each(&[bytes]).pop().unwrap();
+    assert_eq!(fast.entry().as_deref(), plain.as_ref());
+    plain
+        .inspect(|entry| assert_eq!(entry.encode(), bytes))
+        .is_some()
+}
+
+/// Evidence survives a round trip, and is never proved with an entry that the log did not sign.
+pub fn evidence(bytes: &[u8]) -> bool {
+    let Ok(evidence) = Evidence::parse(bytes) else {
+        return false;
+    };
+    let again = Evidence::parse(evidence.render().as_bytes());
+    assert_eq!(again.as_ref(), Ok(&evidence));
+    if verify_evidence(&evidence, &POLICY, &Question::default()).outcome == Outcome::Proved {
+        let is_genuine = |shown| GENUINE.entries.contains(shown);
+        assert!(evidence.entries.iter().all(is_genuine));
+    }
+    true
+}
+
+/// Notes, checkpoints and receipts have one spelling each.
+pub fn note(bytes: &[u8]) -> bool {
+    if let Ok(receipt) = Receipt::parse(bytes) {
+        assert_eq!(receipt.encode(), bytes);
+        drop(receipt.verify(&POLICY));
+        return true;
+    }
+    let Ok(note) = Note::parse(bytes) else {
+        return false;
+    };
+    assert_eq!(note.encode().as_bytes(), bytes);
+    if let Ok(checkpoint) = Checkpoint::parse(&note.text) {
+        assert_eq!(checkpoint.text(), note.text);
+    }
+    drop(POLICY.check(&note));
+    true
+}
+
+/// A policy survives a round trip.
+pub fn policy(bytes: &[u8]) -> bool {
+    let text = candor_ledger::text::read(bytes).unwrap_or_default();
+    let Ok(policy) = Policy::parse(&text) else {
+        return false;
+    };
+    assert_eq!(Policy::parse(&policy.to_text()).as_ref(), Ok(&policy));
+    drop((
+        policy.export_c2sp(),
+        policy.members(),
+        policy.required_nodes(),
+    ));
+    true
+}

@@ -1,9 +1,0 @@
-//! What an auditor is shown, and what follows from it.
-
-pub mod evidence;
-pub mod export;
-pub mod proof;
-pub mod receipt;
-pub mod replay;
-pub mod succession;
-pub mod verify;

@@ -1,0 +1,168 @@
+//! The members around the body of a lookup, a write or a record, read in one go.
+
+use std::sync::Arc;
+
+use super::line::{Line, name};
+use super::nonce::{self, NonceText};
+use super::time::TimeParser;
+use candor_verify::digest::ChainHash;
+use candor_verify::entry::{Body, Entry, Op, Subject};
+use candor_verify::fingerprint::Fingerprint;
+use candor_verify::ids::{RequestId, Seq};
+use candor_verify::time::Micros;
+
+/// Characters of a time.
+const TIME_LEN: usize = 27;
+
+/// How many values [`Recent`] looks through.
+const RECENT: usize = 8;
+
+/// A client's entry without its body.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Envelope<S = Fingerprint> {
+    pub(crate) seq: Seq,
+    pub(crate) prev: ChainHash,
+    pub(crate) time: Micros,
+    pub(crate) subject: S,
+    pub(crate) n: u64,
+    pub(crate) subject_prev: Option<Seq>,
+    pub(crate) asker: Arc<Asker>,
+    pub(crate) request_id: RequestId,
+    nonce: NonceText,
+}
+
+/// Who asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Asker {
+    pub(crate) tenant: String,
+    pub(crate) actor: String,
+}
+
+/// What neighbouring entries have in common. It is checked and held once.
+#[derive(Debug)]
+pub(super) struct Recent<T>(Vec<Arc<T>>);
+
+impl<S> Envelope<S> {
+    /// Reads from the end of the body to the end of the line. `subject` reads on from its opening
+    /// quotation mark, and `asker` is given the tenant.
+    #[inline]
+    pub(super) fn read<'a>(
+        line: &mut Line<'a>,
+        op: Op,
+        times: &mut TimeParser,
+        subject: impl FnOnce(&mut Line<'a>) -> Option<S>,
+        asker: impl FnOnce(&[u8]) -> Option<Arc<Asker>>,
+    ) -> Option<Self> {
+        let n = line.after(b"},\"n\":")?.number()?;
+        let nonce = NonceText::read(line.after(b",\"nonce\":\"")?.part(nonce::TEXT_LEN)?)?;
+        match op {
+            Op::CacheReadHit => line.after(b"\",\"op\":\"cache.read_hit\"")?,
+            Op::CacheReadMiss => line.after(b"\",\"op\":\"cache.read_miss\"")?,
+            Op::CacheWrite => line.after(b"\",\"op\":\"cache.write\"")?,
+            Op::RecordAdd => line.after(b"\",\"op\":\"record.add\"")?,
+            _ => return None,
+        };
+        let prev = ChainHash(line.after(b",\"prev\":\"")?.digest()?);
+        let request_id = line.after(b",\"request_id\":\"")?.request_id()?;
+        let seq = Seq(line.after(b"\",\"seq\":")?.number()?);
+        let subject = subject(line.after(b",\"subject\":\"")?)?;
+        let subject_prev = match line.after(b",\"subject_prev\":")?.after(b"null") {
+            Some(_) => None,
+            None => Some(Seq(line.number()?)),
+        };
+        let tenant = line.after(b",\"tenant\":\"")?.text()?;
+        let time = times.read(line.after(b",\"time\":\"")?.part(TIME_LEN)?)?;
+        if line.0 != b"\",\"v\":1}" {
+            return None;
+        }
+
+        Some(Self {
+            seq,
+            prev,
+            time,
+            subject,
+            n,
+            subject_prev,
+            asker: asker(tenant)?,
+            request_id,
+            nonce,
+        })
+    }
+}
+
+impl Envelope {
+    pub(super) fn to_entry(&self, body: Body) -> Entry {
+        let Asker { tenant, actor } = Asker::clone(&self.asker);
+        Entry {
+            seq: self.seq,
+            prev: self.prev,
+            time: self.time,
+            tenant,
+            subject: Subject::Fingerprint(self.subject),
+            n: self.n,
+            subject_prev: self.subject_prev,
+            actor,
+            request_id: Some(self.request_id),
+            nonce: self.nonce.decode(),
+            body,
+        }
+    }
+}
+
+impl Asker {
+    fn read(tenant: &[u8], actor: &[u8]) -> Option<Self> {
+        Some(Self {
+            tenant: name(tenant)?,
+            actor: name(actor)?,
+        })
+    }
+
+    /// Appends a canonical request. The members of its `args`, and its subject, come in pieces.
+    pub(super) fn append_request(
+        &self,
+        args: &[&[u8]],
+        op: Op,
+        subject: &[&[u8]],
+        bytes: &mut Vec<u8>,
+    ) {
+        let mut append = |pieces: &[&[u8]]| {
+            for piece in pieces {
+                bytes.extend_from_slice(piece);
+            }
+        };
+        append(&[b"{\"actor\":\"", self.actor.as_bytes(), b"\",\"args\":{"]);
+        append(args);
+        append(&[b"},\"op\":\"", op.as_str().as_bytes(), b"\",\"subject\":\""]);
+        append(subject);
+        append(&[b"\",\"tenant\":\"", self.tenant.as_bytes(), b"\"}"]);
+    }
+}
+
+impl Recent<Asker> {
+    pub(super) fn read(&mut self, tenant: &[u8], actor: &[u8]) -> Option<Arc<Asker>> {
+        self.find_or_add(
+            |asker| asker.tenant.as_bytes() == tenant && asker.actor.as_bytes() == actor,
+            || Asker::read(tenant, actor),
+        )
+    }
+}
+
+impl<T> Recent<T> {
+    pub(super) fn find_or_add(
+        &mut self,
+        is_same: impl Fn(&T) -> bool,
+        read: impl FnOnce() -> Option<T>,
+    ) -> Option<Arc<T>> {
+        let known = self.0.iter().rev().take(RECENT).find(|it| is_same(it));
+        known.cloned().or_else(|| {
+            self.0.push(Arc::new(read()?));
+            self.0.last().cloned()
+        })
+    }
+}
+
+impl<T> Default for Recent<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}

@@ -1,0 +1,285 @@
+//! Writes of pattern `exact`, read in one go. After lookups, a cache's ledger has most of these.
+
+use core::str::from_utf8;
+use std::sync::Arc;
+
+use super::envelope::{Asker, Envelope, Recent};
+use super::hash_with;
+use super::line::{Line, name};
+use super::time::TimeParser;
+use candor_verify::canonical::parse_canonical;
+use candor_verify::digest::TaggedDigest;
+use candor_verify::entry::{Body, Entry, Op, Told, Write, media_type_problem};
+use candor_verify::fingerprint::{ExactFields, FingerprintFields};
+
+/// An entry with a [`Write`] of pattern `exact`.
+#[derive(Clone, Debug)]
+pub(crate) struct ExactWrite {
+    pub(crate) envelope: Envelope,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) own: Own,
+}
+
+/// The members of the body that many writes share.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// Its `prompt_hash` is empty.
+    pub(crate) fields: ExactFields,
+    pub(crate) media_type: String,
+    /// As it stands in an entry, with quotation marks and escapes.
+    quoted_parameters: Vec<u8>,
+}
+
+/// The members of the body that differ from write to write.
+#[derive(Clone, Debug)]
+pub(crate) struct Own {
+    prompt_hash: TaggedDigest,
+    pub(crate) output_hash: [u8; 32],
+    pub(crate) output_len: u64,
+    pub(crate) ttl_ms: u64,
+    pub(crate) version: u64,
+    pub(crate) request: [u8; 32],
+    pub(crate) told: Told,
+}
+
+/// Reads one write after the other.
+#[derive(Debug, Default)]
+pub(crate) struct ExactWrites {
+    times: TimeParser,
+    askers: Recent<Asker>,
+    settings: Recent<Settings>,
+    buffer: Vec<u8>,
+}
+
+impl ExactWrites {
+    /// Reads a write, and computes its fingerprint and its request digest for the caller to compare.
+    pub(crate) fn read(&mut self, bytes: &[u8]) -> Option<(ExactWrite, [[u8; 32]; 2])> {
+        let line = &mut Line(bytes);
+        let actor = line.after(b"{\"actor\":\"")?.text()?;
+        let mut raw = RawBody::default();
+        let own = raw.read(line.after(b",\"body\":{")?)?;
+        let asker = |tenant: &[u8]| self.askers.read(tenant, actor);
+        let times = &mut self.times;
+        let envelope = Envelope::read(line, Op::CacheWrite, times, Line::fingerprint, asker)?;
+        let settings = self
+            .settings
+            .find_or_add(|known| raw.has(known), || raw.settings())?;
+        let fingerprint = hash_with(&mut self.buffer, |bytes| {
+            settings.fields.append_preimage_for(raw.prompt_hash, bytes);
+        });
+        let request = hash_with(&mut self.buffer, |bytes| {
+            raw.append_request(&envelope, bytes);
+        });
+        let write = ExactWrite {
+            envelope,
+            settings,
+            own,
+        };
+        Some((write, [fingerprint, request]))
+    }
+}
+
+impl ExactWrite {
+    pub(crate) fn to_entry(&self) -> Entry {
+        let Self {
+            envelope,
+            settings,
+            own,
+        } = self;
+        let write = Write {
+            fields: FingerprintFields::Exact(ExactFields {
+                prompt_hash: own.prompt_hash.to_string(),
+                ..settings.fields.clone()
+            }),
+            output_hash: own.output_hash,
+            output_len: own.output_len,
+            media_type: settings.media_type.clone(),
+            ttl_ms: own.ttl_ms,
+            version: own.version,
+            told: own.told.clone(),
+            semantic: None,
+            request: own.request,
+        };
+        envelope.to_entry(Body::Write(Box::new(write)))
+    }
+}
+
+/// Parts of a body as they stand in the line.
+#[derive(Default)]
+struct RawBody<'a> {
+    hardware_class: &'a [u8],
+    media_type: &'a [u8],
+    model_name: &'a [u8],
+    model_version: &'a [u8],
+    quoted_parameters: &'a [u8],
+    prompt_hash: &'a str,
+    system_prompt_hash: &'a [u8],
+    temperature: &'a [u8],
+    top_p: &'a [u8],
+    before_request: &'a [u8],
+    /// Up to `version`.
+    after_request: &'a [u8],
+}
+
+impl<'a> RawBody<'a> {
+    fn read(&mut self, line: &mut Line<'a>) -> Option<Own> {
+        let start = line.0;
+        let mut told = self.read_up_to_output(line)?;
+        let output_hash = line.after(b",\"output_hash\":\"")?.digest()?;
+        let output_len = line.after(b",\"output_len\":")?.number()?;
+        if let Some(line) = line.after(b",\"output_tokens\":") {
+            told.output_tokens = Some(line.number()?);
+        }
+        self.quoted_parameters = line.after(b",\"parameters\":")?.quoted()?;
+        line.after(b",\"pattern\":\"exact\"")?;
+        if let Some(line) = line.after(b",\"person\":\"") {
+            told.person = Some(tagged(line.text()?)?);
+        }
+        self.prompt_hash = from_utf8(line.after(b",\"prompt_hash\":\"")?.text()?).ok()?;
+        self.before_request = line.since(start)?;
+        let request = line.after(b",\"request\":\"")?.digest()?;
+        let start = line.0;
+        self.system_prompt_hash = line.after(b",\"system_prompt_hash\":\"")?.text()?;
+        self.temperature = line.after(b",\"temperature\":\"")?.text()?;
+        self.top_p = line.after(b",\"top_p\":\"")?.text()?;
+        if let Some(line) = line.after(b",\"trace_id\":\"") {
+            told.trace_id = Some(name(line.text()?)?);
+        }
+        let ttl_ms = line.after(b",\"ttl_ms\":")?.number()?;
+        self.after_request = line.since(start)?;
+        Some(Own {
+            prompt_hash: TaggedDigest::parse_tagged(self.prompt_hash)?,
+            output_hash,
+            output_len,
+            ttl_ms,
+            version: line.after(b",\"version\":")?.number()?,
+            request,
+            told,
+        })
+    }
+
+    fn read_up_to_output(&mut self, line: &mut Line<'a>) -> Option<Told> {
+        let mut told = Told::default();
+        if let Some(line) = line.after(b"\"decision\":\"") {
+            told.decision = Some(name(line.text()?)?);
+            line.after(b",")?;
+        }
+        self.hardware_class = line.after(b"\"hardware_class\":\"")?.text()?;
+        if let Some(line) = line.after(b",\"input_tokens\":") {
+            told.input_tokens = Some(line.number()?);
+        }
+        if let Some(line) = line.after(b",\"latency_ms\":") {
+            told.latency_ms = Some(line.number()?);
+        }
+        self.media_type = line.after(b",\"media_type\":\"")?.text()?;
+        if let Some(line) = line.after(b",\"model_checksum\":\"") {
+            told.model_checksum = Some(tagged(line.text()?)?);
+        }
+        self.model_name = line.after(b",\"model_name\":\"")?.text()?;
+        self.model_version = line.after(b",\"model_version\":\"")?.text()?;
+        if let Some(line) = line.after(b",\"observed_model_version\":\"") {
+            told.observed_model_version = Some(name(line.text()?)?);
+        }
+        Some(told)
+    }
+
+    fn has(&self, settings: &Settings) -> bool {
+        let fields = &settings.fields;
+        self.quoted_parameters == settings.quoted_parameters
+            && self.media_type == settings.media_type.as_bytes()
+            && self.hardware_class == fields.hardware_class.as_bytes()
+            && self.model_name == fields.model_name.as_bytes()
+            && self.model_version == fields.model_version.as_bytes()
+            && self.system_prompt_hash == fields.system_prompt_hash.as_bytes()
+            && self.temperature == fields.temperature.as_bytes()
+            && self.top_p == fields.top_p.as_bytes()
+    }
+
+    /// `None` unless they are valid.
+    fn settings(&self) -> Option<Settings> {
+        let text = |bytes| from_utf8(bytes).ok().map(str::to_owned);
+        let parameters = parse_canonical(self.quoted_parameters).ok()?;
+        let mut fields = ExactFields {
+            model_name: text(self.model_name)?,
+            model_version: text(self.model_version)?,
+            prompt_hash: self.prompt_hash.to_owned(),
+            temperature: text(self.temperature)?,
+            top_p: text(self.top_p)?,
+            system_prompt_hash: text(self.system_prompt_hash)?,
+            hardware_class: text(self.hardware_class)?,
+            parameters: parameters.as_str()?.to_owned(),
+        };
+        fields.validate().ok()?;
+        fields.prompt_hash.clear();
+        Some(Settings {
+            fields,
+            media_type: text(self.media_type).filter(|it| media_type_problem(it).is_none())?,
+            quoted_parameters: self.quoted_parameters.to_owned(),
+        })
+    }
+
+    /// The canonical request: its arguments are the body without `request` and `version`.
+    fn append_request(&self, envelope: &Envelope, bytes: &mut Vec<u8>) {
+        let mut digits = hex::Buffer::<32>::new();
+        let digits = digits.format(&envelope.subject.0).as_bytes();
+        let subject = [b"fingerprint:sha3-256:", digits];
+        let (asker, args) = (&envelope.asker, [self.before_request, self.after_request]);
+        asker.append_request(&args, Op::CacheWrite, &subject, bytes);
+    }
+}
+
+fn tagged(text: &[u8]) -> Option<TaggedDigest> {
+    TaggedDigest::parse_tagged(from_utf8(text).ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use super::*;
+    use crate::fast::line::mutations;
+    use crate::rules::Digests;
+
+    const PLAIN: &str = r#""hardware_class":"cpu","media_type":"text/plain","model_name":"m",
+        "model_version":"1","output_hash":"sha3-256:HEX","output_len":10,"parameters":"{}",
+        "pattern":"exact","prompt_hash":"sha3-256:HEX","request":"sha3-256:HEX",
+        "system_prompt_hash":"","temperature":"0","top_p":"","ttl_ms":1000,"version":1"#;
+
+    const FULL: &str = r#""decision":"d","hardware_class":"cpu","input_tokens":0,"latency_ms":12,
+        "media_type":"t","model_checksum":"sha-256:HEX","model_name":"m","model_version":"1",
+        "observed_model_version":"1","output_hash":"sha3-256:HEX","output_len":10,"output_tokens":3,
+        "parameters":"{\"seed\":7,\"stop\":\"é\\n\"}","pattern":"exact","person":"hmac-sha3-256:HEX",
+        "prompt_hash":"hmac-sha3-256:HEX","request":"sha3-256:HEX","system_prompt_hash":"sha-256:HEX",
+        "temperature":"0.25","top_p":"1","trace_id":"t","ttl_ms":1000,"version":2"#;
+
+    const ENTRY: &str = r#"{"actor":"a","body":{BODY},"n":2,"nonce":"C_fTH6bMRNyOR06ckLjIWA",
+        "op":"cache.write","prev":"sha3-256:HEX","request_id":"019e25ee-8300-7000-8000-00000012ff86",
+        "seq":12,"subject":"fingerprint:sha3-256:HEX","subject_prev":9,"tenant":"acme",
+        "time":"2026-05-14T10:00:48.640000Z","v":1}"#;
+
+    #[test]
+    fn a_write_is_read_and_hashed_in_one_go_as_member_by_member() {
+        for body in [PLAIN, FULL] {
+            let text = ENTRY.replace("BODY", body).replace("HEX", &"5a".repeat(32));
+            let line = text.replace([' ', '\n'], "").into_bytes();
+            for changed in mutations(&line) {
+                // The changed line meets the settings of the original.
+                let mut writes = ExactWrites::default();
+                assert!(is_taken(&mut writes, &line));
+                is_taken(&mut writes, &changed);
+            }
+        }
+    }
+
+    /// Panics if it is taken for anything else than the general reader makes of it.
+    fn is_taken(writes: &mut ExactWrites, line: &[u8]) -> bool {
+        let Some((write, [fingerprint, request])) = writes.read(line) else {
+            return false;
+        };
+        let entry = Entry::parse(line).unwrap();
+        assert_eq!(write.to_entry(), entry);
+        let digests = Digests::of(&entry, line);
+        assert_eq!(digests.fingerprint.unwrap().0, fingerprint);
+        assert_eq!(digests.request, Some(request));
+        true
+    }
+}

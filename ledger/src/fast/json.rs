@@ -1,0 +1,212 @@
+//! Finds where a canonical JSON object ends, without building its value.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use candor_verify::canonical::{DEPTH_MAX, INT_MAX, utf16_order};
+
+/// Returns the length of the canonical object that `text` starts with, if it is at most `levels` deep.
+pub(super) fn object_len(text: &str, levels: usize) -> Option<usize> {
+    let mut scanner = Scanner { text, at: 0 };
+    if scanner.peek()? != b'{' {
+        return None;
+    }
+    scanner.value(DEPTH_MAX.saturating_sub(levels))?;
+    Some(scanner.at)
+}
+
+/// `at` is always on a character boundary.
+struct Scanner<'a> {
+    text: &'a str,
+    at: usize,
+}
+
+impl<'a> Scanner<'a> {
+    /// Skips a value that `depth` arrays and objects enclose.
+    fn value(&mut self, depth: usize) -> Option<()> {
+        match self.peek()? {
+            b'"' => self.string().map(drop),
+            b'-' | b'0'..=b'9' => self.integer().map(drop),
+            b'{' if depth < DEPTH_MAX => self.object(depth),
+            b'[' if depth < DEPTH_MAX => self.list(b']', |this| this.value(depth + 1)),
+            b't' => self.word("true"),
+            b'f' => self.word("false"),
+            b'n' => self.word("null"),
+            _ => None,
+        }
+    }
+
+    fn object(&mut self, depth: usize) -> Option<()> {
+        let mut last: Option<Cow<'a, str>> = None;
+        self.list(b'}', |this| {
+            if this.peek() != Some(b'"') {
+                return None;
+            }
+            let key = this.string()?;
+            let order = last.as_ref().map(|last| utf16_order(last, &key));
+            if order.is_some_and(Ordering::is_ge) || !this.take(b':') {
+                return None;
+            }
+            last = Some(key);
+            this.value(depth + 1)
+        })
+    }
+
+    /// Skips an opening bracket, comma-separated items and the closing bracket.
+    fn list(&mut self, close: u8, mut item: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
+        self.at += 1;
+        if self.take(close) {
+            return Some(());
+        }
+        loop {
+            item(self)?;
+            if !self.take(b',') {
+                return self.take(close).then_some(());
+            }
+        }
+    }
+
+    fn word(&mut self, word: &str) -> Option<()> {
+        let found = self.rest().starts_with(word.as_bytes());
+        self.at += word.len();
+        found.then_some(())
+    }
+
+    fn integer(&mut self) -> Option<i64> {
+        let negative = self.take(b'-');
+        let (start, mut number) = (self.at, 0_i64);
+        while let Some(digit @ b'0'..=b'9') = self.peek() {
+            number = number * 10 + i64::from(digit - b'0');
+            if number > INT_MAX {
+                return None;
+            }
+            self.at += 1;
+        }
+        match (self.at - start, number) {
+            (0, _) => None,
+            (1, 0) => (!negative).then_some(0),
+            // A zero leads.
+            (digits, number) if digits != decimal_digits(number) => None,
+            _ => Some(if negative { -number } else { number }),
+        }
+    }
+
+    /// Reads a string from its quotation mark on.
+    fn string(&mut self) -> Option<Cow<'a, str>> {
+        self.at += 1;
+        let start = self.at;
+        self.at += plain_len(self.rest())?;
+        let plain = self.text.get(start..self.at)?;
+        if self.take(b'"') {
+            return Some(Cow::Borrowed(plain));
+        }
+        let mut string = plain.to_owned();
+        loop {
+            string.push(self.escape()?);
+            let start = self.at;
+            self.at += plain_len(self.rest())?;
+            string.push_str(self.text.get(start..self.at)?);
+            if self.take(b'"') {
+                return Some(Cow::Owned(string));
+            }
+        }
+    }
+
+    /// Reads an escape of those that [`Value::to_text`] writes.
+    fn escape(&mut self) -> Option<char> {
+        let (char, len) = match self.rest() {
+            [b'\\', b'"', ..] => ('"', 2),
+            [b'\\', b'\\', ..] => ('\\', 2),
+            [b'\\', b'b', ..] => ('\u{8}', 2),
+            [b'\\', b't', ..] => ('\t', 2),
+            [b'\\', b'n', ..] => ('\n', 2),
+            [b'\\', b'f', ..] => ('\u{c}', 2),
+            [b'\\', b'r', ..] => ('\r', 2),
+            [b'\\', b'u', b'0', b'0', high @ (b'0' | b'1'), low, ..] => {
+                let low = match low {
+                    b'0'..=b'9' => low - b'0',
+                    b'a'..=b'f' => low - b'a' + 10,
+                    _ => return None,
+                };
+                let code = (high - b'0') * 16 + low;
+                if matches!(code, 0x8 | 0x9 | 0xa | 0xc | 0xd) {
+                    return None;
+                }
+                (char::from(code), 6)
+            }
+            _ => return None,
+        };
+        self.at += len;
+        Some(char)
+    }
+
+    fn take(&mut self, byte: u8) -> bool {
+        let taken = self.peek() == Some(byte);
+        self.at += usize::from(taken);
+        taken
+    }
+
+    fn peek(&self) -> Option<u8> {
+        self.text.as_bytes().get(self.at).copied()
+    }
+
+    fn rest(&self) -> &'a [u8] {
+        self.text.as_bytes().get(self.at..).unwrap_or_default()
+    }
+}
+
+fn decimal_digits(number: i64) -> usize {
+    let more = number.checked_ilog10().unwrap_or(0);
+    usize::try_from(more)
+        .unwrap_or(usize::MAX)
+        .saturating_add(1)
+}
+
+/// How many bytes stand before the next quotation mark, backslash or control character; `None`
+/// without one.
+pub(super) fn plain_len(bytes: &[u8]) -> Option<usize> {
+    let (words, rest) = bytes.as_chunks();
+    for (number, word) in words.iter().enumerate() {
+        let ends = ends_in(u64::from_le_bytes(*word));
+        if ends != 0 {
+            let within = usize::try_from(ends.trailing_zeros() / 8).ok()?;
+            return Some(number * 8 + within);
+        }
+    }
+    let ends = |byte: &u8| matches!(byte, 0..=0x1f | b'"' | b'\\');
+    let within = rest.iter().position(ends)?;
+    Some(bytes.len() - rest.len() + within)
+}
+
+/// The highest bit of each of eight bytes that ends a plain text; exact up to the first of them.
+///
+/// A byte is below `n` where taking `n` away borrows from its highest bit, and equal to another
+/// where both together are below 1.
+fn ends_in(word: u64) -> u64 {
+    const EACH: u64 = u64::MAX / 0xff;
+    let below = |word: u64, limit: u8| word.wrapping_sub(EACH * u64::from(limit)) & !word;
+    let equal = |char: u8| below(word ^ (EACH * u64::from(char)), 1);
+    (below(word, b' ') | equal(b'"') | equal(b'\\')) & (EACH << 7)
+}
+
+#[cfg(test)]
+mod tests {
+    use candor_verify::canonical::{Value, parse_canonical};
+
+    use super::*;
+    use crate::fast::line::mutations;
+
+    #[test]
+    fn the_scanner_accepts_exactly_the_objects_that_the_parser_accepts() {
+        let text = r#"{"":[],"a":[0,-10,9007199254740991,null,{"\n":true,"z":false}],"f":"é\"\u001f","😀":{},"ﬁ":1}"#;
+        assert_eq!(object_len(text, DEPTH_MAX), Some(text.len()));
+        for bytes in mutations(text.as_bytes()) {
+            let Ok(text) = str::from_utf8(&bytes) else {
+                continue;
+            };
+            let is_object = matches!(parse_canonical(&bytes), Ok(Value::Object(_)));
+            let is_accepted = object_len(text, DEPTH_MAX) == Some(text.len());
+            assert_eq!(is_accepted, is_object, "{text}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! A cursor for entries whose members are known in advance.
+
+use super::json::plain_len;
+use candor_verify::canonical::INT_MAX;
+use candor_verify::fingerprint::{Fingerprint, name_problem};
+use candor_verify::ids::RequestId;
+use candor_verify::text::parse_hex;
+
+/// What is left of an entry.
+pub(super) struct Line<'a>(pub(super) &'a [u8]);
+
+#[expect(
+    clippy::inline_always,
+    reason = "returning a digest costs as much as reading it"
+)]
+impl<'a> Line<'a> {
+    /// Steps over these very characters.
+    pub(super) fn after<const N: usize>(&mut self, expected: &[u8; N]) -> Option<&mut Self> {
+        let (found, rest) = self.0.split_first_chunk()?;
+        self.0 = (found == expected).then_some(rest)?;
+        Some(self)
+    }
+
+    pub(super) fn part(&mut self, len: usize) -> Option<&'a [u8]> {
+        let (part, rest) = self.0.split_at_checked(len)?;
+        self.0 = rest;
+        Some(part)
+    }
+
+    /// A text without escapes, and the quotation mark after it.
+    #[inline(always)]
+    pub(super) fn text(&mut self) -> Option<&'a [u8]> {
+        let text = self.part(plain_len(self.0)?)?;
+        self.after(b"\"")?;
+        Some(text)
+    }
+
+    /// A string with its quotation marks. Its escapes are stepped over, not checked.
+    pub(super) fn quoted(&mut self) -> Option<&'a [u8]> {
+        let start = self.0;
+        self.after(b"\"")?;
+        while self.text().is_none() {
+            self.after(b"\\")?.part(1)?;
+        }
+        self.since(start)
+    }
+
+    /// What was stepped over since `start` was left.
+    pub(super) fn since(&self, start: &'a [u8]) -> Option<&'a [u8]> {
+        start.get(..start.len().checked_sub(self.0.len())?)
+    }
+
+    /// A SHA3-256 digest and the quotation mark after it.
+    #[inline(always)]
+    pub(super) fn digest(&mut self) -> Option<[u8; 32]> {
+        let digest = parse_hex(self.after(b"sha3-256:")?.part(64)?)?;
+        self.after(b"\"")?;
+        Some(digest)
+    }
+
+    /// A fingerprint as a subject, and the quotation mark after it.
+    #[inline(always)]
+    pub(super) fn fingerprint(&mut self) -> Option<Fingerprint> {
+        self.after(b"fingerprint:")?.digest().map(Fingerprint)
+    }
+
+    pub(super) fn request_id(&mut self) -> Option<RequestId> {
+        let text: &[u8; 36] = self.part(36)?.try_into().ok()?;
+        RequestId::read(text)
+    }
+
+    #[inline(always)]
+    pub(super) fn number(&mut self) -> Option<u64> {
+        let (mut number, mut len) = (0, 0);
+        // One more than the greatest number has.
+        for digit in self
+            .0
+            .iter()
+            .take(17)
+            .take_while(|char| char.is_ascii_digit())
+        {
+            (number, len) = (number * 10 + u64::from(digit - b'0'), len + 1);
+        }
+        let is_canonical = !matches!(self.part(len)?, [] | [b'0', _, ..]);
+        (is_canonical && number <= INT_MAX.cast_unsigned()).then_some(number)
+    }
+}
+
+/// The text, if it is a valid name.
+pub(super) fn name(text: &[u8]) -> Option<String> {
+    let name = core::str::from_utf8(text).ok()?;
+    name_problem(name).is_none().then(|| name.to_owned())
+}
+
+/// The line with each of its bytes in turn left out, doubled or replaced.
+#[cfg(test)]
+pub(super) fn mutations(line: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    line.iter().enumerate().flat_map(move |(at, byte)| {
+        let others = b"0129afzA\"\\{},:- \n\x80".iter().map(|other| vec![*other]);
+        others
+            .chain([vec![], vec![*byte, *byte]])
+            .map(move |there| {
+                let mut changed = line.to_vec();
+                changed.splice(at..=at, there);
+                changed
+            })
+    })
+}

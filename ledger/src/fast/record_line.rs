@@ -1,0 +1,235 @@
+//! Entries of `record.add`, checked in one go and kept as text. A gateway's ledger has most of these.
+
+use core::ops::Range;
+use core::str::from_utf8;
+
+use super::envelope::{Asker, Envelope, Recent};
+use super::hash_with;
+use super::json::object_len;
+use super::line::Line;
+use super::subject::SubjectKey;
+use super::time::TimeParser;
+use candor_verify::entry::{
+    CONTENTS_MAX, Entry, Op, RECORD_DEPTH_MAX, RECORD_LEN_MAX, Subject, media_type_problem,
+};
+use candor_verify::fingerprint::name_problem;
+
+/// A well-formed entry with a [`candor_verify::entry::RecordAdd`], and what the rules need of it.
+#[derive(Clone, Debug)]
+pub(crate) struct RecordLine {
+    pub(crate) envelope: Envelope<SubjectKey>,
+    pub(crate) body: RecordBody,
+    text: Box<str>,
+}
+
+/// Ranges are places in the entry's text.
+#[derive(Clone, Debug)]
+pub(crate) struct RecordBody {
+    /// Bytes of the longest content, 0 without one.
+    pub(crate) longest_content: u64,
+    pub(crate) request: [u8; 32],
+    kind: Range<usize>,
+    record: Range<usize>,
+    schema: Range<usize>,
+}
+
+/// Reads one record after the other.
+#[derive(Debug, Default)]
+pub(crate) struct RecordLines {
+    times: TimeParser,
+    askers: Recent<Asker>,
+    buffer: Vec<u8>,
+}
+
+impl RecordLines {
+    /// Reads a record's entry, and computes its request digest for the caller to compare.
+    pub(crate) fn read(&mut self, bytes: &[u8]) -> Option<(RecordLine, [u8; 32])> {
+        let (text, line) = (Text(from_utf8(bytes).ok()?), &mut Line(bytes));
+        let actor = line.after(b"{\"actor\":\"")?.text()?;
+        let start = text.position(line.after(b",\"body\":{")?);
+        let body = text.body(line)?;
+        let mut subject = "";
+        let key = |line: &mut Line<'_>| {
+            (subject, _) = text.string(line)?;
+            let parsed = Subject::parse(subject).ok()?;
+            matches!(parsed, Subject::Decision(_) | Subject::Model(_))
+                .then(|| SubjectKey::of_text(subject))
+        };
+        let asker = |tenant: &[u8]| self.askers.read(tenant, actor);
+        let envelope = Envelope::read(line, Op::RecordAdd, &mut self.times, key, asker)?;
+        let before_request = bytes.get(start..body.record.end)?;
+        let schema = bytes.get(body.schema.clone())?;
+        let args = [before_request, b",\"schema\":\"", schema, b"\""];
+        let (asker, subject) = (&envelope.asker, [subject.as_bytes()]);
+        let request = hash_with(&mut self.buffer, |bytes| {
+            asker.append_request(&args, Op::RecordAdd, &subject, bytes);
+        });
+        let record = RecordLine {
+            envelope,
+            body,
+            text: text.0.into(),
+        };
+        Some((record, request))
+    }
+}
+
+impl RecordLine {
+    pub(crate) fn kind(&self) -> &str {
+        self.part(&self.body.kind)
+    }
+
+    pub(crate) fn schema(&self) -> &str {
+        self.part(&self.body.schema)
+    }
+
+    /// The record as canonical JSON.
+    pub(crate) fn record(&self) -> &str {
+        self.part(&self.body.record)
+    }
+
+    pub(crate) fn to_entry(&self) -> Entry {
+        Entry::parse(self.text.as_bytes()).expect("invariant: only well-formed entries are taken")
+    }
+
+    fn part(&self, range: &Range<usize>) -> &str {
+        let part = self.text.get(range.clone());
+        part.expect("invariant: the ranges were read from this text")
+    }
+}
+
+/// The whole entry, of which a [`Line`] has what is left.
+#[derive(Clone, Copy)]
+struct Text<'a>(&'a str);
+
+impl<'a> Text<'a> {
+    fn body(self, line: &mut Line<'_>) -> Option<RecordBody> {
+        let longest_content = match line.after(b"\"content\":{") {
+            Some(line) => self.longest_content(line)?,
+            None => 0,
+        };
+        Some(RecordBody {
+            longest_content,
+            kind: self.name(line.after(b"\"kind\":\"")?)?.1,
+            record: self.record(line.after(b",\"record\":")?)?,
+            request: line.after(b",\"request\":\"")?.digest()?,
+            schema: self.name(line.after(b",\"schema\":\"")?)?.1,
+        })
+    }
+
+    fn longest_content(self, line: &mut Line<'_>) -> Option<u64> {
+        let (mut last_role, mut longest) = ("", 0);
+        for _ in 0..CONTENTS_MAX {
+            let (role, _) = self.name(line.after(b"\"")?)?;
+            line.after(b":{\"digest\":\"")?.digest()?;
+            longest = longest.max(line.after(b",\"len\":")?.number()?);
+            let (media_type, _) = self.string(line.after(b",\"media_type\":\"")?)?;
+            // Names are ASCII, so the order of bytes is the canonical one.
+            if role <= last_role || media_type_problem(media_type).is_some() {
+                return None;
+            }
+            if line.after(b"}},").is_some() {
+                return Some(longest);
+            }
+            line.after(b"},")?;
+            last_role = role;
+        }
+        None
+    }
+
+    fn record(self, line: &mut Line<'_>) -> Option<Range<usize>> {
+        let start = self.position(line);
+        let end = self.0.floor_char_boundary(start + RECORD_LEN_MAX);
+        line.part(object_len(self.0.get(start..end)?, RECORD_DEPTH_MAX)?)?;
+        Some(start..self.position(line))
+    }
+
+    fn name(self, line: &mut Line<'_>) -> Option<(&'a str, Range<usize>)> {
+        self.string(line)
+            .filter(|(name, _)| name_problem(name).is_none())
+    }
+
+    /// As [`Line::text`], with its place.
+    fn string(self, line: &mut Line<'_>) -> Option<(&'a str, Range<usize>)> {
+        let start = self.position(line);
+        let range = start..start + line.text()?.len();
+        Some((self.0.get(range.clone())?, range))
+    }
+
+    fn position(self, line: &Line<'_>) -> usize {
+        self.0.len() - line.0.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use super::*;
+    use crate::fast::line::mutations;
+    use crate::rules::Digests;
+    use candor_verify::canonical::Value;
+    use candor_verify::entry::Body;
+
+    const ENTRY: &str = r#"{"actor":"a","body":{CONTENT"kind":"k","record":RECORD,
+        "request":"sha3-256:HEX","schema":"s"},"n":2,"nonce":"C_fTH6bMRNyOR06ckLjIWA",
+        "op":"record.add","prev":"sha3-256:HEX","request_id":"019e25ee-8300-7000-8000-00000012ff86",
+        "seq":12,"subject":"SUBJECT","subject_prev":9,"tenant":"acme",
+        "time":"2026-05-14T10:00:48.640000Z","v":1}"#;
+
+    #[test]
+    fn a_record_is_read_and_hashed_in_one_go_as_member_by_member() {
+        let record = r#"{"a":[-1,null,{"z":true}],"f":"é\n\u0001","request":0,"version":{}}"#;
+        for line in [line(0, "{}", "decision:d"), line(3, record, "model:a%2F/1")] {
+            assert!(is_taken(&line));
+            for changed in mutations(&line) {
+                is_taken(&changed);
+            }
+        }
+    }
+
+    #[test]
+    fn a_record_is_taken_up_to_its_limits_and_no_further() {
+        for more in [0, 1] {
+            let long = format!(r#"{{"a":"{}"}}"#, "x".repeat(RECORD_LEN_MAX - 8 + more));
+            let [open, close] = ["[", "]"].map(|it| it.repeat(RECORD_DEPTH_MAX - 1 + more));
+            let deep = format!(r#"{{"a":{open}{close}}}"#);
+            for (contents, record) in [(CONTENTS_MAX + more, "{}"), (0, &long), (0, &deep)] {
+                assert_eq!(is_taken(&line(contents, record, "decision:d")), more == 0);
+            }
+        }
+        assert!(!is_taken(&line(0, "[]", "decision:d")));
+    }
+
+    fn line(contents: usize, record: &str, subject: &str) -> Vec<u8> {
+        let content = |(role, len)| {
+            format!(r#""{role}":{{"digest":"sha3-256:HEX","len":{len},"media_type":"t"}}"#)
+        };
+        let roles: Vec<_> = ('a'..).zip(0..contents).map(content).collect();
+        let content = format!(r#""content":{{{}}},"#, roles.join(","));
+        ENTRY
+            .replace("CONTENT", if contents == 0 { "" } else { &content })
+            .replace("RECORD", record)
+            .replace("SUBJECT", subject)
+            .replace("HEX", &"5a".repeat(32))
+            .replace([' ', '\n'], "")
+            .into_bytes()
+    }
+
+    /// Panics if it is taken for anything else than the general reader makes of it.
+    fn is_taken(line: &[u8]) -> bool {
+        let Some((read, request)) = RecordLines::default().read(line) else {
+            return false;
+        };
+        let entry = read.to_entry();
+        let Body::RecordAdd(body) = &entry.body else {
+            panic!("{entry:?} is no record");
+        };
+        let longest = body.content.values().map(|content| content.len).max();
+        assert_eq!(read.body.longest_content, longest.unwrap_or(0));
+        assert_eq!(read.body.request, body.request);
+        assert_eq!([read.kind(), read.schema()], [&body.kind, &body.schema]);
+        assert_eq!(read.record(), Value::from(body.record.clone()).to_text());
+        assert_eq!(read.envelope.subject, SubjectKey::of(&entry.subject));
+        assert_eq!(Digests::of(&entry, line).request, Some(request));
+        true
+    }
+}

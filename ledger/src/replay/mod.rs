@@ -1,0 +1,606 @@
+//! A full audit: every entry from the first on, replayed as the cluster must have made it.
+//!
+//! ```text
+//! for each entry       canonical form, position, chain, then all rules (`evolve`)
+//! for each checkpoint  policy, root, the copies of the seal, a majority of the members
+//! at the end           every known root was met, nothing that was signed is missing
+//! ```
+//!
+//! The caller brings the bytes: entries in their order, and a kept checkpoint when its size is
+//! reached. Nothing is read here and nothing is asked, so that the same audit runs over a folder,
+//! an archive or a stream. Memory holds the state of the rules, and one hash for each level of the
+//! tree.
+//!
+//! A full replay rests on both hash families: SHA3-256 through the chain, SHA-256 through the
+//! tree. It is the only check that proves completeness, as of the newest checkpoint.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use crate::rules::{EvolveError, LogState};
+use candor_verify::checkpoint::{Checkpoint, CosignerPublic, check_cosigners, majority};
+use candor_verify::digest::ChainHash;
+use candor_verify::entry::{Body, Entry, Genesis, Member, Params};
+use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::note::Note;
+use candor_verify::policy::Policy;
+use candor_verify::signature::KeySet;
+use candor_verify::time::Micros;
+use candor_verify::tree::{Frontier, NodeHash};
+use candor_verify::verify::entries::unreadable;
+use candor_verify::verify::lifecycle::chain_broken;
+use candor_verify::verify::{Fault, Finding, NoteReport, quoted};
+
+mod ahead;
+mod end;
+mod hashes;
+mod state;
+mod trust;
+
+pub use ahead::{Mode, ReadEntry, RecordText};
+use ahead::{Read, Said};
+pub use end::LedgerReport;
+use state::State;
+use trust::Trust;
+
+/// An audit under way.
+#[derive(Debug)]
+pub struct Replay<'p> {
+    policy: &'p Policy,
+    trust: Trust,
+    /// The log as its entries have it, once there is a genesis.
+    log: Option<LogState>,
+    state: State,
+    tree: Frontier,
+    head: ChainHash,
+    /// Roots that the auditor knows already, by ascending size, until they were met.
+    known: VecDeque<KnownRoot>,
+    /// The greatest of them, met or not.
+    known_newest: Option<KnownRoot>,
+    /// Whether one of them was met.
+    compared: bool,
+    /// Where the last entry was a seal: what its checkpoint must copy.
+    seal: Option<SealFacts>,
+    /// A good checkpoint for which not enough members have vouched so far.
+    waiting: Option<Waiting>,
+    newest: Option<(Checkpoint, NoteReport)>,
+    checkpoints: u64,
+    seals: u64,
+    /// Seals whose checkpoint was not brought, though they are too young for it to be thinned out.
+    unkept: VecDeque<(TreeSize, Micros)>,
+    /// The shortest time after which checkpoints were ever thinned out.
+    thinned_after_ms: u64,
+    /// See [`Replay::excuse_unkept`].
+    unkept_excused: bool,
+    /// See [`Replay::require_sealed_since`].
+    sealed_since: Option<Micros>,
+    findings: Vec<Finding>,
+    caveats: Vec<String>,
+    /// The entry at which the audit stopped, if it did.
+    stopped: Option<Seq>,
+    watcher: Option<Watcher<'p>>,
+}
+
+/// Who else is shown the entries.
+struct Watcher<'p> {
+    show: Box<dyn FnMut(&Entry) + 'p>,
+    lookups: bool,
+    writes: bool,
+}
+
+impl fmt::Debug for Watcher<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Watcher")
+    }
+}
+
+/// A root from the auditor's own hand.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct KnownRoot {
+    origin: String,
+    size: TreeSize,
+    root: NodeHash,
+    /// Where it comes from, such as `--since`.
+    source: String,
+}
+
+#[derive(Clone, Debug)]
+struct SealFacts {
+    seq: Seq,
+    keyset: [u8; 32],
+    time: Micros,
+}
+
+/// A note that the log's keys have signed.
+#[derive(Debug)]
+struct Waiting {
+    note: Note,
+    checkpoint: Checkpoint,
+    keys: KeySet,
+    place: String,
+}
+
+impl<'p> Replay<'p> {
+    /// An audit of the ledger that this policy is about, from the first entry on. The policy's
+    /// pins are roots that must be met.
+    pub fn new(policy: &'p Policy) -> Self {
+        Self::with_mode(policy, Mode::Fast)
+    }
+
+    /// Same as [`Replay::new`], in the given mode.
+    pub fn with_mode(policy: &'p Policy, mode: Mode) -> Self {
+        let mut replay = Self {
+            policy,
+            trust: Trust::new(policy),
+            log: None,
+            state: State::new(mode),
+            tree: Frontier::default(),
+            head: ChainHash::EMPTY,
+            known: VecDeque::new(),
+            known_newest: None,
+            compared: false,
+            seal: None,
+            waiting: None,
+            newest: None,
+            checkpoints: 0,
+            seals: 0,
+            unkept: VecDeque::new(),
+            thinned_after_ms: Params::DEFAULT.thin_minute_after_ms,
+            unkept_excused: false,
+            sealed_since: None,
+            findings: Vec::new(),
+            caveats: Vec::new(),
+            stopped: None,
+            watcher: None,
+        };
+        for pin in policy.pins() {
+            replay.known.push_back(KnownRoot {
+                origin: pin.origin.clone(),
+                size: pin.size,
+                root: pin.root,
+                source: "a pin of the policy".to_owned(),
+            });
+        }
+        replay
+    }
+
+    /// Shows each entry that holds to whoever asks more of it than the rules do.
+    #[must_use]
+    pub fn watched(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
+        self.watcher = Some(Watcher {
+            show: Box::new(watcher),
+            lookups: true,
+            writes: true,
+        });
+        self
+    }
+
+    /// As [`Replay::watched`], but for most lookups: they are most of a ledger, and to show them
+    /// takes time.
+    #[must_use]
+    pub fn watched_but_lookups(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
+        self.watcher = Some(Watcher {
+            show: Box::new(watcher),
+            lookups: false,
+            writes: true,
+        });
+        self
+    }
+
+    /// As [`Replay::watched_but_lookups`], and without most writes of results too.
+    #[must_use]
+    pub fn watched_but_lookups_and_writes(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
+        self.watcher = Some(Watcher {
+            show: Box::new(watcher),
+            lookups: false,
+            writes: false,
+        });
+        self
+    }
+
+    /// Takes a checkpoint that the auditor kept from before: the ledger must continue it. Call it
+    /// before the first entry.
+    pub fn since(&mut self, place: &str, note: &[u8]) {
+        let checked = self.check(place, note);
+        if let Some(checkpoint) = checked.checkpoint.filter(|_| checked.accepted) {
+            self.known.push_back(KnownRoot {
+                origin: checkpoint.origin,
+                size: checkpoint.size,
+                root: checkpoint.root,
+                source: place.to_owned(),
+            });
+        }
+    }
+
+    /// The mode to pass to [`ReadEntry::each_in`].
+    pub fn mode(&self) -> Mode {
+        self.state.mode()
+    }
+
+    /// The entries taken so far.
+    pub fn size(&self) -> TreeSize {
+        self.tree.size()
+    }
+
+    /// Whether the last entry was a seal, so that a checkpoint may stand here.
+    pub fn is_sealed_here(&self) -> bool {
+        self.seal.is_some()
+    }
+
+    /// The entry at which the audit stopped, if it did: no more are taken.
+    pub fn stopped(&self) -> Option<Seq> {
+        self.stopped
+    }
+
+    /// The log's state in force, once there is a genesis.
+    pub fn log(&self) -> Option<LogState> {
+        self.log.clone()
+    }
+
+    /// Adds a finding of the caller.
+    pub fn report(&mut self, finding: Finding) {
+        self.findings.push(finding);
+    }
+
+    /// Adds to what the report says besides verdicts.
+    pub fn remark(&mut self, caveat: String) {
+        self.caveats.push(caveat);
+    }
+
+    /// The size that the newest kept checkpoint covers, 0 without one.
+    pub fn sealed(&self) -> TreeSize {
+        let newest = self.newest.as_ref();
+        newest.map_or(TreeSize(0), |(checkpoint, _)| checkpoint.size)
+    }
+
+    /// Finds no fault with checkpoints that are not brought: they are asked for one by one from a
+    /// log that goes on meanwhile, and thins out its older ones. Those that are brought are
+    /// checked.
+    pub fn excuse_unkept(&mut self) {
+        self.unkept_excused = true;
+    }
+
+    /// Demands a checkpoint that was sealed then or later. A log seals at least every
+    /// `max_silence`, so that an old one means a log that stands still, or a server that answers
+    /// with the past.
+    pub fn require_sealed_since(&mut self, time: Micros) {
+        self.sealed_since = Some(time);
+    }
+
+    /// Stops the audit here: what follows could not be read.
+    pub fn stop(&mut self) {
+        self.stopped.get_or_insert(Seq(self.size().0));
+    }
+
+    /// Takes the next entry, without LF, and reports every node of the tree that it completes.
+    ///
+    /// `false` when it cannot follow: the audit stops here, and the finding says why.
+    pub fn push_entry(
+        &mut self,
+        line: &[u8],
+        completed: &mut impl FnMut(u8, u64, NodeHash),
+    ) -> bool {
+        let mut read = ReadEntry::each_in(self.mode(), &[line]);
+        read.pop()
+            .is_some_and(|read| self.push_read(&read, completed))
+    }
+
+    /// Same as [`Replay::prefetch`].
+    #[doc(hidden)]
+    pub fn foresee(&mut self, next: &[ReadEntry]) {
+        self.prefetch(next);
+    }
+
+    /// Loads the state that the next few hundred entries need into the processor's cache. It saves
+    /// time where the state is large, and changes nothing.
+    pub fn prefetch(&self, next: &[ReadEntry]) {
+        self.state.prefetch(next);
+    }
+
+    /// As [`Replay::push_entry`], of an entry that was read ahead.
+    pub fn push_read(
+        &mut self,
+        read: &ReadEntry,
+        completed: &mut impl FnMut(u8, u64, NodeHash),
+    ) -> bool {
+        if self.stopped.is_some() {
+            return false;
+        }
+        match self.follow(read) {
+            Ok(read) => {
+                self.tree.push_with(read.leaf, completed);
+                self.head = read.head;
+                self.note(read);
+                true
+            }
+            Err(finding) => {
+                self.stopped = finding.seq.or(Some(Seq(self.size().0)));
+                self.findings.push(*finding);
+                false
+            }
+        }
+    }
+
+    /// Takes the note of a kept checkpoint; call it when [`Replay::size`] is its size.
+    pub fn push_checkpoint(&mut self, place: &str, note: &[u8]) {
+        let checked = self.check(place, note);
+        self.checkpoints += 1;
+        let Some(checkpoint) = &checked.checkpoint else {
+            return;
+        };
+        self.unkept.retain(|(size, _)| *size != checkpoint.size);
+        if self.agrees(place, checkpoint) && checked.accepted {
+            self.count_members(place, note, checkpoint);
+            self.learn_members(&checked);
+        }
+        // The newest one counts, accepted or not: the findings say what it lacks.
+        let newest = self.newest.as_ref().map(|(checkpoint, _)| checkpoint.size);
+        if Some(checkpoint.size) > newest {
+            self.newest = Some((checkpoint.clone(), checked.report));
+        }
+    }
+
+    /// Takes the changes of an entry in.
+    fn follow<'r>(&mut self, read: &'r ReadEntry) -> Result<&'r Read, Box<Finding>> {
+        let seq = Seq(self.size().0);
+        let read = read.0.as_ref();
+        let read = read.map_err(|error| Box::new(unreadable(seq, error)))?;
+        let (found, prev, _) = read.place();
+        if found != seq {
+            let problem = format!("entry {seq} is missing or out of order: another stands here");
+            let finding = Finding::tampered("entry-out-of-order", seq, problem);
+            return Err(Box::new(finding.but(seq, found)));
+        }
+        if prev != self.head {
+            return Err(Box::new(chain_broken(&read.entry(), self.head)));
+        }
+        let applied = self.state.apply(&mut self.log, read);
+        applied.map_err(|error| broken(seq, &error))?;
+        Ok(read)
+    }
+
+    /// What an entry that was taken means for the audit, and for whoever watches it.
+    fn note(&mut self, read: &Read) {
+        self.seal = None;
+        let is_shown = match &read.said {
+            Said::Lookup(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.lookups),
+            Said::Write(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.writes),
+            Said::Record(_) => true,
+            Said::Other(other) => {
+                self.note_entry(&other.0);
+                true
+            }
+        };
+        self.check_known_roots();
+        if let Some(watcher) = self.watcher.as_mut().filter(|_| is_shown) {
+            (watcher.show)(&read.entry());
+        }
+    }
+
+    fn note_entry(&mut self, entry: &Entry) {
+        match &entry.body {
+            Body::Genesis(genesis) => self.check_genesis(genesis),
+            Body::Seal(seal) => {
+                self.majority_is_due();
+                self.note_seal(entry, seal.keyset);
+            }
+            Body::Member(_) => self.retry_members(),
+            Body::Params(change) => {
+                let after_ms = change.params.thin_minute_after_ms;
+                self.thinned_after_ms = self.thinned_after_ms.min(after_ms);
+            }
+            _ => (),
+        }
+    }
+
+    /// The first key set must be one that the auditor trusts: all later ones follow from it.
+    fn check_genesis(&mut self, genesis: &Genesis) {
+        self.thinned_after_ms = genesis.params.thin_minute_after_ms;
+        self.keep_known_of(&genesis.origin);
+        let named = |id: [u8; 32]| self.policy.keysets().iter().any(|keys| keys.id() == id);
+        let place = Seq(0);
+        match genesis.keys.key_set(&genesis.origin) {
+            Ok(keys) if named(keys.id()) => (),
+            Ok(keys) => {
+                let problem = format!(
+                    "the policy does not name the key set that {} starts with",
+                    quoted(&genesis.origin)
+                );
+                let (fault, code) = (Fault::PolicyNotMet, "keyset-not-named");
+                let finding = Finding::at(fault, code, place, problem);
+                let ids = self
+                    .policy
+                    .keysets()
+                    .iter()
+                    .map(|keys| hex::encode(keys.id()));
+                let expected = ids.collect::<Vec<_>>().join(" or ");
+                self.findings
+                    .push(finding.but(expected, hex::encode(keys.id())));
+            }
+            Err(error) => {
+                let (fault, code) = (Fault::Tampered, "entry-malformed");
+                self.findings
+                    .push(Finding::at(fault, code, place, error.to_string()));
+            }
+        }
+    }
+
+    /// Pins may be of several logs; a checkpoint that was brought is meant for this one.
+    fn keep_known_of(&mut self, origin: &str) {
+        let of_others = |known: &&KnownRoot| known.origin != origin;
+        let of_pin = |known: &&KnownRoot| self.policy.pins().iter().any(|p| p.root == known.root);
+        for known in self
+            .known
+            .iter()
+            .filter(of_others)
+            .filter(|known| !of_pin(known))
+        {
+            let problem = format!("{} is of another log", known.source);
+            let (fault, code) = (Fault::OtherQuestion, "other-origin");
+            let finding = Finding::new(fault, code, known.source.clone(), problem);
+            let [expected, found] = [origin, &known.origin].map(quoted);
+            self.findings.push(finding.but(expected, found));
+        }
+        self.known.retain(|known| known.origin == origin);
+        self.known.make_contiguous().sort_by_key(|known| known.size);
+        self.known_newest = self.known.back().cloned();
+    }
+
+    fn note_seal(&mut self, entry: &Entry, keyset: [u8; 32]) {
+        self.seals += 1;
+        self.seal = Some(SealFacts {
+            seq: entry.seq,
+            keyset,
+            time: entry.time,
+        });
+        self.unkept.push_back((self.size(), entry.time));
+        let thinned = |time: &Micros| time.plus_millis(self.thinned_after_ms) < entry.time;
+        while self.unkept.front().is_some_and(|(_, time)| thinned(time)) {
+            self.unkept.pop_front();
+        }
+    }
+
+    /// Compares what is signed with what was replayed, line by line.
+    fn agrees(&mut self, place: &str, checkpoint: &Checkpoint) -> bool {
+        let size = self.size();
+        let Some(seal) = self.seal.clone().filter(|_| checkpoint.size == size) else {
+            let problem = "there is no seal at the size that it states";
+            let code = "checkpoint-without-seal";
+            let finding = Finding::new(Fault::Tampered, code, place, problem);
+            self.findings
+                .push(finding.but(format_args!("a seal at {size}"), checkpoint.size));
+            return false;
+        };
+        let root = self.tree.root();
+        let lines = [
+            ("root", root.to_string(), checkpoint.root.to_string()),
+            ("chain", self.head.to_string(), checkpoint.chain.to_string()),
+            (
+                "keyset",
+                hex::encode(seal.keyset),
+                hex::encode(checkpoint.keyset),
+            ),
+            (
+                "sealed",
+                seal.time.to_string(),
+                checkpoint.sealed.to_string(),
+            ),
+        ];
+        let mut agrees = true;
+        for (line, expected, found) in lines {
+            if expected != found {
+                let problem = format!("{place} states another {line} than the entries have");
+                let code = "checkpoint-contradicts-ledger";
+                let finding = Finding::tampered(code, seal.seq, problem);
+                self.findings.push(finding.but(expected, found));
+                agrees = false;
+            }
+        }
+        agrees
+    }
+
+    /// A majority of the members that the ledger names must have vouched. They may change between
+    /// the checkpoint and the next seal, and only the Raft log tells which of these sets the nodes
+    /// counted. So any of them will do.
+    fn count_members(&mut self, place: &str, note: &[u8], checkpoint: &Checkpoint) {
+        let keys = self
+            .policy
+            .keysets()
+            .iter()
+            .find(|keys| keys.id() == checkpoint.keyset);
+        let (Some(keys), Ok(note)) = (keys.cloned(), Note::parse(note)) else {
+            return;
+        };
+        self.waiting = Some(Waiting {
+            note,
+            checkpoint: checkpoint.clone(),
+            keys,
+            place: place.to_owned(),
+        });
+        self.retry_members();
+    }
+
+    fn retry_members(&mut self) {
+        let cosigners = self.cosigners();
+        let Some(waiting) = self.waiting.as_ref().filter(|_| !cosigners.is_empty()) else {
+            return;
+        };
+        let Waiting {
+            note,
+            checkpoint,
+            keys,
+            ..
+        } = waiting;
+        match check_cosigners(note, checkpoint.clone(), keys, &cosigners) {
+            Ok(verified) if verified.vouched.len() >= majority(cosigners.len()) => {
+                self.waiting = None;
+            }
+            Ok(_) => (),
+            Err(error) => {
+                let (code, place) = ("signature-bad", waiting.place.clone());
+                let finding = Finding::new(Fault::Tampered, code, place, error.to_string());
+                self.findings.push(finding);
+                self.waiting = None;
+            }
+        }
+    }
+
+    /// The members that the ledger names by now.
+    fn cosigners(&self) -> Vec<CosignerPublic> {
+        let log = self.log();
+        let members = log.iter().flat_map(|log| {
+            let of = |m: &Member| CosignerPublic::new(&log.origin, m.node, m.cosigner);
+            log.members.iter().map(of)
+        });
+        members.collect()
+    }
+
+    /// The next seal is there, or the end.
+    fn majority_is_due(&mut self) {
+        if let Some(Waiting {
+            place, checkpoint, ..
+        }) = self.waiting.take()
+        {
+            if let Some(finding) = self.trust.take_open(&place) {
+                self.findings.push(finding);
+                return;
+            }
+            let size = checkpoint.size;
+            let problem =
+                format!("no majority of the members that the ledger names vouched for size {size}");
+            let code = "majority-not-met";
+            self.findings
+                .push(Finding::new(Fault::Tampered, code, place, problem));
+        }
+    }
+
+    fn check_known_roots(&mut self) {
+        let size = self.size();
+        while self.known.front().is_some_and(|known| known.size == size) {
+            let Some(known) = self.known.pop_front() else {
+                return;
+            };
+            let root = self.tree.root();
+            self.compared = true;
+            if known.root != root {
+                let problem = format!(
+                    "the ledger is no continuation of {}: at size {size} it has another root",
+                    known.source
+                );
+                let code = "history-rewritten";
+                let finding = Finding::tampered(code, Seq(size.0 - 1), problem);
+                self.findings.push(finding.but(known.root, root));
+            }
+        }
+    }
+}
+
+fn broken(seq: Seq, error: &EvolveError) -> Box<Finding> {
+    let (fault, code) = match error {
+        EvolveError::Broken { .. } => (Fault::Tampered, "rule-broken"),
+        EvolveError::NotUnderstood { .. } => (Fault::NotUnderstood, "entry-not-understood"),
+        EvolveError::View(_) => (Fault::NotUnderstood, "state-not-readable"),
+    };
+    let problem = candor_verify::shown::shown(&error.to_string()).to_string();
+    Box::new(Finding::at(fault, code, seq, problem))
+}

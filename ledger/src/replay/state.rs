@@ -1,0 +1,78 @@
+//! The state of the rules during a replay.
+
+use candor_verify::entry::Entry;
+
+use super::ahead::{Mode, Read, ReadEntry, Said};
+use crate::rules::{CompactState, EvolveError, LogState, MemoryState, advance};
+
+/// All records but that of the log.
+#[derive(Debug)]
+pub(super) enum State {
+    Compact(Box<CompactState>),
+    Plain(MemoryState),
+}
+
+impl State {
+    pub(super) fn new(mode: Mode) -> Self {
+        match mode {
+            Mode::Fast => Self::Compact(Box::default()),
+            Mode::Plain => Self::Plain(MemoryState::new()),
+        }
+    }
+
+    pub(super) fn mode(&self) -> Mode {
+        match self {
+            Self::Compact(_) => Mode::Fast,
+            Self::Plain(_) => Mode::Plain,
+        }
+    }
+
+    pub(super) fn prefetch(&self, next: &[ReadEntry]) {
+        if let Self::Compact(state) = self {
+            let next = || next.iter().flat_map(|read| &read.0);
+            let of_results = next().filter_map(Read::of_result);
+            state.prefetch(of_results, next().filter_map(Read::of_record));
+        }
+    }
+
+    /// Checks an entry against the rules and applies it.
+    pub(super) fn apply(
+        &mut self,
+        log: &mut Option<LogState>,
+        read: &Read,
+    ) -> Result<(), EvolveError> {
+        if let (Self::Compact(state), Some(log)) = (&mut *self, &mut *log)
+            && apply_fast(state, log, read)
+        {
+            return Ok(());
+        }
+        let (entry, digests): (&Entry, _) = (&read.entry(), read.digests());
+        match self {
+            Self::Compact(state) => {
+                state.prepare(entry)?;
+                let effects = advance(&**state, log, entry, &digests)?;
+                state.apply(effects.edits)?;
+            }
+            Self::Plain(state) => {
+                let effects = advance(state, log, entry, &digests)?;
+                state.apply(&effects.edits.into_iter().collect());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Applies a lookup, write or record that the rules certainly allow. Returns `false` for any other.
+fn apply_fast(state: &mut CompactState, log: &mut LogState, read: &Read) -> bool {
+    let applied = match &read.said {
+        Said::Lookup(lookup) => state.take_lookup(log, lookup),
+        Said::Write(write) => state.take_write(log, write),
+        Said::Record(record) => state.take_record(log, record),
+        Said::Other(_) => false,
+    };
+    if applied {
+        let (seq, _, time) = read.place();
+        log.pass(seq, time, read.head);
+    }
+    applied
+}

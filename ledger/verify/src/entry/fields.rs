@@ -1,0 +1,293 @@
+//! Reading the members of an object until none is left.
+
+use super::EntryError;
+use super::subject::Subject;
+use crate::format::canonical::Value;
+use crate::format::decimal::Decimal;
+use crate::format::digest::{DigestAlgorithm, TaggedDigest};
+use crate::format::fingerprint::name_problem;
+use crate::format::text;
+
+/// The members of an entry, of its body, or of an object inside. Each is taken out as it is read,
+/// and [`Fields::finish`] refuses what is left.
+pub(super) struct Fields {
+    /// The path of this object in the entry, with a dot at its end; empty for the entry itself.
+    place: String,
+    /// Those that were not taken, in canonical order.
+    members: Vec<(String, Value)>,
+}
+
+impl Fields {
+    pub(super) fn of_entry(value: Value) -> Result<Self, EntryError> {
+        match value {
+            Value::Object(object) => Ok(Self {
+                place: String::new(),
+                members: object.into_members(),
+            }),
+            other => Err(EntryError::Malformed {
+                key: String::new(),
+                problem: format!("is missing: the entry is {}, not an object", other.kind()),
+            }),
+        }
+    }
+
+    /// # Errors
+    /// When a member is left that this version does not know.
+    pub(super) fn finish(self) -> Result<(), EntryError> {
+        match self.members.first() {
+            None => Ok(()),
+            Some((key, _)) => Err(self.not_understood(key, key)),
+        }
+    }
+
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.peek(key).is_some()
+    }
+
+    /// The keys of the members that were not taken.
+    pub(super) fn keys(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.members.iter().map(|(key, _)| key.as_str())
+    }
+
+    /// Reads members that are objects all, each with its key.
+    pub(super) fn each<T>(
+        mut self,
+        read: impl Fn(Self) -> Result<T, EntryError>,
+    ) -> Result<Vec<(String, T)>, EntryError> {
+        let members = core::mem::take(&mut self.members);
+        let each = members.into_iter().map(|(key, value)| {
+            let item = read(self.nested(&key, value)?)?;
+            Ok((key, item))
+        });
+        each.collect()
+    }
+
+    /// Takes a member out, if it is there.
+    pub(super) fn take_any(&mut self, key: &str) -> Option<Value> {
+        let at = self.members.iter().position(|(held, _)| held == key)?;
+        Some(self.members.remove(at).1)
+    }
+
+    pub(super) fn object(&mut self, key: &str) -> Result<Self, EntryError> {
+        let value = self.take(key)?;
+        self.nested(key, value)
+    }
+
+    pub(super) fn objects(&mut self, key: &str) -> Result<Vec<Self>, EntryError> {
+        let items = self.array(key)?.into_iter();
+        items.map(|item| self.nested(key, item)).collect()
+    }
+
+    pub(super) fn array(&mut self, key: &str) -> Result<Vec<Value>, EntryError> {
+        match self.take(key)? {
+            Value::Array(items) => Ok(items),
+            other => Err(self.wrong_kind(key, &other, "a list")),
+        }
+    }
+
+    pub(super) fn text(&mut self, key: &str) -> Result<String, EntryError> {
+        match self.take(key)? {
+            Value::Str(text) => Ok(text),
+            other => Err(self.wrong_kind(key, &other, "a string")),
+        }
+    }
+
+    /// A text of 1 to `len_max` bytes.
+    pub(super) fn text_within(&mut self, key: &str, len_max: usize) -> Result<String, EntryError> {
+        let text = self.text(key)?;
+        match text_problem(&text, len_max) {
+            None => Ok(text),
+            Some(problem) => Err(self.malformed(key, problem)),
+        }
+    }
+
+    pub(super) fn name(&mut self, key: &str) -> Result<String, EntryError> {
+        let name = self.text(key)?;
+        match name_problem(&name) {
+            None => Ok(name),
+            Some(problem) => Err(self.malformed(key, problem)),
+        }
+    }
+
+    pub(super) fn name_or_empty(&mut self, key: &str) -> Result<String, EntryError> {
+        if self.peek(key).and_then(Value::as_str) == Some("") {
+            return self.text(key);
+        }
+        self.name(key)
+    }
+
+    pub(super) fn int(&mut self, key: &str) -> Result<u64, EntryError> {
+        let value = self.take(key)?;
+        let number = match &value {
+            Value::Int(number) => u64::try_from(*number).ok(),
+            _ => None,
+        };
+        number.ok_or_else(|| self.wrong_kind(key, &value, "an integer from 0"))
+    }
+
+    pub(super) fn int_or_null(&mut self, key: &str) -> Result<Option<u64>, EntryError> {
+        if self.takes_null(key) {
+            return Ok(None);
+        }
+        self.int(key).map(Some)
+    }
+
+    /// A text in the one spelling that `parse` accepts.
+    pub(super) fn parsed<T>(
+        &mut self,
+        key: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<T, EntryError> {
+        let text = self.text(key)?;
+        parse(&text).ok_or_else(|| self.malformed(key, format!("cannot be {text:?}")))
+    }
+
+    pub(super) fn parsed_or_null<T>(
+        &mut self,
+        key: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>, EntryError> {
+        if self.takes_null(key) {
+            return Ok(None);
+        }
+        self.parsed(key, parse).map(Some)
+    }
+
+    pub(super) fn subject(&mut self, key: &str) -> Result<Subject, EntryError> {
+        self.parsed(key, |text| Subject::parse(text).ok())
+    }
+
+    /// A subject that can take another's place: a result or a model.
+    pub(super) fn successor(&mut self, key: &str) -> Result<Subject, EntryError> {
+        match self.subject(key)? {
+            found @ (Subject::Fingerprint(_) | Subject::Model(_)) => Ok(found),
+            other => Err(self.malformed(key, format!("cannot be `{other}`"))),
+        }
+    }
+
+    /// A model, as a subject.
+    pub(super) fn model_subject(&mut self, key: &str) -> Result<Subject, EntryError> {
+        match self.subject(key)? {
+            found @ Subject::Model(_) => Ok(found),
+            other => Err(self.malformed(key, format!("cannot be `{other}`"))),
+        }
+    }
+
+    pub(super) fn decimal(&mut self, key: &str) -> Result<Decimal, EntryError> {
+        self.parsed(key, |text| Decimal::parse(text).ok())
+    }
+
+    /// A digest with its tag.
+    pub(super) fn tagged(&mut self, key: &str) -> Result<TaggedDigest, EntryError> {
+        self.parsed(key, TaggedDigest::parse_tagged)
+    }
+
+    /// A SHA3-256 digest with its tag.
+    pub(super) fn sha3(&mut self, key: &str) -> Result<[u8; 32], EntryError> {
+        let digest = self.tagged(key)?;
+        if digest.algorithm == DigestAlgorithm::Sha3_256 {
+            Ok(digest.bytes)
+        } else {
+            Err(self.malformed(key, "is not tagged sha3-256:".to_owned()))
+        }
+    }
+
+    /// Canonical base64 of exactly `N` bytes.
+    pub(super) fn base64<const N: usize>(&mut self, key: &str) -> Result<[u8; N], EntryError> {
+        self.parsed(key, |text| text::parse_base64(text)?.try_into().ok())
+    }
+
+    /// Reads a key that may be absent.
+    pub(super) fn optional<T>(
+        &mut self,
+        key: &str,
+        read: impl FnOnce(&mut Self, &str) -> Result<T, EntryError>,
+    ) -> Result<Option<T>, EntryError> {
+        if self.has(key) {
+            read(self, key).map(Some)
+        } else {
+            Ok(None)
+        }
+    }
+
+    pub(super) fn malformed(&self, key: &str, problem: String) -> EntryError {
+        let key = self.path(key);
+        EntryError::Malformed { key, problem }
+    }
+
+    pub(super) fn not_understood(&self, key: &str, found: &str) -> EntryError {
+        let found = found.chars().take(FOUND_CHARS_MAX).collect();
+        let key = self.path(key).chars().take(FOUND_CHARS_MAX).collect();
+        EntryError::NotUnderstood { key, found }
+    }
+
+    fn take(&mut self, key: &str) -> Result<Value, EntryError> {
+        let value = self.take_any(key);
+        value.ok_or_else(|| self.malformed(key, "is missing".to_owned()))
+    }
+
+    fn peek(&self, key: &str) -> Option<&Value> {
+        let mut members = self.members.iter();
+        members.find_map(|(held, value)| (held == key).then_some(value))
+    }
+
+    fn takes_null(&mut self, key: &str) -> bool {
+        let null = self.peek(key) == Some(&Value::Null);
+        if null {
+            self.take_any(key);
+        }
+        null
+    }
+
+    fn wrong_kind(&self, key: &str, found: &Value, wanted: &str) -> EntryError {
+        let found = found.kind();
+        self.malformed(key, format!("is {found}, not {wanted}"))
+    }
+
+    /// The members of `value`, which must be an object, found under `key`.
+    fn nested(&self, key: &str, value: Value) -> Result<Self, EntryError> {
+        match value {
+            Value::Object(object) => Ok(Self {
+                place: self.path(key) + ".",
+                members: object.into_members(),
+            }),
+            other => Err(self.wrong_kind(key, &other, "an object")),
+        }
+    }
+
+    fn path(&self, key: &str) -> String {
+        [&self.place, key].concat()
+    }
+}
+
+/// How much of what was not understood is repeated.
+const FOUND_CHARS_MAX: usize = 80;
+
+/// What is wrong with a free text, if anything: continues "field `x` ...".
+#[doc(hidden)]
+pub fn text_problem(text: &str, len_max: usize) -> Option<String> {
+    match text.len() {
+        0 => Some("is empty".to_owned()),
+        len if len > len_max => Some(format!("has `{len}` bytes, more than {len_max}")),
+        _ => None,
+    }
+}
+
+/// A number of an entry.
+///
+/// # Panics
+/// Above 2^53 - 1; no number gets there that was read from an entry or passed the limits of the
+/// rules.
+pub(super) fn int(number: u64) -> Value {
+    Value::try_from(number).expect("invariant: numbers of entries are at most 2^53 - 1")
+}
+
+/// A SHA3-256 digest as it stands in entries.
+pub(super) fn sha3(digest: &[u8; 32]) -> Value {
+    TaggedDigest::sha3(*digest).to_string().into()
+}
+
+/// Bytes as canonical base64.
+pub(super) fn base64(bytes: &[u8]) -> Value {
+    text::base64(bytes).into()
+}

@@ -1,0 +1,58 @@
+//! The operations, by their words.
+
+use crate::words;
+
+words! {
+    /// An operation of the ledger, by the word in key `op`.
+    pub enum Op {
+        CacheExpire = "cache.expire",
+        CacheReadAsOf = "cache.read_as_of",
+        CacheReadHit = "cache.read_hit",
+        CacheReadMiss = "cache.read_miss",
+        CacheRefused = "cache.refused",
+        CacheReinstate = "cache.reinstate",
+        CacheRevoke = "cache.revoke",
+        CacheSupersede = "cache.supersede",
+        CacheVerify = "cache.verify",
+        CacheWrite = "cache.write",
+        CacheWriteConflict = "cache.write_conflict",
+        LedgerGenesis = "ledger.genesis",
+        LedgerKeys = "ledger.keys",
+        LedgerMember = "ledger.member",
+        LedgerParams = "ledger.params",
+        LedgerRules = "ledger.rules",
+        LedgerSeal = "ledger.seal",
+        ModelSupersede = "model.supersede",
+        RecordAdd = "record.add",
+        RecordRead = "record.read",
+        ValueErase = "value.erase",
+    }
+}
+
+impl Op {
+    /// Reads the word; `None` for one that this version does not know.
+    pub fn parse(word: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|op| op.as_str() == word)
+    }
+
+    /// The first version of the rules that has it.
+    pub fn rules(self) -> u32 {
+        match self {
+            Self::RecordAdd | Self::RecordRead | Self::ValueErase => 2,
+            _ => 1,
+        }
+    }
+
+    /// Whether it is about the log itself, rather than about a tenant's results.
+    pub fn is_of_the_log(self) -> bool {
+        matches!(
+            self,
+            Self::LedgerGenesis
+                | Self::LedgerKeys
+                | Self::LedgerMember
+                | Self::LedgerParams
+                | Self::LedgerRules
+                | Self::LedgerSeal
+        )
+    }
+}

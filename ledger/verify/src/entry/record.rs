@@ -1,0 +1,224 @@
+//! Bodies of the entries that callers make about decisions and models, and of erasures. They came with
+//! version 2 of the rules.
+
+use std::collections::BTreeMap;
+
+use super::EntryError;
+use super::fields::{Fields, int, sha3};
+use super::write::read_media_type;
+use crate::format::canonical::{Object, Value};
+use crate::format::fingerprint::name_problem;
+use crate::format::ids::Seq;
+
+/// The longest record in bytes of its canonical form.
+pub const RECORD_LEN_MAX: usize = 8_192;
+
+/// The most objects and lists of a record that enclose each other, itself included: an entry has two
+/// around it, and canonical JSON eight in all.
+pub const RECORD_DEPTH_MAX: usize = 6;
+
+/// The most contents that one record names.
+pub const CONTENTS_MAX: usize = 16;
+
+/// `record.add`: what a caller says about a decision, a review, an outcome, a tool call or a model.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordAdd {
+    /// What kind of record it is, a name such as `decision`.
+    pub kind: String,
+    /// By which schema the record was written, a name such as `candor.decision/1`.
+    pub schema: String,
+    /// What is said: at most [`RECORD_LEN_MAX`] bytes, and [`RECORD_DEPTH_MAX`] levels.
+    pub record: Object,
+    /// Bytes beside the ledger, by the role that they have; at most [`CONTENTS_MAX`].
+    pub content: BTreeMap<String, Content>,
+    /// Digest of the canonical request.
+    pub request: [u8; 32],
+}
+
+/// Bytes that a record names and that lie beside the ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Content {
+    /// SHA3-256 of the bytes as they are stored.
+    pub digest: [u8; 32],
+    /// How many are stored.
+    pub len: u64,
+    /// What kind of bytes they are.
+    pub media_type: String,
+}
+
+/// `record.read`: the bytes of a content were disclosed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordRead {
+    /// The `record.add` that names them.
+    pub seq: Seq,
+    /// The role that they have there.
+    pub role: String,
+    /// SHA3-256 of the bytes.
+    pub digest: [u8; 32],
+}
+
+/// `value.erase`: the bytes of an output or a content go from every node, and do not come back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Erase {
+    /// SHA3-256 of the bytes.
+    pub digest: [u8; 32],
+    /// Why: a name such as `gdpr-17`.
+    pub reason: String,
+    /// Who approved it, a name.
+    pub approver: String,
+    /// Digest of the canonical request.
+    pub request: [u8; 32],
+}
+
+impl RecordAdd {
+    pub(super) fn to_object(&self) -> Object {
+        let content = self.content.iter();
+        let content: Object = content
+            .map(|(role, content)| (role.clone(), content.to_object().into()))
+            .collect();
+        let content = (!content.is_empty()).then_some(Value::Object(content));
+        Object::from([
+            ("kind", self.kind.as_str().into()),
+            ("record", self.record.clone().into()),
+            ("request", sha3(&self.request)),
+            ("schema", self.schema.as_str().into()),
+        ])
+        .with("content", content)
+    }
+
+    pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
+        Ok(Self {
+            kind: fields.name("kind")?,
+            schema: fields.name("schema")?,
+            record: read_record(fields)?,
+            content: fields
+                .optional("content", read_contents)?
+                .unwrap_or_default(),
+            request: fields.sha3("request")?,
+        })
+    }
+}
+
+impl Content {
+    fn to_object(&self) -> Object {
+        Object::from([
+            ("digest", sha3(&self.digest)),
+            ("len", int(self.len)),
+            ("media_type", self.media_type.as_str().into()),
+        ])
+    }
+
+    fn read(mut fields: Fields) -> Result<Self, EntryError> {
+        let content = Self {
+            digest: fields.sha3("digest")?,
+            len: fields.int("len")?,
+            media_type: read_media_type(&mut fields)?,
+        };
+        fields.finish()?;
+        Ok(content)
+    }
+}
+
+impl RecordRead {
+    pub(super) fn to_object(&self) -> Object {
+        Object::from([
+            ("digest", sha3(&self.digest)),
+            ("role", self.role.as_str().into()),
+            ("seq", int(self.seq.0)),
+        ])
+    }
+
+    pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
+        Ok(Self {
+            seq: Seq(fields.int("seq")?),
+            role: fields.name("role")?,
+            digest: fields.sha3("digest")?,
+        })
+    }
+}
+
+impl Erase {
+    pub(super) fn to_object(&self) -> Object {
+        Object::from([
+            ("approver", self.approver.as_str().into()),
+            ("digest", sha3(&self.digest)),
+            ("reason", self.reason.as_str().into()),
+            ("request", sha3(&self.request)),
+        ])
+    }
+
+    pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
+        Ok(Self {
+            digest: fields.sha3("digest")?,
+            reason: fields.name("reason")?,
+            approver: fields.name("approver")?,
+            request: fields.sha3("request")?,
+        })
+    }
+}
+
+/// What is wrong with a record, if anything: continues "field `x` ...".
+#[doc(hidden)]
+pub fn record_problem(record: &Object) -> Option<String> {
+    let len = record.text_len();
+    if len > RECORD_LEN_MAX {
+        return Some(format!(
+            "has `{len}` bytes, more than {RECORD_LEN_MAX}: long texts belong into its content"
+        ));
+    }
+    let depth = depth_of(record);
+    (depth > RECORD_DEPTH_MAX)
+        .then(|| format!("has `{depth}` levels of objects, more than {RECORD_DEPTH_MAX}"))
+}
+
+/// What is wrong with the number of contents, if anything; as [`record_problem`].
+#[doc(hidden)]
+pub fn contents_problem(count: usize) -> Option<String> {
+    (count > CONTENTS_MAX).then(|| format!("has `{count}` roles, more than {CONTENTS_MAX}"))
+}
+
+/// How many objects and lists enclose each other, the outermost included.
+fn depth_of(object: &Object) -> usize {
+    let inner = object.iter().map(|(_, value)| depth(value)).max();
+    inner.unwrap_or(0).saturating_add(1)
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => {
+            let inner = items.iter().map(depth).max();
+            inner.unwrap_or(0).saturating_add(1)
+        }
+        Value::Object(object) => depth_of(object),
+        _ => 0,
+    }
+}
+
+fn read_record(fields: &mut Fields) -> Result<Object, EntryError> {
+    let record = match fields.take_any("record") {
+        Some(Value::Object(record)) => Ok(record),
+        Some(other) => Err(format!("is {}, not an object", other.kind())),
+        None => Err("is missing".to_owned()),
+    };
+    let record = record.map_err(|problem| fields.malformed("record", problem))?;
+    match record_problem(&record) {
+        None => Ok(record),
+        Some(problem) => Err(fields.malformed("record", problem)),
+    }
+}
+
+fn read_contents(fields: &mut Fields, key: &str) -> Result<BTreeMap<String, Content>, EntryError> {
+    let roles = fields.object(key)?;
+    let count = roles.keys().len();
+    let none = (count == 0).then(|| "is empty".to_owned());
+    if let Some(problem) = none.or_else(|| contents_problem(count)) {
+        return Err(fields.malformed(key, problem));
+    }
+    let bad_role = roles
+        .keys()
+        .find_map(|role| Some((role, name_problem(role)?)));
+    if let Some((role, problem)) = bad_role {
+        return Err(roles.malformed(role, problem));
+    }
+    Ok(roles.each(Content::read)?.into_iter().collect())
+}

@@ -1,0 +1,46 @@
+//! The trusted core of Candor: verifies receipts, evidence files and exports with public keys alone.
+//!
+//! **What it proves:** that entries are the ones that the log committed to, each at its position, and
+//! that none was changed, removed or reordered since. No node is contacted, and no claim in a file is
+//! taken on trust.
+//!
+//! **With which keys:** those in the auditor's own [`policy`]. The log signs with three keys, and all
+//! three signatures must verify. Nodes and outside witnesses cosign, as many as the policy requires.
+//!
+//! **What it leaves out:** it has no clock, files, network, randomness, logging or secret keys. All
+//! hashes and signatures come from libraries. No check says that an output was right, that a caller
+//! named its model truthfully, or that nothing went unrecorded. Replaying a whole ledger against the
+//! rules is the job of `candor-ledger`.
+//!
+//! To check one entry start with [`receipt`], an evidence file with [`verify`], and a range with
+//! [`export`]. To read the source, take the folders in this order; each uses only those before it:
+//!
+//! | folder | holds |
+//! | --- | --- |
+//! | `format` | encodings: canonical JSON, digests, numbers, times, fingerprints |
+//! | `tree` | the Merkle tree of RFC 6962, with inclusion and consistency proofs |
+//! | `trust` | public keys, signed notes, checkpoints, the policy |
+//! | `entry` | one line of the ledger |
+//! | `audit` | receipts, evidence, exports, and their verdicts |
+//!
+//! Items that are hidden from this documentation exist for `candor-ledger` and are not a stable API.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod audit;
+pub mod entry;
+mod format;
+pub mod tree;
+mod trust;
+
+pub use audit::{evidence, export, proof, receipt, succession, verify};
+pub use format::{canonical, decimal, digest, fingerprint, ids, shown, text, time};
+pub use trust::{checkpoint, note, policy};
+
+/// Public keys and signatures.
+pub mod signature {
+    #[doc(hidden)]
+    pub use crate::trust::keyset::check_origin;
+    pub use crate::trust::keyset::{KeySet, KeySetError, ORIGIN_LEN_MAX, SUITE_1};
+    pub use crate::trust::signature::{Algorithm, InvalidSignature, KeyError, PublicKey};
+}

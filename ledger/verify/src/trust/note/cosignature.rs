@@ -1,0 +1,37 @@
+//! What cosigners sign, as c2sp.org/tlog-cosignature v1.0.1 writes it.
+
+use crate::format::text::{parse_base64_32, parse_decimal};
+
+/// Latest time of a cosignature: C2SP bounds it to 63 bits.
+pub(super) const COSIGNATURE_TIME_MAX: u64 = u64::MAX >> 1;
+
+/// With Ed25519: its statement's version, its time, the note text.
+#[doc(hidden)]
+pub fn cosigned_message(text: &str, time_unix_s: u64) -> String {
+    format!("cosignature/v1\ntime {time_unix_s}\n{text}")
+}
+
+/// With ML-DSA-44: the cosigner's name, its time, and the tree that the text's first three lines
+/// state. Time 0 leaves open whether that tree was the newest.
+///
+/// `None` for a text that states no tree, and for names that the form has no room for.
+pub(super) fn cosigned_tree(name: &str, text: &str, time_unix_s: u64) -> Option<Vec<u8>> {
+    let mut lines = text.split('\n');
+    let (origin, size, root) = (lines.next()?, lines.next()?, lines.next()?);
+    let mut message = b"subtree/v1\n\0".to_vec();
+    push_name(&mut message, name)?;
+    message.extend(time_unix_s.to_be_bytes());
+    push_name(&mut message, origin)?;
+    // A checkpoint's tree starts at its first leaf.
+    message.extend(0_u64.to_be_bytes());
+    message.extend(parse_decimal(size)?.to_be_bytes());
+    message.extend(parse_base64_32(root)?);
+    Some(message)
+}
+
+fn push_name(message: &mut Vec<u8>, name: &str) -> Option<()> {
+    let len = u8::try_from(name.len()).ok().filter(|len| *len > 0)?;
+    message.push(len);
+    message.extend(name.as_bytes());
+    Some(())
+}
