@@ -6,8 +6,8 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
-    cargo build --release --locked --package candor \
-    && deploy/docker/collect /tree target/release/candor
+    cargo build --profile dist --locked --package candor \
+    && deploy/docker/collect /tree target/dist/candor
 
 # For compose.yaml alone: with a shell, so that a script can found the cluster.
 FROM debian:bookworm-slim AS setup

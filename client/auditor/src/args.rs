@@ -5,41 +5,25 @@ use std::time::Duration;
 
 use candor_ledger::export::check::Bound;
 use candor_ledger::signature::Algorithm;
-use clap::{Parser, Subcommand, ValueEnum};
-use clap_complete::Shell;
+use clap::{Subcommand, ValueEnum};
 
-/// Check a Candor ledger, or a piece of evidence from one, with public keys alone.
-///
-/// No network is used unless you name a URL. Nothing that the ledger, the evidence or their makers
-/// say about themselves is believed: what counts is the trust policy that you bring. It
-/// names the log's three public keys, the nodes or witnesses that must have recomputed what was
-/// signed, and perhaps a checkpoint you kept from before. Get it from the operator once, compare its
-/// key-set id over another channel (`candor-audit policy --check FILE` prints it), and keep it.
-#[derive(Debug, Parser)]
-#[command(name = "candor-audit", version, after_long_help = EXIT_STATUS)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    pub(crate) command: Command,
-
-    /// How to print the result.
-    #[arg(long, value_enum, default_value_t = Output::Text, global = true)]
-    pub(crate) output: Output,
-}
-
+/// The format of a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
+#[non_exhaustive]
+pub enum Output {
     /// One JSON object, for programs.
     Json,
     /// Lines for people.
     Text,
 }
 
+// The auditor's commands, to embed in a command line and pass to `run`. A doc comment here would
+// replace the help text of the program that embeds them.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    Completions(CompletionsArgs),
+#[non_exhaustive]
+pub enum Command {
     Export(ExportArgs),
     Ledger(LedgerArgs),
-    ManPages(ManPagesArgs),
     Policy(PolicyArgs),
     Verify(VerifyArgs),
 }
@@ -55,7 +39,7 @@ pub(crate) enum Command {
 /// else is then refused.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
-pub(crate) struct VerifyArgs {
+pub struct VerifyArgs {
     /// The evidence file, or `-` for standard input.
     pub(crate) evidence: PathBuf,
 
@@ -100,7 +84,7 @@ pub(crate) enum Requirement {
 /// Memory holds the last event of each subject in the range.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
-pub(crate) struct ExportArgs {
+pub struct ExportArgs {
     /// The folder.
     pub(crate) dir: PathBuf,
 
@@ -146,7 +130,7 @@ pub(crate) struct ExportArgs {
 /// Memory holds the state that the rules need: it grows with the subjects, not with the entries.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
-pub(crate) struct LedgerArgs {
+pub struct LedgerArgs {
     /// A node's `ledger` folder, a node's folder, or the URL of a node's client or HTTP port.
     #[arg(value_name = "DIR|URL")]
     pub(crate) dir: PathBuf,
@@ -162,6 +146,12 @@ pub(crate) struct LedgerArgs {
     /// `2h`. A living log makes one a minute at least.
     #[arg(long, value_name = "SPAN", value_parser = parse_span)]
     pub(crate) max_age: Option<Duration>,
+
+    /// Check every entry with the plain parser and rules, without fast paths or compact tables.
+    ///
+    /// The verdict is the same. The audit is slower and needs more memory, and you trust less code.
+    #[arg(long)]
+    pub(crate) no_fast_path: bool,
 
     /// With `https://` or `grpcs://`: certificate of the authority that signed the node's. Default:
     /// `$CANDOR_CA_FILE`.
@@ -217,29 +207,11 @@ impl Trust {
     }
 }
 
-/// Print a script with which your shell completes commands and options.
-///
-/// bash: `candor-audit completions bash > ~/.local/share/bash-completion/completions/candor-audit`;
-/// zsh: into a file `_candor-audit` of a folder in `$fpath`; fish: into
-/// `~/.config/fish/completions/candor-audit.fish`.
-#[derive(Debug, clap::Args)]
-pub(crate) struct CompletionsArgs {
-    /// Which shell.
-    pub(crate) shell: Shell,
-}
-
-/// Write a manual page for each command, for `man`.
-#[derive(Debug, clap::Args)]
-pub(crate) struct ManPagesArgs {
-    /// Where to, for example `~/.local/share/man/man1`; made if need be.
-    pub(crate) folder: PathBuf,
-}
-
 /// Look at a trust policy, or export it.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
 #[group(required = true, multiple = false)]
-pub(crate) struct PolicyArgs {
+pub struct PolicyArgs {
     /// Say what the policy trusts, and what it would let pass.
     #[arg(long, value_name = "POLICY")]
     pub(crate) check: Option<PathBuf>,
@@ -285,7 +257,8 @@ fn parse_span(text: &str) -> Result<Duration, String> {
 
 const WANT_SPAN: &str = "want a number with its unit `d`, `h`, `m` or `s`";
 
-const EXIT_STATUS: &str = "\
+/// The exit statuses, for a help text.
+pub const EXIT_STATUS: &str = "\
 Exit status:
   0  every stated claim is proved, under your policy
   1  tampered: something contradicts what was signed or committed; the place is named
@@ -295,15 +268,3 @@ Exit status:
      --origin, --require
 
 Verdicts are `proved`, `refuted` or `not proved`; what could not be checked is never `proved`.";
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory as _;
-
-    use super::*;
-
-    #[test]
-    fn the_command_line_is_consistent() {
-        Args::command().debug_assert();
-    }
-}

@@ -6,7 +6,7 @@ use std::io::{self, Read as _};
 use std::path::PathBuf;
 
 use candor_ledger::entry::ENTRY_LEN_MAX;
-use candor_ledger::replay::ReadEntry;
+use candor_ledger::replay::{Mode, ReadEntry};
 
 use crate::ahead::Ahead;
 use crate::records::Checked;
@@ -69,10 +69,11 @@ impl Piece {
 }
 
 impl Entries {
-    pub(crate) fn of(files: impl IntoIterator<Item = PathBuf>) -> Self {
+    pub(crate) fn of(files: impl IntoIterator<Item = PathBuf>, mode: Mode) -> Self {
         let files = Files {
             paths: files.into_iter().collect(),
             open: None,
+            mode,
         };
         Self {
             ahead: Ahead::new(files, look),
@@ -96,7 +97,7 @@ impl Entries {
     }
 }
 
-fn look(lines: Lines) -> Looked {
+fn look((lines, mode): (Lines, Mode)) -> Looked {
     let bytes = match lines {
         Lines::More(bytes) => bytes,
         Lines::Last(last) => return Looked::Last(last),
@@ -113,7 +114,7 @@ fn look(lines: Lines) -> Looked {
     let too_long = good < lines.len();
     lines.truncate(good);
     let length = |line: &&[u8]| u64::try_from(line.len() + 1).unwrap_or(u64::MAX);
-    let entries = ReadEntry::each(&lines);
+    let entries = ReadEntry::each_in(mode, &lines);
     let piece = Piece {
         checked: Checked::each(&entries),
         entries,
@@ -127,17 +128,19 @@ struct Files {
     paths: VecDeque<PathBuf>,
     /// A file, and what was read of it after its last whole line.
     open: Option<(File, Vec<u8>)>,
+    /// How the lines are to be parsed.
+    mode: Mode,
 }
 
 impl Iterator for Files {
-    type Item = Lines;
+    type Item = (Lines, Mode);
 
     /// The next lines; after the last of a file its end.
-    fn next(&mut self) -> Option<Lines> {
+    fn next(&mut self) -> Option<Self::Item> {
         if self.open.is_none() {
             match File::open(self.paths.pop_front()?) {
                 Ok(file) => self.open = Some((file, Vec::new())),
-                Err(error) => return Some(Lines::Last(Err(error))),
+                Err(error) => return Some((Lines::Last(Err(error)), self.mode)),
             }
         }
         let (file, rest) = self.open.as_mut()?;
@@ -145,7 +148,7 @@ impl Iterator for Files {
         if matches!(lines, Lines::Last(_)) {
             self.open = None;
         }
-        Some(lines)
+        Some((lines, self.mode))
     }
 }
 

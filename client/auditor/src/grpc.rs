@@ -51,8 +51,8 @@ pub(crate) fn audit(
             break;
         }
         let lines: Vec<&[u8]> = page.iter().map(AsRef::as_ref).collect();
-        let (start, entries) = (replay.size(), ReadEntry::each(&lines));
-        replay.foresee(&entries);
+        let (start, entries) = (replay.size(), ReadEntry::each_in(replay.mode(), &lines));
+        replay.prefetch(&entries);
         for entry in &entries {
             // Entries that are not sealed when the audit begins do not belong to it.
             if replay.size() == size || !replay.push_read(entry, &mut |_, _, _| ()) {

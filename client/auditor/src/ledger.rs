@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use candor_ledger::entry::Params;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::NOTE_LEN_MAX;
-use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
+use candor_ledger::replay::{LedgerReport, Mode, ReadEntry, Replay};
 use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
@@ -35,7 +35,12 @@ const TOKEN_LEN_MAX: usize = 1_024;
 
 pub(crate) fn run(args: &LedgerArgs, output: Output) -> Done {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
-    let mut replay = Replay::new(&policy);
+    let mode = if args.no_fast_path {
+        Mode::Plain
+    } else {
+        Mode::Fast
+    };
+    let mut replay = Replay::with_mode(&policy, mode);
     if let Some(since) = &args.since {
         let note = read::text(since, NOTE_LEN_MAX)?;
         replay.since(
@@ -132,11 +137,12 @@ fn look_into_folder(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records
 
 fn audit(folder: &Folder, replay: Replay<'_>, records: &mut Records) -> LedgerReport {
     let files = folder.entry_files.iter();
+    let paths = files.map(|first| folder.path(&entry_file(*first)));
     let mut audit = Audit {
         folder,
+        entries: Entries::of(paths, replay.mode()),
         replay,
         records,
-        entries: Entries::of(files.map(|first| folder.path(&entry_file(*first)))),
         tree: Tree::default(),
         checkpoints: folder.checkpoints.iter().copied().peekable(),
         progress: Progress::new(folder.entry_bytes()),
@@ -234,7 +240,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
     /// Takes the entries of a file that stand from byte `start` on, and returns where they end.
     fn take_piece(&mut self, piece: Piece, first: u64, start: u64, offsets: &mut Derived) -> u64 {
         let (size, mut end) = (self.replay.size(), start);
-        self.replay.foresee(&piece.entries);
+        self.replay.prefetch(&piece.entries);
         for (entry, len) in piece.iter() {
             end += len;
             self.take(entry, first, end, offsets);

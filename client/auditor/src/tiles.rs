@@ -276,8 +276,9 @@ impl<'a> Audit<'a> {
             Ok(entries) => entries,
             Err(error) => return Err(self.remote.unusable(&tile.to_string(), &error)),
         };
-        let (start, entries) = (self.replay.size(), ReadEntry::each(&entries));
-        self.replay.foresee(&entries);
+        let start = self.replay.size();
+        let entries = ReadEntry::each_in(self.replay.mode(), &entries);
+        self.replay.prefetch(&entries);
         for entry in &entries {
             let mut completed = Vec::new();
             let mut collect = |level, _, hash| completed.push((level, hash));

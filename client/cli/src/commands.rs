@@ -35,6 +35,9 @@ pub(crate) struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     Attest(audit::AttestArgs),
+    /// Check a ledger, an export or evidence with public keys alone, as `candor-audit` does.
+    #[command(subcommand, after_long_help = candor_audit::EXIT_STATUS)]
+    Audit(candor_audit::Command),
     Auditlog(audit::AuditlogArgs),
     /// Copy the ledger and all stored outputs, check the copy, and make a node's folder of it.
     #[command(subcommand)]
@@ -146,6 +149,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let output = arguments.output;
     match arguments.command {
         Command::Attest(args) => audit::attest(&args, output),
+        Command::Audit(command) => Ok(candor_audit::run(&command, output.into())),
         Command::Auditlog(args) => audit::auditlog(&args, output),
         Command::Backup(command) => backup::run(&command, output),
         Command::Batch(args) => batch::run(&args),
@@ -210,4 +214,4 @@ Exit status:
   3  `get`: there is no result to serve; with --as-of there was none, or its value is not kept any
      more; the reason is on standard error
 
-Evidence and ledgers are checked by `candor-audit`, which needs the public keys alone.";
+`candor audit` checks evidence and ledgers with the public keys alone, and has its own exit statuses.";

@@ -313,7 +313,7 @@ fn report_text(report: &ExportReport, out: &Path, id: &str) -> String {
         "export     sha3-256:{id} (of export.json; it stands for the whole)"
     ));
     text.push(format_args!(
-        "check      candor-audit export {folder} --trust POLICY"
+        "check      candor audit export {folder} --trust POLICY"
     ));
     for finding in &report.findings {
         text.push(format_args!("but        {}", shown(&finding.to_string())));

@@ -1,4 +1,4 @@
-//! `candor`: one binary for everything but auditing.
+//! `candor`: the node, the gateway, the auditor and the client commands in one program.
 
 use std::process::ExitCode;
 

@@ -20,7 +20,17 @@ pub(crate) enum Output {
     /// A program: one JSON object.
     Json,
     /// A person.
+    #[value(alias = "text")]
     Table,
+}
+
+impl From<Output> for candor_audit::Output {
+    fn from(output: Output) -> Self {
+        match output {
+            Output::Json => Self::Json,
+            Output::Table => Self::Text,
+        }
+    }
 }
 
 impl Output {

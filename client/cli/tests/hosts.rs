@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -229,17 +228,6 @@ fn key(number: u32) -> String {
 
 #[test]
 fn three_machines_are_founded_used_lose_one_and_grow_to_five_and_back_as_documented() {
-    let probe = format!("cndprobe{}", std::process::id());
-    let made = shell(
-        Path::new("/"),
-        &format!("ip netns add {probe} && ip netns del {probe}"),
-    );
-    if !made.status.success() {
-        // Not by `eprintln!`, which is shown of failed tests alone.
-        let why = format!("NOT TESTED, it needs network namespaces: {}", said(&made));
-        std::io::stderr().write_all(why.as_bytes()).unwrap();
-        return;
-    }
     let page = include_str!("../../../docs/operating.md");
     let documented = |line: &str| {
         let stands = page

@@ -6,8 +6,8 @@ use std::process::Stdio;
 use anyhow::{Context as _, bail};
 use tokio::process::Command;
 
-use super::auditor::found;
 use super::folder::DevFolder;
+use super::programs;
 
 const NAME: &str = "candor-console";
 
@@ -16,7 +16,7 @@ const PORT: u16 = 90;
 
 /// Finds it, or builds it.
 pub(super) fn find() -> anyhow::Result<PathBuf> {
-    Ok(found(NAME)?.0)
+    programs::find(NAME)
 }
 
 /// Runs until it is dropped. It prints the address that signs in.

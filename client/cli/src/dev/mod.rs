@@ -22,6 +22,7 @@ mod console;
 mod folder;
 mod gateway;
 mod load;
+mod programs;
 mod restarts;
 mod tamper;
 
@@ -88,7 +89,10 @@ pub(crate) struct Arguments {
 
 /// Runs the cluster and the acts.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let auditor = Auditor::find()?;
+    if cfg!(debug_assertions) {
+        eprintln!("this is a debug build: a release build is several times faster");
+    }
+    let auditor = Auditor::new()?;
     let console = arguments.console.then(console::find).transpose()?;
     let wanted = Wanted {
         nodes: arguments.nodes,

@@ -295,7 +295,7 @@ fn show(args: &ShowArgs, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(path) = &args.evidence {
         write_file(path, story.trail.evidence(&[])?.render().as_bytes())?;
         eprintln!(
-            "wrote {}: check it with `candor-audit verify`",
+            "wrote {}: check it with `candor audit verify`",
             path.display()
         );
     }

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Output};
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -16,52 +16,36 @@ pub fn candor(folder: &Path) -> Command {
     command
 }
 
-/// Both programs in a folder of their own, as they lie on a machine that built neither.
+/// The program alone in a folder, as `cargo install` leaves it.
 pub struct Installed(tempfile::TempDir);
 
 impl Installed {
-    /// Copies `candor` and the auditor. `CANDOR_AUDIT` names an auditor that was just built; without it
-    /// cargo builds one, which takes minutes where other features were built before.
+    /// Copies `candor`.
     pub fn copy() -> Self {
         let candor = Path::new(env!("CARGO_BIN_EXE_candor"));
-        let auditor = std::env::var_os("CANDOR_AUDIT").map_or_else(
-            || {
-                let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-                let mut build = Command::new(cargo);
-                let build = build.args(["build", "-q", "-p", "candor-audit"]);
-                assert!(build.status().unwrap().success(), "no auditor");
-                candor.with_file_name("candor-audit")
-            },
-            PathBuf::from,
-        );
         let folder = tempfile::tempdir().unwrap();
-        // Another process writes the copies. A child that another test starts would inherit our
+        // Another process writes the copy. A child that another test starts would inherit our
         // open file for a moment, and a program that is open for writing cannot be run.
         let mut copy = Command::new("cp");
-        let copied = copy
-            .args([candor, &auditor, folder.path()])
-            .output()
-            .unwrap();
+        let copied = copy.args([candor, folder.path()]).output().unwrap();
         assert!(copied.status.success(), "{}", said(&copied));
         Self(folder)
     }
 
     /// The program there, in a folder, with no settings from outside.
     pub fn candor(&self, folder: &Path) -> Command {
-        self.program("candor", folder)
-    }
-
-    /// The auditor there, in a folder.
-    pub fn auditor(&self, folder: &Path) -> Command {
-        self.program("candor-audit", folder)
-    }
-
-    fn program(&self, name: &str, folder: &Path) -> Command {
-        let mut command = Command::new(self.0.path().join(name));
+        let mut command = Command::new(self.0.path().join("candor"));
         command
             .current_dir(folder)
             .env_remove("CANDOR_CONFIG")
             .env("NO_COLOR", "1");
+        command
+    }
+
+    /// `candor audit` there, in a folder.
+    pub fn auditor(&self, folder: &Path) -> Command {
+        let mut command = self.candor(folder);
+        command.arg("audit");
         command
     }
 }
