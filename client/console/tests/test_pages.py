@@ -1,7 +1,8 @@
 """The pages in a real browser, and the files under them in the hands of other programs.
 
 Start `candor dev`, and name its `client.toml` in `$CANDOR_CONFIG`; `$CANDOR` and `$CANDOR_CONSOLE`
-name the programs, `$AXE` the file `axe.min.js` of the package `axe-core`, `$CHROMIUM` the browser.
+name the programs, `$AXE` the file `axe.min.js` of the package `axe-core`, `$CHROMIUM` the browser,
+`$MINIO` the S3 server, and `$PROVIDER` a folder with the npm package `oidc-provider`.
 """
 
 from __future__ import annotations
@@ -475,8 +476,6 @@ class Pages(unittest.TestCase):
             self.assertIn("Nothing is counted until that is mended", told)
 
     def test_people_sign_in_with_their_organisations_account(self) -> None:
-        if "PROVIDER" not in os.environ:
-            self.skipTest("$PROVIDER names no folder with the package `oidc-provider`")
         config = Path(os.environ["CANDOR_CONFIG"])
         people = self.folder / "people"
         people.mkdir()
@@ -548,9 +547,9 @@ class Pages(unittest.TestCase):
         page.get_by_text("has given no token to berta@example.com").wait_for()
 
     def test_a_bucket_keeps_the_copy_and_lets_nobody_change_it(self) -> None:
-        minio = os.environ.get("MINIO")
-        if not minio:
-            self.skipTest("$MINIO names no program `minio`")
+        if "minio" in os.environ.get("CANDOR_CI_WAIVE", "").split(","):
+            self.skipTest("waived: minio")
+        minio = os.environ["MINIO"]
         port, secret = free_port(), uuid.uuid4().hex
         stored = ["server", str(self.folder / "minio"), "--address", f"127.0.0.1:{port}"]
         keys = {

@@ -110,9 +110,9 @@ class Clients(unittest.TestCase):
         self.assertEqual(self.asked(), 2)
 
     def test_openai_for_node(self) -> None:
-        folder = os.environ.get("NODE_FOLDER")
-        if folder is None:
-            self.skipTest("NOT TESTED: $NODE_FOLDER names no folder with the package `openai`")
+        if "npm" in os.environ.get("CANDOR_CI_WAIVE", "").split(","):
+            self.skipTest("waived: npm")
+        folder = os.environ["NODE_FOLDER"]
         script = shutil.copy(Path(__file__).with_name("client.mjs"), folder)
         command = ["node", script, self.gateway.url, self.prompt]
         done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -4,52 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
-import subprocess
-import tempfile
-import threading
 import time
 import unittest
-import uuid
-from pathlib import Path
-from typing import Any
 
 import httpx
 import litellm
 import yaml
-from gateway import Gateway, records, route, run, wait_for
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
-
-COUNT = 1_000
-
-DEFAULT = "127.0.0.1:7480"
-
-SETTINGS = Path(__file__).parents[3] / "docs" / "gateway"
-"""What users copy."""
+from senders import COUNT, DEFAULT, SETTINGS, SenderTest
 
 
-class Doors(unittest.TestCase):
+class Doors(SenderTest):
     """The senders are as their makers built them."""
-
-    def setUp(self) -> None:
-        self.gateway = Gateway(route("main", "http://127.0.0.1:9/v1"))
-        self.addCleanup(self.gateway.stop)
-        self.run_id = uuid.uuid4().hex
-
-    def restart_soon(self) -> threading.Thread:
-        """Kills the gateway in the middle, and starts it again."""
-
-        def restart() -> None:
-            time.sleep(0.3)
-            self.gateway.kill()
-            time.sleep(1)
-            self.gateway.start()
-
-        thread = threading.Thread(target=restart)
-        thread.start()
-        return thread
 
     def test_opentelemetry(self) -> None:
         exporter = OTLPSpanExporter(f"{self.gateway.url}/traces", compression=None)
@@ -96,36 +64,6 @@ class Doors(unittest.TestCase):
         restart.join()
         self.assert_whole("call_id")
 
-    def test_fluent_bit(self) -> None:
-        program = shutil.which("fluent-bit")
-        if program is None:
-            self.skipTest("NOT TESTED: there is no `fluent-bit` here")
-        folder = Path(tempfile.mkdtemp())
-        lines = folder / "decisions.jsonl"
-        port = self.address().split(":")[1]
-        settings = (SETTINGS / "fluent-bit.yaml").read_text()
-        settings = settings.replace("/var/lib/fluent-bit", str(folder))
-        settings = settings.replace("/var/log/app", str(folder))
-        settings = settings.replace(DEFAULT.split(":")[1], port)
-        (folder / "fluent-bit.yaml").write_text(settings)
-        shipper = subprocess.Popen([program, "--config", str(folder / "fluent-bit.yaml")])
-        restart = self.restart_soon()
-        with lines.open("w") as out:
-            for number in range(COUNT):
-                line = {"decisionId": self.run_id, "modelId": "small", "n": number}
-                print(json.dumps(line), file=out, flush=True)
-                time.sleep(0.001)
-        restart.join()
-
-        def has_come() -> bool:
-            self.assertIsNone(shipper.poll(), "Fluent Bit has ended")
-            return len(self.found()) >= COUNT
-
-        wait_for(has_come, lambda: len(self.found()))
-        shipper.terminate()
-        shipper.wait()
-        self.assert_whole("n")
-
     def test_lines_of_a_log_shipper_that_sends_them_again(self) -> None:
         lines = [
             {"date": time.time(), "decisionId": self.run_id, "modelId": "small", "n": number}
@@ -149,26 +87,6 @@ class Doors(unittest.TestCase):
                 return
             except httpx.TransportError:
                 time.sleep(0.1)
-
-    def address(self) -> str:
-        """Of the gateway."""
-        return self.gateway.url.removeprefix("http://").removesuffix("/v1")
-
-    def found(self) -> list[Any]:
-        """What the ledger has of this test."""
-        return records("--decision", self.run_id)
-
-    def assert_whole(self, name: str) -> None:
-        """Each number is there once."""
-        self.gateway.wait_until_recorded()
-        found = self.found()
-        if name == "call_id":
-            # These are random.
-            self.assertEqual(len({record[name] for record in found}), COUNT)
-            self.assertEqual(len(found), COUNT)
-        else:
-            self.assertEqual(sorted(int(record[name]) for record in found), list(range(COUNT)))
-        self.assertIn(self.run_id, run("record", "show", self.run_id))
 
 
 if __name__ == "__main__":
