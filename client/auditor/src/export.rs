@@ -8,11 +8,11 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::export::check::{ExportCheck, ExportQuestion, ExportReport};
 use candor_ledger::export::{
     CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, EXPORT_LEN_MAX, Export,
-    GENESIS_FILE,
+    GENESIS_FILE, MEMBERS_FILE,
 };
 use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::policy::POLICY_LEN_MAX;
-use candor_ledger::receipt::RECEIPT_LEN_MAX;
+use candor_ledger::receipt::{RECEIPT_LEN_MAX, Receipt};
 use candor_ledger::shown::shown;
 use candor_ledger::text::{self, TextError};
 use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
@@ -24,6 +24,9 @@ use crate::progress::Progress;
 use crate::read::{self, CouldNotRead};
 use crate::report;
 use crate::trust::TrustSummary;
+
+/// Room for 2,000 receipts.
+const MEMBERS_LEN_MAX: usize = 64 << 20;
 
 pub(crate) fn run(args: &ExportArgs, output: Output) -> Done {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
@@ -38,6 +41,7 @@ pub(crate) fn run(args: &ExportArgs, output: Output) -> Done {
         let (code, place) = ("policy-of-the-export", "--trust");
         check.report(Finding::new(Fault::PolicyNotMet, code, place, problem));
     }
+    check.follow(&membership_changes(&args.dir.join(MEMBERS_FILE))?);
     for name in DIGESTED_FILES {
         let is_sent = |bytes: &[u8]| digests.get(name) == Some(&sha3_256(bytes));
         check.push_file(
@@ -57,6 +61,18 @@ pub(crate) fn run(args: &ExportArgs, output: Output) -> Done {
         Output::Text => report::export_text(&report, &id, &trust),
     });
     Ok(report.outcome.exit_code())
+}
+
+/// An export of a cluster whose members never changed has no such file.
+fn membership_changes(path: &Path) -> Result<Vec<Receipt>, CouldNotRead> {
+    if !path.exists() {
+        return Ok(Vec::new());
+    }
+    let texts: Vec<String> = serde_json::from_str(&read::text(path, MEMBERS_LEN_MAX)?)
+        .map_err(|error| CouldNotRead::new(path, error))?;
+    let parse = |text: &String| Receipt::parse(text.as_bytes());
+    let receipts: Result<_, _> = texts.iter().map(parse).collect();
+    receipts.map_err(|error| CouldNotRead::new(path, error))
 }
 
 /// A file as its maker wrote it, if no more happened to it than that an editor or a transfer changed marks
@@ -148,8 +164,8 @@ fn remark_strangers(dir: &Path, check: &mut ExportCheck<'_>) -> Result<(), Could
     for found in fs::read_dir(dir).map_err(failed)? {
         let name = found.map_err(failed)?.file_name();
         let name = name.to_string_lossy();
-        let is_ours =
-            [EXPORT_FILE, ENTRIES_FILE].contains(&&*name) || DIGESTED_FILES.contains(&&*name);
+        let is_ours = [EXPORT_FILE, ENTRIES_FILE, MEMBERS_FILE].contains(&&*name)
+            || DIGESTED_FILES.contains(&&*name);
         if !is_ours {
             strangers.push(shown(&name).to_string());
         }

@@ -33,6 +33,9 @@ use candor_client::{TlsFiles, tls_from_environment};
 #[cfg(feature = "online")]
 const TOKEN_LEN_MAX: usize = 1_024;
 
+/// How far the clocks of cluster and auditor may differ.
+const CLOCK_TOLERANCE_MS: u64 = 60_000;
+
 pub(crate) fn run(args: &LedgerArgs, output: Output) -> Done {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let mode = if args.no_fast_path {
@@ -50,6 +53,7 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> Done {
     }
     if let Some(max_age) = args.max_age {
         replay.require_sealed_since(before_now(max_age));
+        replay.require_sealed_until(before_now(Duration::ZERO).plus_millis(CLOCK_TOLERANCE_MS));
     }
     let mut records = Records::new(output);
     let (report, compared) = look(args, replay, &mut records)?;

@@ -124,6 +124,16 @@ impl Replay<'_> {
     /// The newest checkpoint is as young as the auditor demands.
     pub(super) fn check_age(&mut self) {
         let newest = self.newest.as_ref().map(|(newest, _)| newest.sealed);
+        if let (Some(until), Some(sealed)) = (self.sealed_until, newest)
+            && sealed > until
+        {
+            let problem = "ledger time is ahead of your clock, so the age of the newest checkpoint \
+                           is unknown";
+            let (fault, place) = (Fault::PolicyNotMet, "the newest checkpoint");
+            let finding = Finding::new(fault, "time-ahead", place, problem);
+            let expected = format!("sealed at {until} or earlier");
+            self.findings.push(finding.but(expected, sealed));
+        }
         let (Some(since), Some(sealed)) = (self.sealed_since, newest) else {
             return;
         };

@@ -74,6 +74,8 @@ pub struct Replay<'p> {
     unkept_excused: bool,
     /// See [`Replay::require_sealed_since`].
     sealed_since: Option<Micros>,
+    /// See [`Replay::require_sealed_until`].
+    sealed_until: Option<Micros>,
     findings: Vec<Finding>,
     caveats: Vec<String>,
     /// The entry at which the audit stopped, if it did.
@@ -148,6 +150,7 @@ impl<'p> Replay<'p> {
             thinned_after_ms: Params::DEFAULT.thin_minute_after_ms,
             unkept_excused: false,
             sealed_since: None,
+            sealed_until: None,
             findings: Vec::new(),
             caveats: Vec::new(),
             stopped: None,
@@ -265,6 +268,12 @@ impl<'p> Replay<'p> {
     /// with the past.
     pub fn require_sealed_since(&mut self, time: Micros) {
         self.sealed_since = Some(time);
+    }
+
+    /// Demands that no checkpoint was sealed after this time. One from the future would meet every
+    /// demand for a recent one, however long ago it was made.
+    pub fn require_sealed_until(&mut self, time: Micros) {
+        self.sealed_until = Some(time);
     }
 
     /// Stops the audit here: what follows could not be read.

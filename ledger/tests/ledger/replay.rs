@@ -87,6 +87,24 @@ fn assert_tampered(report: &LedgerReport, code: &str, seq: u64) {
 }
 
 #[test]
+fn a_checkpoint_from_the_future_does_not_pass_for_a_recent_one() {
+    let sample = story();
+    let policy = sample.policy();
+    let last = Entry::parse(sample.lines.last().unwrap()).unwrap().time;
+    for (now, expected) in [(last, vec![]), (Micros(last.0 - 1), vec!["time-ahead"])] {
+        let mut replay = Replay::new(&policy);
+        replay.require_sealed_until(now);
+        for line in &sample.lines {
+            replay.push_entry(line, &mut |_, _, _| ());
+            if let Some(note) = sample.notes.get(&replay.size().0) {
+                replay.push_checkpoint("a checkpoint", note.as_bytes());
+            }
+        }
+        assert_eq!(codes(&replay.finish()), expected);
+    }
+}
+
+#[test]
 fn an_untouched_ledger_is_proved_by_each_of_the_three_tests() {
     let sample = story();
     let report = audit(&files(&sample), &sample.policy(), Some(&sample.notes[&5]));

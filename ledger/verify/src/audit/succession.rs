@@ -12,7 +12,7 @@
 
 use crate::audit::receipt::{Receipt, ReceiptError};
 use crate::entry::{Body, Entry, EntryError, MemberChange};
-use crate::format::ids::{NodeId, Seq};
+use crate::format::ids::{NodeId, Seq, TreeSize};
 use crate::trust::checkpoint::{CosignerPublic, majority, parse_cosigner_name};
 use crate::trust::policy::Policy;
 
@@ -24,6 +24,8 @@ pub struct Succession {
     /// The smallest quorum that it is followed to.
     quorum_min: usize,
     last: Option<Seq>,
+    /// The members before each change, with the size of the checkpoint over it.
+    former: Vec<(TreeSize, Vec<CosignerPublic>)>,
 }
 
 /// A change that does not follow from the policy.
@@ -79,12 +81,21 @@ impl Succession {
             policy: given.clone(),
             members,
             last: None,
+            former: Vec::new(),
         })
     }
 
     /// The policy that names the present members, as far as changes were taken.
     pub fn policy(&self) -> &Policy {
         &self.policy
+    }
+
+    /// The same policy with a `former` line for the members before each change, so that it also
+    /// verifies evidence and exports from their time.
+    pub fn policy_with_former(&self) -> Policy {
+        let add =
+            |policy: Policy, (size, members): &(_, Vec<_>)| policy.with_former(*size, members);
+        self.former.iter().fold(self.policy.clone(), add)
     }
 
     /// The entry of the last change taken.
@@ -127,7 +138,7 @@ impl Succession {
         if members == self.members {
             return Ok(false);
         }
-        change
+        let verified = change
             .verify(&self.policy)
             .map_err(|problem| SuccessionError::NotProved { seq, problem })?;
         let (quorum, min) = (majority(members.len()), self.quorum_min);
@@ -136,7 +147,9 @@ impl Succession {
         }
         let next = self.policy.with_members(&members);
         self.policy = next.ok_or(SuccessionError::NoRoom(node))?;
-        (self.members, self.last) = (members, Some(seq));
+        let before = std::mem::replace(&mut self.members, members);
+        self.former.push((verified.checkpoint.size, before));
+        self.last = Some(seq);
         Ok(true)
     }
 }

@@ -10,6 +10,7 @@
 //!     "from": seq, "frontier": ["<base64>", ..], "origin": .., "path": ["<base64>", ..],
 //!     "size": S, "tenant": .., "to": seq }
 //! genesis.receipt   the ledger's first entry under the same checkpoint
+//! members.json      if members changed: a JSON list of the receipts of those changes, oldest first
 //! policy.txt        what the exporter trusted: for comparison, never a reason to trust
 //! ```
 //!
@@ -43,6 +44,8 @@ pub const ENTRIES_FILE: &str = "entries.jsonl";
 pub const CHECKPOINT_FILE: &str = "checkpoint";
 /// The ledger's first entry.
 pub const GENESIS_FILE: &str = "genesis.receipt";
+/// The receipts of membership changes. Each proves itself, so `files` does not name this one.
+pub const MEMBERS_FILE: &str = "members.json";
 /// What the exporter trusted.
 pub const POLICY_FILE: &str = "policy.txt";
 /// For people.

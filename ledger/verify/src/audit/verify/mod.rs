@@ -22,6 +22,7 @@ mod claims;
 pub mod entries;
 #[doc(hidden)]
 pub mod lifecycle;
+pub(crate) mod members;
 #[doc(hidden)]
 pub mod notes;
 mod report;
@@ -43,13 +44,17 @@ pub struct Question {
 
 /// Checks evidence against a policy and a question.
 ///
-/// Every note, entry and value in the file is checked, whether a claim needs it or not.
+/// Every note, entry and value in the file is checked, whether a claim needs it or not. The
+/// exception is a membership receipt from before the policy, which the policy cannot judge.
 ///
 /// Cost: about 0.6 ms for each note, and for each entry some 25 hashes and reading it.
 pub fn verify_evidence(evidence: &Evidence, policy: &Policy, question: &Question) -> Report {
+    let members = members::Members::follow(policy, &members::changes_in(evidence));
+    let evidence = &*members.without_older_changes(evidence);
     let mut findings = other_question(evidence, question);
     let asked = findings.is_empty();
-    let notes = notes::check_notes(evidence, policy, &mut findings);
+    let check = |place: &str, note: &[u8], found: &mut _| members.check(place, note, found);
+    let notes = notes::check_notes(evidence, check, &mut findings);
     let entries = entries::check_entries(evidence, &notes, &mut findings);
     entries::check_values(evidence, &entries, &mut findings);
     lifecycle::check_order(&entries, &mut findings);

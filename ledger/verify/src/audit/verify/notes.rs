@@ -26,12 +26,12 @@ pub struct CheckedNote {
 /// Checks every note, then what they say about each other and the file.
 pub(crate) fn check_notes(
     evidence: &Evidence,
-    policy: &Policy,
+    check: impl Fn(&str, &[u8], &mut Vec<Finding>) -> CheckedNote,
     findings: &mut Vec<Finding>,
 ) -> Vec<CheckedNote> {
     let numbered = evidence.notes.iter().enumerate();
     let notes: Vec<CheckedNote> = numbered
-        .map(|(at, text)| check_note(format!("notes[{at}]"), text.as_bytes(), policy, findings))
+        .map(|(at, text)| check(&format!("notes[{at}]"), text.as_bytes(), findings))
         .collect();
     check_origin(evidence, &notes, findings);
     check_size(evidence, &notes, findings);

@@ -92,7 +92,8 @@ impl Value {
 
     /// A number of a ledger. One above 2^53 - 1 is not from a ledger, and no reader takes what
     /// is written for it.
-    pub(crate) fn number(number: u64) -> Self {
+    #[doc(hidden)]
+    pub fn number(number: u64) -> Self {
         Self::Int(i64::try_from(number).unwrap_or(i64::MAX))
     }
 
@@ -217,7 +218,8 @@ impl Object {
 
     /// The same with one more member, where it has a value.
     #[must_use]
-    pub(crate) fn with(mut self, key: &str, value: Option<Value>) -> Self {
+    #[doc(hidden)]
+    pub fn with(mut self, key: &str, value: Option<Value>) -> Self {
         if let Some(value) = value {
             self.insert(key.to_owned(), value);
         }

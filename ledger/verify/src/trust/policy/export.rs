@@ -38,6 +38,10 @@ impl Policy {
             let root = base64(&pin.root.0);
             format!("pin {} {} {root}", pin.origin, pin.size)
         }));
+        lines.extend(self.former.iter().map(|former| {
+            let keys: Vec<_> = former.keys.iter().map(ToString::to_string).collect();
+            format!("former {} {}", former.last_size, keys.join(" "))
+        }));
         lines.join("\n") + "\n"
     }
 

@@ -8,6 +8,7 @@
 //! group <name> all|any|<k> <members...>          of nodes, witnesses and groups
 //! quorum <name>|none                             exactly one
 //! pin <origin> <size> <root>                     what the auditor knows already
+//! former <size> <vkey>...                        the members that signed up to this size
 //! ```
 //!
 //! Items are separated by spaces or tabs; empty lines and lines that start with `#` say nothing.
@@ -28,6 +29,7 @@ use crate::trust::note::{Note, NoteSignature, VerifierKey, VkeyError};
 use crate::trust::signature::Algorithm;
 
 mod export;
+mod former;
 mod members;
 mod parse;
 mod quorum;
@@ -44,6 +46,8 @@ pub struct Policy {
     /// `None` is `quorum none`.
     quorum: Option<String>,
     pins: Vec<Pin>,
+    /// By ascending size.
+    former: Vec<former::Former>,
     distrusted: BTreeSet<Algorithm>,
 }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use super::former::Former;
 use super::{Cosigner, Group, Pin, Policy, Role, Threshold};
 use crate::format::ids::{NodeId, TreeSize};
 use crate::format::text::{parse_base64_32, parse_decimal};
 use crate::tree::NodeHash;
-use crate::trust::checkpoint::parse_cosigner_name;
+use crate::trust::checkpoint::{CosignerPublic, parse_cosigner_name};
 use crate::trust::keyset::{KeySet, KeySetError};
 use crate::trust::note::{KeyKind, VerifierKey, VkeyError};
 
@@ -121,7 +122,7 @@ pub enum PolicyProblem {
     #[error("`{0}` is not defined above")]
     Undefined(String),
     /// A line of no known kind.
-    #[error("`{0}` starts no line: want keyset, node, witness, group, quorum or pin")]
+    #[error("`{0}` starts no line: want keyset, node, witness, group, quorum, pin or former")]
     UnknownItem(String),
     /// A verifier key that is none.
     #[error(transparent)]
@@ -173,6 +174,7 @@ struct Reader {
     /// As written; `None` until its line comes.
     quorum: Option<String>,
     pins: Vec<Pin>,
+    former: Vec<Former>,
     members: BTreeSet<String>,
 }
 
@@ -191,6 +193,7 @@ impl Reader {
             ["group", rest @ ..] => self.group(rest),
             ["quorum", rest @ ..] => self.quorum(rest),
             ["pin", rest @ ..] => self.pin(rest),
+            ["former", rest @ ..] => self.former(rest),
             ["log", ..] => Err(PolicyProblem::LogLine),
             [other, ..] => Err(PolicyProblem::UnknownItem((*other).to_owned())),
         }
@@ -322,6 +325,35 @@ impl Reader {
         Ok(())
     }
 
+    fn former(&mut self, items: &[&str]) -> Result<(), PolicyProblem> {
+        let form = || PolicyProblem::Form("former <size> <vkey>..., by ascending size");
+        let (size, vkeys) = items.split_first().ok_or_else(form)?;
+        let last_size = parse_decimal(size).map(TreeSize).ok_or_else(form)?;
+        if vkeys.is_empty()
+            || self
+                .former
+                .last()
+                .is_some_and(|it| it.last_size >= last_size)
+        {
+            return Err(form());
+        }
+        let (mut keys, mut members) = (Vec::new(), Vec::new());
+        for vkey in vkeys {
+            let key = cosigner_key(vkey, &[KeyKind::Cosignature])?;
+            let not_a_node = || PolicyProblem::NodeName(key.name().to_owned());
+            let (origin, node) = self.as_node(&key).ok_or_else(not_a_node)?;
+            let bytes = key.public_key().as_bytes().try_into().map_err(|_| form())?;
+            members.push(CosignerPublic::new(&origin, node, bytes));
+            keys.push(key);
+        }
+        self.former.push(Former {
+            last_size,
+            keys,
+            members,
+        });
+        Ok(())
+    }
+
     fn finish(self) -> Result<Policy, PolicyProblem> {
         if self.keysets.is_empty() {
             return Err(PolicyProblem::NoKeySet);
@@ -333,6 +365,7 @@ impl Reader {
             groups: self.groups,
             quorum: Some(quorum).filter(|name| name != NONE),
             pins: self.pins,
+            former: self.former,
             distrusted: BTreeSet::new(),
         })
     }

@@ -20,7 +20,8 @@ use crate::audit::verify::entries::{
     attestation_problem, fingerprint_problem, seal_problem, unreadable,
 };
 use crate::audit::verify::lifecycle::{Walk, chain_broken};
-use crate::audit::verify::notes::{CheckedNote, check_note};
+use crate::audit::verify::members::Members;
+use crate::audit::verify::notes::CheckedNote;
 use crate::audit::verify::{Fault, Finding, NoteReport, Outcome, Tests, quoted};
 use crate::entry::Entry;
 use crate::format::digest::{ChainHash, TaggedDigest, sha3_256};
@@ -113,6 +114,7 @@ pub struct ExportReport {
 /// A check under way.
 pub struct ExportCheck<'p> {
     policy: &'p Policy,
+    members: Members<'p>,
     export: Export,
     note: Vec<u8>,
     checkpoint: Option<CheckedNote>,
@@ -152,6 +154,7 @@ impl<'p> ExportCheck<'p> {
             .ok();
         let mut check = Self {
             policy,
+            members: Members::follow(policy, &[]),
             export,
             note: Vec::new(),
             checkpoint: None,
@@ -172,6 +175,11 @@ impl<'p> ExportCheck<'p> {
         // The range before this one may have ended here, under a checkpoint that was pinned.
         check.compare_pins();
         check
+    }
+
+    /// Takes the receipts of [`super::MEMBERS_FILE`]. Call it before [`ExportCheck::push_file`].
+    pub fn follow(&mut self, changes: &[Receipt]) {
+        self.members = Members::follow(self.policy, changes);
     }
 
     /// Takes one of the files that `export.json` names by their digests.
@@ -228,7 +236,7 @@ impl<'p> ExportCheck<'p> {
     }
 
     fn take_checkpoint(&mut self, place: &str, note: &[u8]) {
-        let checked = check_note(place.to_owned(), note, self.policy, &mut self.findings);
+        let checked = self.members.check(place, note, &mut self.findings);
         if let Some(checkpoint) = &checked.checkpoint {
             let facts = [
                 (

@@ -1,0 +1,132 @@
+//! Checks notes of other members than those of the auditor's policy: later ones, by the membership
+//! receipts that came with the file, and earlier ones, by the policy's `former` lines.
+
+use std::borrow::Cow;
+
+use super::Finding;
+use super::entries::is_about_the_log;
+use super::notes::{CheckedNote, check_note};
+use crate::audit::evidence::{Evidence, ShownEntry};
+use crate::audit::proof::TlogProof;
+use crate::audit::receipt::Receipt;
+use crate::audit::succession::Succession;
+use crate::entry::{Body, Entry};
+use crate::trust::note::Note;
+use crate::trust::policy::Policy;
+
+/// The auditor's policy, and the one that follows from it.
+pub(crate) struct Members<'p> {
+    given: &'p Policy,
+    followed: Option<Policy>,
+}
+
+impl<'p> Members<'p> {
+    /// Follows the changes that the policy proves. The others prove nothing and are skipped.
+    pub(crate) fn follow(given: &'p Policy, changes: &[Receipt]) -> Self {
+        let followed = Succession::new(given).and_then(|mut succession| {
+            for change in changes {
+                let _ = succession.follow(change);
+            }
+            succession.last().map(|_| succession.policy_with_former())
+        });
+        Self { given, followed }
+    }
+
+    /// As [`check_note`]. A note that lacks only the quorum may be by earlier or later members.
+    pub(crate) fn check(
+        &self,
+        place: &str,
+        note: &[u8],
+        findings: &mut Vec<Finding>,
+    ) -> CheckedNote {
+        let mut found = Vec::new();
+        let checked = check_note(place.to_owned(), note, self.given, &mut found);
+        if let Some(checkpoint) = checked
+            .checkpoint
+            .as_ref()
+            .filter(|_| lacks_only_quorum(&found))
+        {
+            let former = self
+                .followed
+                .as_ref()
+                .unwrap_or(self.given)
+                .former_at(checkpoint.size);
+            for policy in self.followed.iter().chain(&former) {
+                let mut other = check_note(place.to_owned(), note, policy, &mut Vec::new());
+                if other.accepted {
+                    other
+                        .report
+                        .judgement
+                        .reasons
+                        .push(OTHER_MEMBERS.to_owned());
+                    return other;
+                }
+            }
+        }
+        findings.append(&mut found);
+        checked
+    }
+
+    /// The evidence without the membership receipts that are older than the policy. It cannot judge
+    /// them, and no claim rests on them.
+    pub(super) fn without_older_changes<'e>(&self, evidence: &'e Evidence) -> Cow<'e, Evidence> {
+        let mut rest = Cow::Borrowed(evidence);
+        // They stand last, so the other notes keep their positions.
+        for (at, note) in evidence
+            .notes
+            .iter()
+            .enumerate()
+            .skip(1)
+            .rev()
+            .take(CHANGES_MAX)
+        {
+            let is_under = |shown: &ShownEntry| usize::try_from(shown.note) == Ok(at);
+            let under = || evidence.entries.iter().filter(|shown| is_under(shown));
+            if is_about_the_log(evidence) || under().count() == 0 || !under().all(is_change) {
+                break;
+            }
+            let mut found = Vec::new();
+            let size = self.check("", note.as_bytes(), &mut found).report.size;
+            if lacks_only_quorum(&found) && size < Some(evidence.size) {
+                let rest = rest.to_mut();
+                rest.notes.remove(at);
+                rest.entries.retain(|shown| !is_under(shown));
+                let later =
+                    |shown: &&mut ShownEntry| usize::try_from(shown.note).is_ok_and(|it| it > at);
+                rest.entries
+                    .iter_mut()
+                    .filter(later)
+                    .for_each(|shown| shown.note -= 1);
+            }
+        }
+        rest
+    }
+}
+
+const OTHER_MEMBERS: &str = "its signers are not the policy's present members: they follow from it by \
+                             signed membership changes, or it names them as former members";
+
+/// The `ledger.member` entries of the evidence, as receipts.
+pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
+    let receipt = |shown: &ShownEntry| {
+        let note = evidence.notes.get(usize::try_from(shown.note).ok()?)?;
+        let (index, path) = (shown.index, shown.path.clone());
+        let note = Note::parse(note.as_bytes()).ok()?;
+        let (entry, proof) = (shown.line.clone().into(), TlogProof { index, path, note });
+        Some(Receipt { entry, proof })
+    };
+    let changes = evidence.entries.iter().filter(|shown| is_change(shown));
+    changes.filter_map(receipt).take(CHANGES_MAX).collect()
+}
+
+/// More than any cluster has seen; each costs a copy of its note.
+const CHANGES_MAX: usize = 2_048;
+
+fn is_change(shown: &ShownEntry) -> bool {
+    let is_member = |entry: Entry| matches!(entry.body, Body::Member(_));
+    shown.line.contains("ledger.member") && Entry::parse(shown.line.as_bytes()).is_ok_and(is_member)
+}
+
+fn lacks_only_quorum(findings: &[Finding]) -> bool {
+    matches!(findings, [only] if only.code == "quorum-not-met")
+}

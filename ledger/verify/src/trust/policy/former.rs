@@ -1,0 +1,40 @@
+//! Former members: who signed the checkpoints up to some size.
+
+use super::Policy;
+use crate::format::ids::TreeSize;
+use crate::trust::checkpoint::CosignerPublic;
+use crate::trust::note::VerifierKey;
+
+/// One `former` line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Former {
+    pub(super) last_size: TreeSize,
+    pub(super) keys: Vec<VerifierKey>,
+    pub(super) members: Vec<CosignerPublic>,
+}
+
+impl Policy {
+    /// This policy with the former members that signed at this size as its quorum, if it names any.
+    ///
+    /// [`Policy::check`] never counts former members: they must not pass for the log of today.
+    pub fn former_at(&self, size: TreeSize) -> Option<Self> {
+        let former = self.former.iter().find(|it| size <= it.last_size)?;
+        self.with_members(&former.members)
+    }
+
+    /// This policy with one more `former` line, unless it has one for that size or a greater.
+    pub(crate) fn with_former(mut self, last_size: TreeSize, members: &[CosignerPublic]) -> Self {
+        let key = |it: &CosignerPublic| VerifierKey::for_cosigner(&it.name, &it.key).ok();
+        if let Some(keys) = members.iter().map(key).collect()
+            && self.former.last().is_none_or(|it| it.last_size < last_size)
+        {
+            let members = members.to_vec();
+            self.former.push(Former {
+                last_size,
+                keys,
+                members,
+            });
+        }
+        self
+    }
+}
