@@ -5,6 +5,7 @@ use std::sync::Arc;
 use candor_ledger::entry::{Attestation, Entry, Op, Subject, Verdict};
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::receipt::Receipt;
 use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1 as wire;
@@ -87,8 +88,42 @@ impl Client {
             tenant: tenant.to_owned(),
             subject,
             entries,
-            checkpoint,
+            checkpoint: checkpoint.map(|under| self.with_changes(under)),
         })
+    }
+
+    /// The receipts of the membership changes that a checkpoint covers, oldest first. With them, an
+    /// auditor can follow an older policy to the members that signed it.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn membership_changes(
+        &self,
+        under: &VerifiedCheckpoint,
+    ) -> Result<Vec<Receipt>, Error> {
+        let trust = &self.inner.trust;
+        let send = |line: Line, _| {
+            let request = line.request(wire::GetCheckpointRequest {
+                size: under.size().0,
+                min_sealed: None,
+                known_size: under.size().0,
+            });
+            async move { line.audit().get_checkpoint(request).await }
+        };
+        // A node that has the checkpoint has every change below it.
+        let judge = |line: Line, _, _: wire::GetCheckpointResponse| async move {
+            trust.changes.refresh(&line, under, &trust.given).await;
+            Ok(trust.changes.under(under))
+        };
+        self.inner.read(None, send, judge).await
+    }
+
+    fn with_changes(&self, mut under: Arc<VerifiedCheckpoint>) -> Arc<VerifiedCheckpoint> {
+        let changes = self.inner.trust.changes.under(&under);
+        if !changes.is_empty() {
+            Arc::make_mut(&mut under).changes = changes;
+        }
+        under
     }
 
     /// As [`Client::auditlog`], told for a reader who knows neither ledgers nor hashes.
@@ -346,6 +381,10 @@ impl Client {
         let judge = |line: Line, _, reply: wire::ListLifecycleResponse| async move {
             let line = line.knowing(walk.under());
             let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
+            if let Some(under) = &under {
+                let trust = &inner.trust;
+                trust.changes.refresh(&line, under, &trust.given).await;
+            }
             let walk = walk.clone().page(&reply, under)?;
             Ok((walk, reply.next_page_token))
         };

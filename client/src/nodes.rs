@@ -8,6 +8,7 @@ pub(crate) mod establish;
 pub(crate) mod gather;
 pub(crate) mod inner;
 pub(crate) mod leader;
+pub(crate) mod membership;
 pub(crate) mod memory;
 pub(crate) mod reach;
 pub(crate) mod request_id;

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use candor_ledger::policy::Policy;
+use candor_ledger::succession::Succession;
 use candor_proto::audit_v1::{ListEntriesRequest, ListEntriesResponse};
 use candor_proto::cluster_v1 as wire;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
@@ -89,6 +90,24 @@ impl Operator {
     /// # Errors
     /// As [`Operator::status`].
     pub async fn policy_from(&self, trusted: &Policy) -> Result<Option<Policy>, Error> {
+        self.follow(trusted, |followed| followed.policy().clone())
+            .await
+    }
+
+    /// As [`Operator::policy_from`], with a `former` line for the members before each change. Such
+    /// a policy verifies old and new evidence alike.
+    ///
+    /// # Errors
+    /// As [`Operator::status`].
+    pub async fn policy_with_former(&self, trusted: &Policy) -> Result<Option<Policy>, Error> {
+        self.follow(trusted, Succession::policy_with_former).await
+    }
+
+    async fn follow(
+        &self,
+        trusted: &Policy,
+        policy_of: impl Fn(&Succession) -> Policy,
+    ) -> Result<Option<Policy>, Error> {
         let present = Policy::parse(&self.policy().await?).ok();
         let Some(members) = present.and_then(|present| present.members()) else {
             return Ok(None);
@@ -96,23 +115,61 @@ impl Operator {
         let followed = if trusted.members().as_ref() == Some(&members) {
             Some(trusted.clone())
         } else {
-            follow(&self.endpoints.line(0, self.timeout), trusted).await
+            let line = self.endpoints.line(0, self.timeout);
+            follow(&line, trusted).await.as_ref().map(policy_of)
         };
         Ok(followed.filter(|policy| policy.members() == Some(members)))
     }
 
-    /// Has the node store the genesis body durably; returns its digest.
+    /// As [`Operator::prepare_to_join`] without members: until the node has been added, it accepts
+    /// consensus messages from any node certificate.
     ///
     /// # Errors
     /// As [`Operator::status`].
     pub async fn prepare_genesis(&self, genesis: Vec<u8>) -> Result<String, Error> {
+        self.prepare_to_join(genesis, Vec::new()).await
+    }
+
+    /// Has the node store the genesis body and the members that may call it; returns the body's
+    /// digest.
+    ///
+    /// # Errors
+    /// As [`Operator::status`].
+    pub async fn prepare_to_join(
+        &self,
+        genesis: Vec<u8>,
+        members: Vec<wire::Node>,
+    ) -> Result<String, Error> {
         let request = wire::PrepareGenesisRequest {
             genesis: genesis.into(),
+            members,
         };
         Ok(self
             .ask(request, async |mut c, r| c.prepare_genesis(r).await)
             .await?
             .genesis_digest)
+    }
+
+    /// Accepts a large step of this node's clock; returns it in milliseconds, if there was one.
+    ///
+    /// # Errors
+    /// As [`Operator::status`].
+    pub async fn accept_clock(&self) -> Result<Option<i64>, Error> {
+        let request = wire::AcceptClockRequest {};
+        let accepted = self.ask(request, async |mut c, r| c.accept_clock(r).await);
+        Ok(accepted.await?.step_ms)
+    }
+
+    /// Revokes tokens on every node.
+    ///
+    /// # Errors
+    /// As [`Operator::status`].
+    pub async fn revoke_token(
+        &self,
+        request: wire::RevokeTokenRequest,
+    ) -> Result<wire::RevokeTokenResponse, Error> {
+        self.ask(request, async |mut c, r| c.revoke_token(r).await)
+            .await
     }
 
     /// Starts the consensus; returns the cluster's id.

@@ -31,6 +31,12 @@ pub struct Config {
     pub tls: Option<TlsSection>,
     /// Files with secrets.
     pub keys: KeysSection,
+    /// What it records about access.
+    #[serde(default)]
+    pub access: AccessSection,
+    /// How long it keeps outputs.
+    #[serde(default)]
+    pub values: ValuesSection,
     /// When groups are closed and signed.
     #[serde(default)]
     pub sealing: SealingSection,
@@ -69,6 +75,30 @@ pub struct KeysSection {
     pub tokens: String,
     /// The log's secret keys, for a node whose folder has none yet.
     pub log: Option<String>,
+    /// The passphrase of `log`, if that file is encrypted.
+    pub passphrase_file: Option<String>,
+}
+
+/// `[access]`
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields, default)]
+pub struct AccessSection {
+    /// Whether token changes, bulk reads and denied requests are recorded in the ledger.
+    pub trail: bool,
+}
+
+impl Default for AccessSection {
+    fn default() -> Self {
+        Self { trail: true }
+    }
+}
+
+/// `[values]`
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields, default)]
+pub struct ValuesSection {
+    /// An output is removed from the disk this long after it expired; 0 keeps it for ever.
+    pub remove_expired_after_s: u64,
 }
 
 /// `[sealing]`
@@ -118,6 +148,9 @@ pub struct LimitsSection {
     pub slow_write_ms: u64,
     /// A write that takes so long has stalled: nothing new is proposed until it ends.
     pub stalled_write_ms: u64,
+    /// After a larger step of the wall clock, the node stamps no entry until the clock is back or an
+    /// operator accepts it.
+    pub clock_step_max_ms: u64,
 }
 
 /// `[raft]`
@@ -288,6 +321,7 @@ impl Default for LimitsSection {
             disk_reserve_bytes: 512 << 20,
             slow_write_ms: 500,
             stalled_write_ms: 5_000,
+            clock_step_max_ms: 60_000,
         }
     }
 }
@@ -509,6 +543,13 @@ impl Config {
                 "want limits.slow_write_ms to 600000",
             ),
             (
+                "limits.clock_step_max_ms",
+                limits.clock_step_max_ms,
+                5_000,
+                86_400_000,
+                "want 5000 to 86400000",
+            ),
+            (
                 "raft.purge_bytes",
                 raft.purge_bytes,
                 1 << 16,
@@ -580,6 +621,8 @@ mod tests {
             usual
         );
         assert_eq!(config.limits, LimitsSection::default());
+        assert_eq!(config.access, AccessSection::default());
+        assert_eq!(config.values, ValuesSection::default());
         assert_eq!(config.raft, RaftSection::default());
         assert_eq!(config.state, StateSection::default());
         assert_eq!(config.verifier, VerifierSection::default());
@@ -596,7 +639,7 @@ mod tests {
             .collect();
         assert_eq!(
             keys.len(),
-            32,
+            35,
             "a key was added without its line in the example: {keys:?}"
         );
     }

@@ -83,6 +83,9 @@ pub enum SubmitError {
     /// No majority vouches for this leader's clock, and no other member's either.
     #[error("no majority of the members agrees with the leader's clock")]
     ClockUnsure,
+    /// The leader's clock made a large step that nobody has accepted.
+    #[error("the leader's clock made a large step: see `candor cluster status`")]
+    ClockStepped,
     /// This leader does not reach enough members to commit anything; nothing happened.
     #[error("a majority of the members is missing: {}", silence_of(silent))]
     NoMajority {
@@ -128,7 +131,9 @@ impl From<SubmitError> for ApiError {
     fn from(error: SubmitError) -> Self {
         let message = error.to_string();
         match error {
-            SubmitError::ClockUnsure => Self::new(ErrorCode::ClockUnsure, message),
+            SubmitError::ClockUnsure | SubmitError::ClockStepped => {
+                Self::new(ErrorCode::ClockUnsure, message)
+            }
             SubmitError::NoMajority { .. } | SubmitError::NotLeader { leader: None } => {
                 Self::new(ErrorCode::NoLeader, message)
             }

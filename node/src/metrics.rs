@@ -60,6 +60,15 @@ metrics! {
     /// While the former ones are in use.
     certificate_refused: Gauge, "tls_certificate_refused",
         "1 while the certificate files cannot be used as they are";
+    clock_step: Gauge, "clock_step_seconds",
+        "Size of a step of the wall clock that nobody has accepted; 0 if there is none";
+    ledger_time_ahead: Gauge, "ledger_time_ahead_seconds",
+        "How far ledger time is ahead of this node's clock; 0 within limits.clock_step_max_ms";
+    peers_refused: Gauge, "peers_refused", "Members that refuse this node, or that it refuses";
+    token_files_differ: Gauge, "token_files_differ",
+        "Members whose token file grants something else than this node's";
+    trail_pending: Gauge, "access_trail_pending", "Events that wait to be recorded in the access trail";
+    values_removed: Counter, "values_removed", "Expired outputs that were removed from the disk";
     log_bytes: Gauge, "raft_log_bytes", "Bytes of the Raft log's files";
     catch_up_done: Gauge, "catch_up_entries_done", "Entries fetched of a snapshot";
     catch_up_needed: Gauge, "catch_up_entries_needed", "Entries the snapshot needs";

@@ -1,27 +1,31 @@
 //! One node, from an empty folder to a clean stop.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use candor_ledger::ids::NodeId;
 use candor_proto::tls::{Tls, TlsError};
 use tokio::sync::{mpsc, watch};
 
-use crate::api::grpc::{Api, NewSubjects};
+use crate::api::grpc::{Api, NewSubjects, TokenFiles};
 use crate::api::rates::Rates;
 use crate::api::serve::{Listeners, observe, raised, serve};
 use crate::api::tokens::Tokens;
+use crate::api::trail::Trail;
 use crate::cluster::duties::alone::end_alone;
 use crate::cluster::duties::clock::watch_clocks;
 use crate::cluster::duties::disk::watch_storage;
 use crate::cluster::duties::guard::watch_duty;
 use crate::cluster::duties::hand_over;
 use crate::cluster::duties::removal::watch_removal;
+use crate::cluster::duties::retention::Retention;
 use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
 use crate::cluster::identity::{Identity, IdentityError};
+use crate::cluster::invitation::Invitation;
 use crate::cluster::keys::{Keys, KeysError};
 use crate::cluster::members::{Cluster, OwnNode, RaftLog};
 use crate::cluster::peers::{Introductions, Peers, Route};
+use crate::cluster::redo::Redo;
 use crate::cluster::restore::NotBegun;
 use crate::cluster::snapshot;
 use crate::cluster::snapshot::fetch::{Fetcher, known};
@@ -31,10 +35,11 @@ use crate::cluster::verifier::Verifier;
 use crate::commit::applied::{Applying, Replica};
 use crate::commit::apply::{ApplyError, LedgerMachine};
 use crate::commit::clock::ClockView;
+use crate::commit::clock_step::{Reading, StepGuard};
 use crate::commit::consensus::{Consensus, Glass, Health, Settings, StartError};
 use crate::commit::markers::{MarkerRequest, Markers};
 use crate::commit::offers::Offers;
-use crate::commit::proposer::{self, Inputs, Readiness};
+use crate::commit::proposer::{self, Inputs, Proposer, Readiness};
 use crate::commit::sealer::{Sealer, Signer};
 use crate::commit::shelf::Shelf;
 use crate::config::Config;
@@ -47,6 +52,8 @@ use crate::env::{Disk, Env, Task};
 
 /// Load balancers and clients see "not ready" this long before connections are refused.
 const DRAIN_GRACE: Duration = Duration::from_millis(300);
+/// The last summaries of the access trail may delay a stop by this long.
+const FLUSH_WITHIN: Duration = Duration::from_secs(1);
 /// A task may take this long to end.
 const END_WITHIN: Duration = Duration::from_secs(3);
 
@@ -130,6 +137,9 @@ pub async fn run_behind_glass<E: Env>(
 ) -> Result<(), NodeError> {
     // One process per folder.
     let _lock = env.disk().lock("lock").map_err(NodeError::Folder)?;
+    // A port in use fails the start before it has changed anything. The ports are not held during
+    // recovery, so that clients are refused at once and try another node.
+    drop(listen(&env, &config).await?);
     let mut stop = std::pin::pin!(stop);
     loop {
         let (env, config, tokens) = (env.clone(), config.clone(), tokens.clone());
@@ -166,6 +176,7 @@ async fn life<E: Env>(
         moved: config.moved_peers(),
     };
     let folder = recover(&env, &config).await?;
+    let redo = folder.redo.clone();
     let (clock, clock_seen) = watch::channel(ClockView::unsure());
     let (storage, storage_seen) = watch::channel(Storage::default());
     let (stopping, stopping_seen) = watch::channel(false);
@@ -175,9 +186,14 @@ async fn life<E: Env>(
         stopping: stopping_seen,
     };
     let mut running = join(env, (config, route), folder, readiness, show).await?;
-    running.watch(clock, storage);
-    running.serve(tokens).await?;
+    running.watch(clock, storage, redo);
+    let api = running.serve(tokens).await?;
     let ended = running.until_it_ends(stop).await;
+    if running.config.access.trail {
+        api.flush_trail(api.cluster.env.monotonic() + FLUSH_WITHIN)
+            .await;
+    }
+    drop(api);
     running.drain(&stopping).await;
     ended
 }
@@ -188,7 +204,10 @@ async fn life<E: Env>(
 /// [`TlsError`] names the file.
 pub(crate) fn secured(config: &Config) -> Result<Option<Arc<Tls>>, TlsError> {
     let tls = config.tls.as_ref();
-    let tls = tls.map(|tls| Tls::member(tls.files(), config.hosts()));
+    let tls = tls.map(|tls| {
+        let client_ca = tls.client_ca.as_ref().map(Into::into);
+        Tls::member_with_client_ca(tls.files(), client_ca, config.hosts())
+    });
     Ok(tls.transpose()?.map(Arc::new))
 }
 
@@ -206,6 +225,9 @@ struct Contents<E: Env> {
     /// The commands after the marker, and perhaps some before it.
     log: (Wal<E::Disk>, Recovered),
     shelf: Shelf,
+    invitation: Invitation,
+    /// What a restore has left to do.
+    redo: Option<Redo>,
 }
 
 /// Takes up what the folder holds. After this the folder's identity is durable, and ledger, state
@@ -214,7 +236,7 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<Contents<E>, NodeEr
     if let Some(restored) = NotBegun::find(env.disk()).map_err(NodeError::Folder)? {
         return Err(NodeError::NotBegun(restored));
     }
-    let identity = Identity::start(env, config.node.id)?;
+    Identity::check(env, config.node.id)?;
     let keys = Keys::load(env, NodeId(config.node.id))?;
 
     let opened = Ledger::open(env.disk().clone())?;
@@ -242,7 +264,11 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<Contents<E>, NodeEr
     }
     let shelf = Shelf::load(env.disk(), marker.last_applied, marker.size);
     Ok(Contents {
-        identity,
+        shelf: shelf.map_err(NodeError::Folder)?,
+        invitation: Invitation::load(env.disk()).map_err(NodeError::Folder)?,
+        redo: Redo::load(env.disk()).map_err(NodeError::Folder)?,
+        // Last, so that a start that fails above is not counted.
+        identity: Identity::start(env, config.node.id)?,
         keys,
         genesis,
         ledger,
@@ -250,7 +276,6 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<Contents<E>, NodeEr
         marker_writer: opened.markers,
         state: Fold::new(state, engine),
         log: (wal, recovered),
-        shelf: shelf.map_err(NodeError::Folder)?,
     })
 }
 
@@ -311,10 +336,8 @@ async fn join<E: Env>(
         damages: reader.damages(),
         genesis: genesis.subscribe(),
     };
-    let (limits, sealing) = (config.limits.clone(), config.sealing.clone());
-    let (proposer, proposing) =
-        proposer::proposer(env.clone(), consensus.clone(), inputs, limits, sealing);
-    let mut tasks = vec![env.spawn("proposer", proposing)];
+    let (proposer, proposing) = start_proposer(&env, &consensus, inputs, &config);
+    let mut tasks = vec![proposing];
     let (markers, requests) = mpsc::channel(16);
     let cluster = Arc::new(Cluster {
         own: OwnNode {
@@ -324,6 +347,7 @@ async fn join<E: Env>(
             keys: folder.keys,
             genesis,
             introductions,
+            invitation: folder.invitation,
         },
         peers,
         consensus,
@@ -339,6 +363,8 @@ async fn join<E: Env>(
             applying,
         },
         metrics: Arc::default(),
+        step_guard: step_guard(&env, &config),
+        is_restoring: folder.redo.is_some().into(),
         env,
     });
     // Whoever is asked first may have news: that this node was removed while it was away.
@@ -369,6 +395,23 @@ fn introduce<E: Env>(
         introductions.bind(&body.cluster_id.to_string(), &body.origin, *digest)?;
     }
     Ok(Arc::new(introductions))
+}
+
+fn start_proposer<E: Env>(
+    env: &E,
+    consensus: &Consensus<LedgerMachine<E>>,
+    inputs: Inputs,
+    config: &Config,
+) -> (Proposer, Task) {
+    let (limits, sealing) = (config.limits.clone(), config.sealing.clone());
+    let (proposer, proposing) =
+        proposer::proposer(env.clone(), consensus.clone(), inputs, limits, sealing);
+    (proposer, env.spawn("proposer", proposing))
+}
+
+fn step_guard(env: &impl Env, config: &Config) -> Mutex<StepGuard> {
+    let limit = Duration::from_millis(config.limits.clock_step_max_ms);
+    Mutex::new(StepGuard::new(Reading::now(env), limit))
 }
 
 fn raft_settings(config: &Config) -> Settings {
@@ -433,7 +476,12 @@ fn start_markers<E: Env>(
 impl<E: Env> Running<E> {
     /// After this the log is purged, what is missing or damaged comes from peers, and a node that
     /// is unfit to lead does not.
-    fn watch(&mut self, clock: watch::Sender<ClockView>, storage: watch::Sender<Storage>) {
+    fn watch(
+        &mut self,
+        clock: watch::Sender<ClockView>,
+        storage: watch::Sender<Storage>,
+        redo: Option<Redo>,
+    ) {
         let (env, config) = (self.cluster.env.clone(), self.config.clone());
         let cluster = || Arc::clone(&self.cluster);
         let stopping = || self.readiness.stopping.clone();
@@ -461,6 +509,12 @@ impl<E: Env> Running<E> {
             cluster: cluster(),
             repairer: self.repairer.clone(),
             config: config.verifier,
+            values: config.values.clone(),
+        };
+        let retention = Retention {
+            cluster: cluster(),
+            repairer: self.repairer.clone(),
+            config: config.values,
         };
         let disk = watch_storage(cluster(), config.limits, storage, stopping());
         self.tasks.extend([
@@ -469,15 +523,16 @@ impl<E: Env> Running<E> {
             env.spawn("values", until_raised(stopping(), values.run())),
             env.spawn("clock", watch_clocks(cluster(), clock, stopping())),
             env.spawn("guard", watch_duty(cluster(), stopping())),
-            env.spawn("alone", end_alone(cluster(), stopping())),
+            env.spawn("alone", end_alone(cluster(), redo, stopping())),
             env.spawn("removal", watch_removal(cluster(), stopping())),
             env.spawn("verifier", until_raised(stopping(), verifier.run())),
+            env.spawn("retention", until_raised(stopping(), retention.run())),
             env.spawn("storage", disk),
         ]);
     }
 
     /// After this peers, clients and machines that watch are answered.
-    async fn serve(&mut self, tokens: Tokens) -> Result<(), NodeError> {
+    async fn serve(&mut self, tokens: Tokens) -> Result<Arc<Api<E>>, NodeError> {
         let env = &self.cluster.env;
         let api = Arc::new(Api {
             cluster: Arc::clone(&self.cluster),
@@ -486,6 +541,8 @@ impl<E: Env> Running<E> {
             limits: self.config.limits.clone(),
             rates: Rates::default(),
             new_subjects: NewSubjects::default(),
+            trail: Trail::default(),
+            token_files: TokenFiles::default(),
             readiness: self.readiness.clone(),
             started: env.monotonic(),
         });
@@ -493,9 +550,12 @@ impl<E: Env> Running<E> {
         self.tasks.extend(serve(&api, listeners));
         let observer = observe(Arc::clone(&self.cluster), self.readiness.stopping.clone());
         self.tasks.push(env.spawn("observer", observer));
+        let (keeper, is_on) = (Arc::clone(&api), self.config.access.trail);
+        let trail = async move { keeper.keep_trail(is_on).await };
+        self.tasks.push(env.spawn("trail", trail));
         let node = self.cluster.own.node;
         tracing::info!(%node, client = %self.config.listen.client, "serving");
-        Ok(())
+        Ok(api)
     }
 
     /// Waits until the node is told to stop, or for something that only a start repairs.

@@ -16,7 +16,7 @@ use crate::keys::{read_secret, write_secret};
 use crate::session::text_of;
 
 const CA_CERTIFICATE: &str = "ca.crt";
-const CA_KEY: &str = "ca.key";
+const CLIENT_CA_CERTIFICATE: &str = "client-ca.crt";
 /// Longer than any cluster should run without a look at its certificates.
 const CA_DAYS: u64 = 3_650;
 const DAY: Duration = Duration::from_hours(24);
@@ -47,9 +47,18 @@ pub(crate) enum Command {
         #[command(flatten)]
         holders: Holders,
     },
+    /// Make a separate CA for client certificates (`client-ca.crt`, `client-ca.key`).
+    ///
+    /// Name `client-ca.crt` as `tls.client_ca` on every node. Whoever issues client certificates then
+    /// cannot make one for a node.
+    ClientCa {
+        /// Where to write it.
+        #[arg(long, value_name = "FOLDER", default_value = "certs")]
+        folder: PathBuf,
+    },
     /// Make a certificate with which a program shows nodes who it is, in place of a token.
     Client {
-        /// Where `ca.crt` and `ca.key` lie.
+        /// Where `ca.crt` lies. `client-ca.key` signs if there is a client CA, else `ca.key`.
         #[arg(long, value_name = "FOLDER", default_value = "certs")]
         folder: PathBuf,
         /// How long it counts.
@@ -81,14 +90,23 @@ struct Holder {
 pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Init { folder, holders } => {
-            let authority = found(folder)?;
+            let authority = found(folder, CA_CERTIFICATE, "Candor cluster authority")?;
             issue_all(&authority, folder, holders)?;
         }
         Command::Issue { folder, holders } => {
-            issue_all(&load(folder)?, folder, holders)?;
+            issue_all(&load(folder, CA_CERTIFICATE)?, folder, holders)?;
+        }
+        Command::ClientCa { folder } => {
+            found(folder, CLIENT_CA_CERTIFICATE, "Candor client authority")?;
         }
         Command::Client { folder, days, name } => {
-            let authority = load(folder)?;
+            let is_separate = folder.join(CLIENT_CA_CERTIFICATE).exists();
+            let file = if is_separate {
+                CLIENT_CA_CERTIFICATE
+            } else {
+                CA_CERTIFICATE
+            };
+            let authority = load(folder, file)?;
             let mut wanted = wanted(&[], name, *days, &[ExtendedKeyUsagePurpose::ClientAuth])?;
             // Its name is no host's.
             wanted.subject_alt_names.clear();
@@ -132,27 +150,27 @@ fn file_name(name: &str) -> anyhow::Result<&str> {
     Ok(name)
 }
 
-fn found(folder: &Path) -> anyhow::Result<Issuer<'static, KeyPair>> {
+/// Makes a CA; its key lies beside its certificate `file`.
+fn found(folder: &Path, file: &str, name: &str) -> anyhow::Result<Issuer<'static, KeyPair>> {
     std::fs::create_dir_all(folder).with_context(|| cannot("make", folder))?;
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params
-        .distinguished_name
-        .push(DnType::CommonName, "Candor cluster authority");
+    params.distinguished_name.push(DnType::CommonName, name);
     live(&mut params, CA_DAYS);
     // The key first: it must not exist, so that no authority in use is lost.
-    let key_file = folder.join(CA_KEY);
+    let key_file = folder.join(file).with_extension("key");
     write_secret(&key_file, &key.serialize_pem())?;
     let certificate = params.self_signed(&key)?;
-    write(&folder.join(CA_CERTIFICATE), &certificate.pem())?;
+    write(&folder.join(file), &certificate.pem())?;
     eprintln!("keep `{}` secret, and off the nodes", key_file.display());
     Ok(Issuer::new(params, key))
 }
 
-fn load(folder: &Path) -> anyhow::Result<Issuer<'static, KeyPair>> {
-    let (certificate, key) = (folder.join(CA_CERTIFICATE), folder.join(CA_KEY));
+fn load(folder: &Path, file: &str) -> anyhow::Result<Issuer<'static, KeyPair>> {
+    let certificate = folder.join(file);
+    let key = certificate.with_extension("key");
     let pem = read_secret(&key).context("`candor certs init` makes an authority")?;
     let pair = KeyPair::from_pem(&pem).with_context(|| cannot("use", &key))?;
     Issuer::from_ca_cert_pem(&text_of(&certificate)?, pair)

@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_client::operator::messages::{GetIdentityResponse, GetStatusResponse, Node};
-use candor_client::{Error, Operator, Surroundings, TlsFiles};
-use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_client::{Operator, Surroundings, TlsFiles};
 use candor_ledger::policy::Policy;
-use candor_ledger::shown::shown;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
@@ -18,10 +16,11 @@ use crate::output::{Output, write_data};
 use crate::session::{self, Connection, TlsFlags};
 use crate::span;
 
+mod access;
+mod add;
+mod clock;
 mod found;
 mod view;
-
-pub(crate) use found::init;
 
 /// One look at a node that may be down.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,6 +54,10 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Accept the nodes' clocks as they are now, after a large step.
+    ///
+    /// Make sure that they are right: ledger time never goes back.
+    AcceptClock,
     /// Add a node: the ledger names it, it catches up as a learner, then it votes.
     Add {
         /// Client address of the new node, `host:port`; it runs with the log's keys installed.
@@ -67,6 +70,12 @@ enum Command {
         /// Write the trust policy (public keys only) here instead.
         #[arg(long, value_name = "FILE")]
         policy_out: Option<PathBuf>,
+        /// The last checkpoint of a ledger that this one replaces. The genesis names it.
+        #[arg(long, value_name = "FILE", requires = "cause")]
+        former: Option<PathBuf>,
+        /// Why that ledger ended.
+        #[arg(long, value_name = "TEXT", requires = "former")]
+        cause: Option<String>,
     },
     /// Tell all members that one of them is reached at another address.
     ///
@@ -85,12 +94,18 @@ enum Command {
         /// the members before them signed. Without it, compare the output with another source.
         #[arg(long, value_name = "FILE")]
         trust: Option<PathBuf>,
+        /// Leave out the `former` lines, with which the policy also verifies evidence from before
+        /// the changes. Programs of earlier releases cannot read them.
+        #[arg(long, requires = "trust")]
+        present_only: bool,
     },
     /// Remove a node for ever; its number is not used again.
     Remove {
         /// Number of the node that leaves.
         id: u64,
     },
+    /// Revoke tokens on every node, for ever, whatever the token files say.
+    RevokeToken(access::RevokeArgs),
     /// Bring all nodes to one place in the log. Until a new entry comes, their `ledger/` folders are
     /// then the same, byte for byte.
     Settle,
@@ -111,29 +126,26 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
     let (cluster, command) = arguments.resolve()?;
     session::block_on(async {
         match command {
-            Command::Add { new } => add(&cluster, &new, output).await,
-            Command::Init { policy_out } => {
-                let policy = init(&cluster).await?;
+            Command::AcceptClock => clock::accept(&cluster, output).await,
+            Command::Add { new } => add::add(&cluster, &new, output).await,
+            Command::Init {
+                policy_out,
+                former,
+                cause,
+            } => {
+                let former = former
+                    .zip(cause)
+                    .map(|(note, cause)| found::former(&note, cause));
+                let policy = found::init(&cluster, former.transpose()?).await?;
                 hand_out(&policy, policy_out.as_deref())
             }
-            Command::Move { to } => {
-                let leader = cluster.leader().await?;
-                let node = member_of(&cluster.to(&to)?.identity().await?)?;
-                leader.move_node(node.clone()).await?;
-                let Node {
-                    node_id,
-                    peer_address,
-                    client_address,
-                    ..
-                } = node;
-                let fields = json!({ "node_id": node_id, "peer_address": peer_address,
-                                     "client_address": client_address });
-                output.print(fields, || {
-                    format!("node {node_id} is at {peer_address}, for clients at {client_address}")
-                })
-            }
-            Command::Policy { out, trust } => {
-                let policy = policy(&cluster, trust.as_deref()).await?;
+            Command::Move { to } => move_node(&cluster, &to, output).await,
+            Command::Policy {
+                out,
+                trust,
+                present_only,
+            } => {
+                let policy = policy(&cluster, trust.as_deref(), present_only).await?;
                 hand_out(&policy, out.as_deref())
             }
             Command::Remove { id } => {
@@ -148,6 +160,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                     ),
                 })
             }
+            Command::RevokeToken(args) => access::revoke(&cluster, args, output).await,
             Command::Settle => {
                 let nodes = cluster.leader().await?.settle().await?;
                 view::print_settled(&nodes, output)
@@ -176,6 +189,23 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
     })
 }
 
+async fn move_node(cluster: &Cluster, to: &str, output: Output) -> anyhow::Result<ExitCode> {
+    let leader = cluster.leader().await?;
+    let node = member_of(&cluster.to(to)?.identity().await?)?;
+    leader.move_node(node.clone()).await?;
+    let Node {
+        node_id,
+        peer_address,
+        client_address,
+        ..
+    } = node;
+    let fields = json!({ "node_id": node_id, "peer_address": peer_address,
+                                     "client_address": client_address });
+    output.print(fields, || {
+        format!("node {node_id} is at {peer_address}, for clients at {client_address}")
+    })
+}
+
 fn hand_out(policy: &str, path: Option<&Path>) -> anyhow::Result<ExitCode> {
     match path {
         Some(path) => std::fs::write(path, policy)
@@ -186,14 +216,22 @@ fn hand_out(policy: &str, path: Option<&Path>) -> anyhow::Result<ExitCode> {
 }
 
 /// The present policy, from the leader: a node that lags knows an older one.
-async fn policy(cluster: &Cluster, trust: Option<&Path>) -> anyhow::Result<String> {
+async fn policy(
+    cluster: &Cluster,
+    trust: Option<&Path>,
+    present_only: bool,
+) -> anyhow::Result<String> {
     let leader = cluster.leader().await?;
     let Some(path) = trust else {
         return Ok(leader.policy().await?);
     };
     let trusted = Policy::parse(&session::text_of(path)?)
         .with_context(|| format!("cannot use `{}`", path.display()))?;
-    let followed = leader.policy_from(&trusted).await?;
+    let followed = if present_only {
+        leader.policy_from(&trusted).await?
+    } else {
+        leader.policy_with_former(&trusted).await?
+    };
     let followed = followed.with_context(|| {
         format!(
             "the present policy does not follow from `{}` by signed changes of members: compare it \
@@ -357,94 +395,4 @@ impl Cluster {
 fn member_of(identity: &GetIdentityResponse) -> anyhow::Result<Node> {
     let node = identity.node.clone().filter(|node| node.node_id > 0);
     node.context("a node does not say its number")
-}
-
-/// Whether the node asks for patience rather than for another request.
-fn is_passing(error: &Error) -> bool {
-    match error {
-        Error::Unavailable { .. } => true,
-        Error::Rejected { code, .. } => {
-            matches!(
-                code.as_str(),
-                "MEMBERSHIP_BUSY" | "MEMBERSHIP_REFUSED" | "NO_LEADER"
-            )
-        }
-        _ => false,
-    }
-}
-
-async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow::Result<ExitCode> {
-    let leader = cluster.leader().await?;
-    let joining = cluster.to(new)?;
-    let identity = joining.identity().await?;
-    if !identity.has_log_keys {
-        bail!("the new node holds no log keys: `candor keys install`, then restart it");
-    }
-    let (genesis, agreed) = agreed_genesis(cluster, &leader).await?;
-    let stored = joining.prepare_genesis(genesis).await?;
-    if stored != agreed {
-        bail!(
-            "the new node stored a genesis with digest {}",
-            shown(&stored)
-        );
-    }
-    let node = member_of(&identity)?;
-    let node_id = node.node_id;
-    let seq = leader.add_node(node).await?;
-    eprintln!("entry {seq} names node {node_id}; it catches up");
-    let deadline = Instant::now() + cluster.timeout;
-    let voters = loop {
-        match leader.promote_node(node_id).await {
-            Ok(voters) => break voters,
-            Err(problem) if is_passing(&problem) && Instant::now() < deadline => {
-                eprintln!("{}", shown(&problem.to_string()));
-                tokio::time::sleep(LOOK_EVERY).await;
-            }
-            Err(problem) => return Err(problem).context("it is a learner, and does not vote yet"),
-        }
-    };
-    let fields = json!({ "node_id": node_id, "seq": seq, "voters": voters });
-    output.print(fields, || {
-        format!("node {node_id} votes; voters {voters:?}")
-    })
-}
-
-/// The genesis body that the members agreed on, with its digest: the new node joins that cluster and
-/// no other.
-///
-/// The leader tells the body; a majority of the members, asked each by itself, must name its digest
-/// and none may name another.
-async fn agreed_genesis(cluster: &Cluster, leader: &Operator) -> anyhow::Result<(Vec<u8>, String)> {
-    let genesis = leader.identity().await?.genesis;
-    let digest = TaggedDigest::sha3(sha3_256(&genesis)).to_string();
-    let members = leader.status().await?.members;
-    let mut agreeing = 0;
-    for node in members.iter().filter_map(|member| member.node.as_ref()) {
-        let quick = Cluster {
-            timeout: cluster.timeout.min(LOOK_TIMEOUT),
-            ..cluster.clone()
-        };
-        match quick.to(&node.client_address)?.identity().await {
-            Ok(identity) if identity.genesis_digest == digest => agreeing += 1,
-            Ok(identity) if identity.node.as_ref().map(|at| at.node_id) != Some(node.node_id) => {
-                bail!(
-                    "another node answers at `{}`, which is node {lost}'s address; if node {lost} is lost, \
-                     begin with `candor cluster remove {lost}`",
-                    node.client_address,
-                    lost = node.node_id,
-                )
-            }
-            Ok(identity) => bail!(
-                "the leader tells a genesis with digest {digest}; node {} has {}",
-                node.node_id,
-                shown(&identity.genesis_digest)
-            ),
-            Err(problem) => eprintln!("node {}: {}", node.node_id, shown(&problem.to_string())),
-        }
-    }
-    if agreeing * 2 <= members.len() {
-        let all = members.len();
-        bail!("{agreeing} of {all} members confirm the genesis; it takes a majority");
-    }
-    Ok((genesis.to_vec(), digest))
 }

@@ -15,8 +15,8 @@ use candor_client::{Client, RangeItem, VerifiedCheckpoint};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::export::check::{Bound, ExportCheck, ExportQuestion, ExportReport};
 use candor_ledger::export::{
-    CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, POLICY_FILE,
-    README_FILE, hidden_line,
+    CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, MEMBERS_FILE,
+    POLICY_FILE, README_FILE, hidden_line,
 };
 use candor_ledger::ids::Seq;
 use candor_ledger::shown::shown;
@@ -58,7 +58,7 @@ pub(crate) struct Arguments {
 /// `candor export`
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let mut draft = Draft::begin(&args.out)?;
-    let (export, policy) = session::block_on(async {
+    let (export, policy, changes) = session::block_on(async {
         let client = args.connection.client()?;
         // First of all: later the log may have thinned this checkpoint out.
         let under = client.checkpoint(None).await?;
@@ -71,7 +71,8 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         let policy = client.present_policy();
         draft.write(POLICY_FILE, policy.to_text().as_bytes())?;
         draft.write(README_FILE, readme(&export, &under).as_bytes())?;
-        Ok((export, policy))
+        let changes = client.membership_changes(&under).await?;
+        Ok((export, policy, changes))
     })?;
     let export = Export {
         files: std::mem::take(&mut draft.digests),
@@ -79,6 +80,13 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     };
     let description = export.render();
     draft.write(EXPORT_FILE, description.as_bytes())?;
+    if !changes.is_empty() {
+        let texts = changes
+            .iter()
+            .map(|change| String::from_utf8(change.encode()));
+        let texts: Vec<String> = texts.collect::<Result<_, _>>()?;
+        draft.write(MEMBERS_FILE, &serde_json::to_vec(&texts)?)?;
+    }
     let report = check(&draft.folder, export, &policy)?;
     draft.finish()?;
     let id = hex::encode(sha3_256(description.as_bytes()));
@@ -359,6 +367,7 @@ fn readme(export: &Export, under: &VerifiedCheckpoint) -> String {
          {CHECKPOINT_FILE}       three signatures of the log and the cosignatures of its nodes\n\
          {EXPORT_FILE}      what the folder holds, and the proof that ties the entries to the checkpoint\n\
          {GENESIS_FILE}  the ledger's first entry: the keys and members that it began with\n\
+         {MEMBERS_FILE}     if members have changed: the receipts that lead from an older policy to them\n\
          {POLICY_FILE}       what the sender trusted\n\
          \n\
          It shows what was recorded, in which order, and that nothing in it was changed since. It does\n\

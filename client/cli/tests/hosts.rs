@@ -134,7 +134,8 @@ impl Network {
     fn start(&mut self, id: usize, documented: &str) {
         let host = format!("node-{id}.example.net");
         let (own, home) = (self.home(OWN), self.home(id));
-        for file in ["log.key".to_owned(), "tokens".to_owned()]
+        for file in ["log.key", "tokens", "certs/client-ca.crt"]
+            .map(ToOwned::to_owned)
             .into_iter()
             .chain(["node.crt", "node.key", "ca.crt"].map(|name| format!("certs/{host}/{name}")))
         {

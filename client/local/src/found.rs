@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use candor_client::Operator;
 use candor_client::operator::messages::{GetIdentityResponse, InitializeRequest, Node};
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Params};
+use candor_ledger::entry::{ClusterId, Former, Genesis, LogKeys, Member, Params};
 use candor_ledger::fold::RULES_V2;
 use candor_ledger::ids::NodeId;
 use candor_ledger::signature::KeySet;
@@ -18,14 +18,29 @@ pub async fn found(
     keys: &KeySet,
     cluster_id: ClusterId,
 ) -> anyhow::Result<()> {
+    found_after(operators, keys, cluster_id, None).await
+}
+
+/// As [`found`], of a ledger that may name the one that it replaces.
+///
+/// # Errors
+/// What a node refused.
+pub async fn found_after(
+    operators: &[Operator],
+    keys: &KeySet,
+    cluster_id: ClusterId,
+    former: Option<Former>,
+) -> anyhow::Result<()> {
     let mut members = Vec::new();
     for operator in operators {
         members.push(node_of(operator.identity().await?)?);
     }
-    let genesis = genesis(&members, keys, cluster_id)?;
+    let genesis = genesis(&members, keys, cluster_id, former)?;
     let mut genesis_digest = String::new();
     for operator in operators {
-        genesis_digest = operator.prepare_genesis(genesis.clone()).await?;
+        genesis_digest = operator
+            .prepare_to_join(genesis.clone(), members.clone())
+            .await?;
     }
     let first = operators.first().context("a cluster needs a node")?;
     let request = InitializeRequest {
@@ -51,7 +66,12 @@ pub fn node_of(identity: GetIdentityResponse) -> anyhow::Result<Node> {
     Ok(node)
 }
 
-fn genesis(members: &[Node], keys: &KeySet, cluster_id: ClusterId) -> anyhow::Result<Vec<u8>> {
+fn genesis(
+    members: &[Node],
+    keys: &KeySet,
+    cluster_id: ClusterId,
+    former: Option<Former>,
+) -> anyhow::Result<Vec<u8>> {
     let member = |node: &Node| {
         let cosigner = <[u8; 32]>::try_from(&node.cosigner_key[..])
             .with_context(|| format!("node {} shows no cosigner key", node.node_id))?;
@@ -69,7 +89,7 @@ fn genesis(members: &[Node], keys: &KeySet, cluster_id: ClusterId) -> anyhow::Re
         members,
         rules: RULES_V2,
         params: Params::DEFAULT,
-        former: None,
+        former,
     };
     Ok(Value::Object(genesis.to_object()).to_bytes())
 }

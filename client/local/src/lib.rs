@@ -33,7 +33,7 @@ pub mod load;
 #[cfg(feature = "cluster")]
 mod nodes;
 
-pub use found::{found, node_of};
+pub use found::{found, found_after, node_of};
 #[cfg(feature = "cluster")]
 pub use nodes::*;
 

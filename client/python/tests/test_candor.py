@@ -85,6 +85,8 @@ class Results(unittest.TestCase):
             self.client.set_attested(asked, {"a": 1}, ttl=60)  # type: ignore[arg-type]
         with self.assertRaises(candor.ConfigError):
             candor.Client(config="nowhere.toml")
+        with self.assertRaisesRegex(candor.FieldError, "htps"):
+            candor.Client("htps://127.0.0.1:1")
 
     def test_other_threads_run_while_one_waits(self) -> None:
         asked = [fields(self.prompt, seed=seed) for seed in range(8)]

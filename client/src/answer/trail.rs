@@ -104,7 +104,8 @@ impl AuditTrail {
 
     /// The sealed events in the form that anyone with the public keys can check offline, with the
     /// bytes of outputs that the caller adds. It claims what can be proved: that these events are
-    /// unbroken, and the values. That no newer one exists is for the verifier to judge.
+    /// unbroken, and the values. That no newer one exists is for the verifier to judge. It includes
+    /// the receipts of membership changes, so that an older policy verifies it too.
     ///
     /// With a tenant key the values are ciphertext: what [`crate::TenantKey::seal`] gives, not what a
     /// get returned.
@@ -140,6 +141,17 @@ impl AuditTrail {
                         .to_owned(),
                 })?;
                 builder = builder.value(value).claim(Claim::Value { seq });
+            }
+            // Evidence about the log itself has these entries already.
+            for change in under
+                .changes
+                .iter()
+                .filter(|_| self.subject != Subject::Ledger)
+            {
+                let (line, proof) = (String::from_utf8_lossy(&change.entry), &change.proof);
+                // The size of the evidence stays that of its own checkpoint, which is no older.
+                let note = (&*proof.note.encode(), under.size());
+                builder = builder.entry(&line, proof.index, &proof.path, note);
             }
         }
         builder.finish()

@@ -7,30 +7,23 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::policy::Policy;
-use candor_ledger::receipt::Receipt;
 use candor_ledger::succession::{Succession, SuccessionError};
-use candor_proto::cluster_v1::GetPolicyRequest;
 
 use crate::durable;
 use crate::nodes::endpoint::Line;
+use crate::nodes::membership::{self, Changes};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::Unproven;
-
-/// How long a node may take over one page of changes, while other answers wait for it.
-const CHANGES_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Pages of 32 changes that are read: more than any cluster has seen, 64 MiB.
-const PAGES_MAX: usize = 64;
 
 const HEADER: &str = "candor-policy v1\n";
 
 pub(crate) struct Trust {
     /// From the user's hand.
     pub(crate) given: Policy,
+    pub(crate) changes: Changes,
     origin: String,
     file: Option<PathBuf>,
     /// Where the given one was followed to. Held for moments, never across a wait.
@@ -52,6 +45,7 @@ impl Trust {
         Self {
             followed: Mutex::new(followed.map(Arc::new)),
             given,
+            changes: Changes::default(),
             origin,
             file,
         }
@@ -89,9 +83,10 @@ impl Trust {
             Err(refused @ Unproven::Quorum(_)) => refused,
             checked => return checked,
         };
-        let Some(policy) = follow(line, &self.given).await else {
+        let Some(succession) = follow(line, &self.given).await else {
             return Err(refused);
         };
+        let policy = succession.policy().clone();
         let checkpoint = VerifiedCheckpoint::accept(note, &policy, &self.origin)?;
         let members = policy.members().unwrap_or_default();
         let nodes: Vec<_> = members.iter().map(|m| m.node.to_string()).collect();
@@ -117,32 +112,19 @@ impl Trust {
 /// The policy that a given one leads to by the changes that a node shows; `None` when it leads nowhere.
 ///
 /// It begins with the given one each time, so that a node that leaves changes out does no lasting harm.
-pub(crate) async fn follow(line: &Line, given: &Policy) -> Option<Policy> {
+pub(crate) async fn follow(line: &Line, given: &Policy) -> Option<Succession> {
     let mut succession = Succession::new(given)?;
-    let mut line = line.clone();
-    line.timeout = line.timeout.min(CHANGES_TIMEOUT);
-    let mut from = 0;
-    for _ in 0..PAGES_MAX {
-        let changes_from = Some(from);
-        let request = line.request(GetPolicyRequest { changes_from });
-        let reply = line.answer(line.cluster().get_policy(request)).await.ok()?;
-        for change in &reply.changes {
-            let receipt = Receipt::parse(change).ok()?;
-            from = receipt.proof.index.0.saturating_add(1);
-            match succession.follow(&receipt) {
-                Ok(_) => {}
-                Err(problem @ SuccessionError::TooFew { .. }) => {
-                    tracing::warn!(%problem, "a change of members is not followed");
-                }
-                // So it is with those from before the given policy: it does not name who signed them.
-                Err(problem) => tracing::debug!(%problem, "a change of members is not followed"),
+    for receipt in membership::fetch(line, 0).await? {
+        match succession.follow(&receipt) {
+            Ok(_) => {}
+            Err(problem @ SuccessionError::TooFew { .. }) => {
+                tracing::warn!(%problem, "a change of members is not followed");
             }
-        }
-        if !reply.more_changes || reply.changes.is_empty() {
-            break;
+            // So it is with those from before the given policy: it does not name who signed them.
+            Err(problem) => tracing::debug!(%problem, "a change of members is not followed"),
         }
     }
-    succession.last().map(|_| succession.policy().clone())
+    succession.last().map(|_| succession)
 }
 
 /// The first lines of a kept policy: from which one it was followed.

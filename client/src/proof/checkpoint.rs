@@ -4,6 +4,7 @@ use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::note::Note;
 use candor_ledger::policy::{Caveat, Policy, Refusal};
+use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 
 use crate::proof::unproven::Unproven;
@@ -18,6 +19,8 @@ pub struct VerifiedCheckpoint {
     witnessed: Vec<String>,
     unknown: Vec<String>,
     caveats: Vec<Caveat>,
+    /// The membership changes up to here, for evidence; empty if they were not asked for.
+    pub(crate) changes: Vec<Receipt>,
 }
 
 /// A verified checkpoint in short.
@@ -59,6 +62,7 @@ impl VerifiedCheckpoint {
                 .collect(),
             unknown: verdict.unknown.into_iter().map(|(name, _)| name).collect(),
             caveats: verdict.caveats,
+            changes: Vec::new(),
             checkpoint,
             note,
         })

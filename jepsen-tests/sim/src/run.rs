@@ -398,6 +398,7 @@ fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
          [raft]\nheartbeat_ms = {heartbeat_ms}\nelection_min_ms = {least}\nelection_max_ms = {most}\n\
          purge_bytes = {purge_bytes}\n\
          [verifier]\npause_s = 2\n\
+         [access]\ntrail = false\n\
          [limits]\ndisk_reserve_bytes = {RESERVE}\n"
     );
     Config::parse(&text).with_context(|| text.clone())

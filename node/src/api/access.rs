@@ -3,7 +3,7 @@
 use super::principal::Right::{self, Audit, AuditAll, Backup, Metrics, Operate, Read, Write};
 
 /// Each call with the rights of which one is enough.
-pub const CALLS: [(&str, &[Right]); 42] = [
+pub const CALLS: [(&str, &[Right]); 44] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
     ("/candor.cache.v1.CacheService/get_as_of", &[Audit]),
@@ -85,6 +85,8 @@ pub const CALLS: [(&str, &[Right]); 42] = [
         "/candor.cluster.v1.ClusterService/upgrade_rules",
         &[Operate],
     ),
+    ("/candor.cluster.v1.ClusterService/accept_clock", &[Operate]),
+    ("/candor.cluster.v1.ClusterService/revoke_token", &[Operate]),
     (ENTRY_TILES, &[AuditAll]),
     (METRICS, &[Metrics, Operate]),
     ("GET /checkpoint", &[]),

@@ -9,4 +9,6 @@ pub mod peer;
 pub mod principal;
 pub(crate) mod rates;
 pub mod serve;
+mod token_changes;
 pub mod tokens;
+pub(crate) mod trail;

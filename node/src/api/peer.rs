@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::tree::NodeHash;
-use candor_proto::raft_v1::ForwardRequest;
+use candor_proto::raft_v1::{ForwardRequest, MemberAddress};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use crate::api::grpc::Api;
-use crate::cluster::peers::{Handle, Settled};
+use crate::cluster::peers::{Claimed, Handle, Settled};
 use crate::commit::consensus::RaftCall;
 use crate::commit::sealer::{CosignAnswer, answer_cosign};
 use crate::data::storage::Room;
@@ -36,10 +36,37 @@ impl<E: Env> Handle for PeerFace<E> {
         removed.map_err(|problem| ApiError::from(problem).into())
     }
 
-    fn address_of(&self, node: u64) -> Option<String> {
+    fn claimed(&self, node: u64) -> Claimed {
         let cluster = &self.0.cluster;
-        let moved = cluster.peers.moved_to(node).map(ToOwned::to_owned);
-        moved.or_else(|| cluster.address(node).map(|(peer, _)| peer))
+        let (status, own) = (cluster.consensus.status(), cluster.own.node.0);
+        let mut invited = cluster.own.invitation.members();
+        let joins_blindly = invited.is_empty() && !status.peers.contains_key(&own);
+        let mut addresses = Vec::new();
+        addresses.extend(cluster.peers.moved_to(node).map(ToOwned::to_owned));
+        addresses.extend(cluster.address(node).map(|(peer, _)| peer));
+        addresses.extend(
+            invited
+                .remove(&node)
+                .filter(|_| !status.voters.contains(&own)),
+        );
+        addresses.extend(cluster.peers.reports().addresses_of(node));
+        Claimed {
+            addresses,
+            joins_blindly,
+        }
+    }
+
+    fn members(&self) -> Vec<MemberAddress> {
+        let addresses = self.0.cluster.addresses().into_iter();
+        let members = addresses.map(|(node_id, (peer_address, _))| MemberAddress {
+            node_id,
+            peer_address,
+        });
+        members.collect()
+    }
+
+    fn tokens_digest(&self) -> [u8; 32] {
+        self.0.tokens.digest()
     }
 
     fn cosign(&self, size: TreeSize, root: NodeHash) -> Result<CosignAnswer, Status> {

@@ -3,6 +3,7 @@
 //! Tenant and actor of every entry come from here and never from a request.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 /// Longest tenant or actor name.
 pub const NAME_LEN_MAX: usize = 128;
@@ -82,6 +83,7 @@ pub struct Principal {
     pub actor: String,
     rights: Vec<Right>,
     quota: Quota,
+    token_id: Option<Arc<str>>,
 }
 
 impl Principal {
@@ -91,7 +93,18 @@ impl Principal {
             actor,
             rights,
             quota,
+            token_id: None,
         }
+    }
+
+    pub(super) fn with_token_id(mut self, id: &str) -> Self {
+        self.token_id = Some(id.into());
+        self
+    }
+
+    /// The id of its token or certificate name; `None` if another node authenticated it.
+    pub fn token_id(&self) -> Option<&str> {
+        self.token_id.as_deref()
     }
 
     /// A principal that another node authenticated, and held to its quota.

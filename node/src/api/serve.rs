@@ -173,6 +173,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
     use tonic_health::ServingStatus::{NotServing, Serving};
     let mut last = None;
     while !*api.readiness.stopping.borrow() {
+        api.update_alarms();
         let ready = api.trouble().is_empty();
         if last != Some(ready) {
             let status = if ready { Serving } else { NotServing };

@@ -10,8 +10,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 use candor_ledger::digest::sha3_256_parts;
 use candor_ledger::time::Micros;
 use candor_proto::tls::Certificate;
+use serde::{Deserialize, Serialize};
 
 use super::principal::{NAME_LEN_MAX, Principal, Quota, Right};
+use crate::cluster::events;
 use crate::error::{ApiError, ErrorCode};
 
 /// Lines in one file.
@@ -24,10 +26,27 @@ const NAMED: &str = "name:";
 #[derive(Clone, Debug, Default)]
 pub struct Tokens {
     /// Read by every call, written when the file is read again.
-    grants: Arc<RwLock<Grants>>,
+    file: Arc<RwLock<TokenFile>>,
 }
 
-type Grants = BTreeMap<Who, Grant>;
+#[derive(Clone, Debug, Default)]
+struct TokenFile {
+    grants: BTreeMap<Who, Grant>,
+    digest: [u8; 32],
+}
+
+/// What one line grants, without its secret.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
+pub struct Granted {
+    /// Whose data it works on.
+    pub tenant: String,
+    /// Its name on entries.
+    pub actor: String,
+    /// Its rights, comma-separated.
+    pub rights: String,
+    /// When it expires.
+    pub until: Option<String>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Who {
@@ -66,7 +85,7 @@ impl Tokens {
     /// # Errors
     /// The first bad line: a file is taken whole or not at all.
     pub fn parse(text: &str) -> Result<Self, TokensError> {
-        let mut grants = Grants::new();
+        let mut grants = BTreeMap::new();
         for (at, line) in text.lines().enumerate() {
             let line_text = line.trim();
             if line_text.is_empty() || line_text.starts_with('#') {
@@ -84,14 +103,26 @@ impl Tokens {
                 return Err(refuse(format!("more than {TOKENS_MAX} tokens")));
             }
         }
-        let grants = Arc::new(RwLock::new(grants));
-        Ok(Self { grants })
+        let granted = serde_json::to_vec(&granted(&grants));
+        let digest = sha3_256_parts(&[&granted.expect("invariant: texts have a JSON form")]);
+        let file = Arc::new(RwLock::new(TokenFile { grants, digest }));
+        Ok(Self { file })
+    }
+
+    /// What the file grants, by token id.
+    pub fn granted(&self) -> BTreeMap<String, Granted> {
+        granted(&self.read().grants)
+    }
+
+    /// A digest of [`Tokens::granted`]. Comments, order and quotas do not change it.
+    pub fn digest(&self) -> [u8; 32] {
+        self.read().digest
     }
 
     /// From now on these count and no others, for every holder of a clone.
     pub fn replace(&self, newer: &Self) {
         let newer = newer.read().clone();
-        *self.grants.write().unwrap_or_else(PoisonError::into_inner) = newer;
+        *self.file.write().unwrap_or_else(PoisonError::into_inner) = newer;
     }
 
     /// Who a caller is. A token counts before a certificate, and a bad one is not made good by it.
@@ -100,21 +131,17 @@ impl Tokens {
     /// `UNAUTHENTICATED`, saying whether nothing was shown, or something unknown or expired.
     pub fn admit(&self, shown: Shown<'_>, now: Micros) -> Result<Principal, ApiError> {
         let refuse = |problem: String| Err(ApiError::new(ErrorCode::Unauthenticated, problem));
-        let grants = self.read();
-        let found = match (shown.authorization, shown.certificate) {
+        match (shown.authorization, shown.certificate) {
             (None, None) => {
                 return refuse("send a known token as `authorization: Bearer <token>`".to_owned());
             }
-            (Some(header), _) => match token_of(header) {
-                Some(token) => grants.get(&Who::Token(token_hash(token))),
-                None => return refuse("want `authorization: Bearer <token>`".to_owned()),
-            },
-            (None, Some(certificate)) => {
-                let mut names = certificate.names().iter();
-                names.find_map(|name| grants.get(&Who::Name(name.clone())))
+            (Some(header), _) if token_of(header).is_none() => {
+                return refuse("want `authorization: Bearer <token>`".to_owned());
             }
-        };
-        match (found, shown.certificate) {
+            _ => {}
+        }
+        let file = self.read();
+        match (file.find(shown), shown.certificate) {
             (Some(Grant { until, .. }), _) if until.is_some_and(|until| until <= now) => {
                 let until = until.unwrap_or_default();
                 refuse(format!("this expired at {until}"))
@@ -136,14 +163,59 @@ impl Tokens {
     /// The principal of a token, expired or not. The map is keyed by the token's hash, so a lookup's
     /// timing tells nothing that helps to guess a token.
     pub fn principal(&self, token: &str) -> Option<Principal> {
-        let grants = self.read();
-        let grant = grants.get(&Who::Token(token_hash(token)));
+        let file = self.read();
+        let grant = file.grants.get(&Who::Token(token_hash(token)));
         grant.map(|grant| grant.principal.clone())
     }
 
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, Grants> {
-        self.grants.read().unwrap_or_else(PoisonError::into_inner)
+    /// Whose credential a caller showed, expired or not.
+    pub fn holder(&self, shown: Shown<'_>) -> Option<Principal> {
+        self.read().find(shown).map(|grant| grant.principal.clone())
     }
+
+    fn read(&self) -> std::sync::RwLockReadGuard<'_, TokenFile> {
+        self.file.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl TokenFile {
+    fn find(&self, shown: Shown<'_>) -> Option<&Grant> {
+        if let Some(header) = shown.authorization {
+            return self.grants.get(&Who::Token(token_hash(token_of(header)?)));
+        }
+        let mut names = shown.certificate?.names().iter();
+        names.find_map(|name| self.grants.get(&Who::Name(name.clone())))
+    }
+}
+
+impl Who {
+    /// The first 16 digits of a token's line, or as many of the hash of a certificate's name.
+    fn id(&self) -> String {
+        let hash = match self {
+            Self::Token(hash) => *hash,
+            Self::Name(name) => sha3_256_parts(&[NAMED.as_bytes(), name.as_bytes()]),
+        };
+        hex::encode(hash).chars().take(16).collect()
+    }
+}
+
+/// How logs and the access trail name a token.
+pub fn token_id(token: &str) -> String {
+    Who::Token(token_hash(token)).id()
+}
+
+fn granted(grants: &BTreeMap<Who, Grant>) -> BTreeMap<String, Granted> {
+    let describe = |(who, Grant { principal, until }): (&Who, &Grant)| {
+        let rights = Right::ALL.into_iter().filter(|right| principal.may(*right));
+        let granted = Granted {
+            tenant: principal.tenant.clone(),
+            actor: principal.actor.clone(),
+            rights: rights.map(Right::as_str).collect::<Vec<_>>().join(","),
+            until: until.map(|time| time.to_string()),
+        };
+        (who.id(), granted)
+    };
+    grants.iter().map(describe).collect()
 }
 
 /// A line for the token file.
@@ -207,6 +279,11 @@ fn parse_line(line: &str) -> Result<(Who, Grant), String> {
         .split(',')
         .map(|word| Right::parse(word).ok_or_else(|| format!("`{word}` is no right")))
         .collect::<Result<Vec<_>, _>>()?;
+    if tenant == events::TENANT && rights.iter().any(|right| *right != Right::Read) {
+        return Err(format!(
+            "tenant `{tenant}` holds the access trail: its tokens can only have the right `read`"
+        ));
+    }
     let (mut until, mut quota) = (None, Quota::default());
     for word in words {
         let wrong = |want: &str| format!("`{word}`: want {want}");
@@ -228,6 +305,7 @@ fn parse_line(line: &str) -> Result<(Who, Grant), String> {
         }
     }
     let principal = Principal::new(tenant.to_owned(), actor.to_owned(), rights, quota);
+    let principal = principal.with_token_id(&who.id());
     Ok((who, Grant { principal, until }))
 }
 
@@ -308,6 +386,7 @@ mod tests {
             (format!("{good}xyz acme a read"), 2),
             (good.replace("read", "read,fly"), 1),
             (good.replace(" a ", " log "), 1),
+            (good.replace("acme a read", "_cluster a read,write"), 1),
             (good.replace(" a ", " ä "), 1),
             (good.replace(" read", ""), 1),
             (good.replace(" read", " read until=soon"), 1),

@@ -6,6 +6,10 @@
 //!
 //! Nobody else can say what stands in these files, so each has a second copy (`copies.rs`).
 
+mod seen;
+
+pub use seen::SeenBoots;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -13,8 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::copies::{self, SecondCopy};
 use crate::env::{Disk, Env};
 
-/// Boot ids a node remembers of itself: a peer that was away for up to this many of our starts
-/// still recognises us.
+/// Boot ids a node remembers of itself: those that peers saw last, and the newest.
 pub const BOOT_IDS_MAX: usize = 64;
 /// The only identity format so far.
 pub const FORMAT: u32 = 1;
@@ -32,7 +35,7 @@ pub struct Identity {
     pub node_id: u64,
     /// 32 hex digits drawn at the first start of this folder.
     pub incarnation: String,
-    /// One 32-digit id per start, oldest first, the current one last.
+    /// The 32-digit ids of starts, oldest first, the current one last.
     pub boot_ids: Vec<String>,
     /// Set once by genesis.
     pub cluster_id: Option<String>,
@@ -100,13 +103,35 @@ impl Identity {
                 origin: None,
             },
         };
-        same("format", &identity.format, &FORMAT)?;
-        same("node id", &identity.node_id, &node_id)?;
+        identity.must_be(node_id)?;
+        let seen = SeenBoots::load(env.disk()).unwrap_or_else(|| {
+            let assumed = SeenBoots::assume(identity.boot_ids.last());
+            assumed.save(env.disk());
+            assumed
+        });
+        while identity.boot_ids.len() >= BOOT_IDS_MAX {
+            let oldest_unseen = identity.boot_ids.iter().position(|id| !seen.contains(id));
+            identity.boot_ids.remove(oldest_unseen.unwrap_or(0));
+        }
         identity.boot_ids.push(random_hex(env));
-        let surplus = identity.boot_ids.len().saturating_sub(BOOT_IDS_MAX);
-        identity.boot_ids.drain(..surplus);
         identity.save(env)?;
         Ok(identity)
+    }
+
+    /// Checks that the folder is this node's without counting a start. An empty folder is claimed.
+    ///
+    /// # Errors
+    /// As [`Identity::start`].
+    pub fn check<E: Env>(env: &E, node_id: u64) -> Result<(), IdentityError> {
+        match Self::load(env.disk())? {
+            Some(identity) => identity.must_be(node_id),
+            None => Self::start(env, node_id).map(drop),
+        }
+    }
+
+    fn must_be(&self, node_id: u64) -> Result<(), IdentityError> {
+        same("format", &self.format, &FORMAT)?;
+        same("node id", &self.node_id, &node_id)
     }
 
     /// Binds the folder to a cluster, durably; a folder already bound must name the same one.

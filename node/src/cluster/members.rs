@@ -4,7 +4,8 @@
 //! vote away, so that the members whose cosignatures count are never fewer than the voters.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,10 +21,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::cluster::genesis::StoredGenesis;
+use crate::cluster::invitation::Invitation;
 use crate::cluster::keys::{COSIGNER_KEY_PATH, Keys, LOG_KEY_PATH};
 use crate::cluster::peers::{Introductions, Peers, Settled, address_text, addresses};
 use crate::commit::applied::Replica;
 use crate::commit::apply::LedgerMachine;
+use crate::commit::clock_step::{Reading, StepGuard};
 use crate::commit::command::{Batch, Command};
 use crate::commit::consensus::{ChangeError, Consensus, Leadership, Peer, Status};
 use crate::commit::markers::MarkerRequest;
@@ -60,6 +63,10 @@ pub struct Cluster<E: Env> {
     pub ledger: Replica<E::Disk>,
     /// Counters.
     pub metrics: Arc<Metrics>,
+    /// Notices steps of the wall clock.
+    pub step_guard: Mutex<StepGuard>,
+    /// Set until the erasures and revocations that a restore brought along are in force.
+    pub is_restoring: AtomicBool,
 }
 
 /// Who this node is, and what it may sign.
@@ -76,6 +83,8 @@ pub struct OwnNode<E: Env> {
     pub genesis: watch::Sender<Option<Arc<Genesis>>>,
     /// Identity and what is remembered of peers.
     pub introductions: Arc<Introductions<E>>,
+    /// The members that its operator named when it joined.
+    pub invitation: Invitation,
 }
 
 /// The Raft log on disk, and what stands for the part that is purged.
@@ -129,6 +138,26 @@ impl<E: Env> Cluster<E> {
     /// Whether this node holds the keys that the ledger names.
     pub fn signs(&self) -> bool {
         self.foreign_key().is_none()
+    }
+
+    /// The step of the wall clock that nobody has accepted, in milliseconds.
+    pub fn check_clock(&self, now: Reading) -> Option<i64> {
+        let applying = *self.ledger.applying.borrow();
+        let ledger_time = (applying.size.0 > 0).then_some(applying.time);
+        let mut guard = self
+            .step_guard
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        guard.check(now, ledger_time)
+    }
+
+    /// Trusts the wall clock as it is now; returns the step that this accepts, in milliseconds.
+    pub fn accept_clock(&self) -> Option<i64> {
+        let mut guard = self
+            .step_guard
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        guard.accept(Reading::now(&self.env))
     }
 
     /// Stores the genesis body and binds the folder to the cluster, durably.

@@ -3,11 +3,14 @@
 
 mod copies;
 pub mod duties;
+pub mod events;
 pub mod genesis;
 pub mod identity;
+pub mod invitation;
 pub mod keys;
 pub mod members;
 pub mod peers;
+pub mod redo;
 pub mod restore;
 pub mod snapshot;
 pub mod verifier;

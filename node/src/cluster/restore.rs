@@ -8,6 +8,7 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::note::Note;
 
 use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
+use crate::cluster::redo::Redo;
 use crate::data::position::LogPos;
 use crate::data::store::{HashedValue, Ledger, MarkerWriter, StoreError};
 use crate::env::{Disk, Env, MODE_PUBLIC};
@@ -112,6 +113,11 @@ impl<E: Env> Restore<E> {
         let draft = self.ledger.draft_marker(Some(AT), None, self.sealed);
         self.markers.write(draft)?;
         Ok(())
+    }
+
+    /// Leaves what the node must do before it serves.
+    pub fn redo(&self, redo: &Redo) -> Result<(), RestoreError> {
+        Ok(redo.store(self.env.disk())?)
     }
 
     /// The folder is whole.

@@ -38,6 +38,8 @@ pub struct ClockView {
     pub silent: Vec<u64>,
     /// So few members answer that clocks are not the matter: nothing can be committed.
     pub lacks_majority: bool,
+    /// A step of the wall clock that nobody has accepted, in milliseconds.
+    pub step_ms: Option<i64>,
     /// Both own clocks when peers were last asked.
     asked: Option<(Instant, Micros)>,
     max_skew: Duration,
@@ -51,16 +53,27 @@ impl ClockView {
             offsets_ms: BTreeMap::new(),
             silent: Vec::new(),
             lacks_majority: false,
+            step_ms: None,
             asked: None,
             max_skew: Duration::ZERO,
+        }
+    }
+
+    /// This view, after the wall clock was checked for a large step.
+    #[must_use]
+    pub fn with_step(self, step_ms: Option<i64>) -> Self {
+        let verdict = step_ms.map_or(self.verdict, |_| ClockVerdict::Unsure);
+        Self {
+            verdict,
+            step_ms,
+            ..self
         }
     }
 
     /// Whether the wall clock, which stands at `wall`, may date a command.
     pub fn may_stamp(&self, now: Instant, wall: Micros) -> bool {
         match self.verdict {
-            ClockVerdict::Alone => true,
-            ClockVerdict::Sure => !self.jumped(now, wall),
+            ClockVerdict::Alone | ClockVerdict::Sure => !self.jumped(now, wall),
             ClockVerdict::Unsure => false,
         }
     }
@@ -69,7 +82,7 @@ impl ClockView {
     /// clock: whoever comes to lead asks anew.
     pub fn is_refuted(&self) -> bool {
         let is_answered = !self.lacks_majority && !self.offsets_ms.is_empty();
-        is_answered && self.verdict == ClockVerdict::Unsure
+        self.step_ms.is_some() || (is_answered && self.verdict == ClockVerdict::Unsure)
     }
 
     /// Whether the wall clock moved against the monotonic one since peers were last asked.
@@ -202,6 +215,7 @@ impl Clocks {
         ClockView {
             lacks_majority: !members.is_empty() && answering.count() < majority(members.len()),
             silent,
+            step_ms: None,
             verdict,
             offsets_ms: offsets
                 .map(|(peer, answer)| (*peer, answer.offset_ms))

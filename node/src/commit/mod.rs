@@ -3,6 +3,7 @@
 pub mod applied;
 pub mod apply;
 pub mod clock;
+pub mod clock_step;
 pub mod command;
 pub mod consensus;
 mod group;

@@ -152,6 +152,7 @@ pub fn proposer<E: Env, P: Propose>(
     let bytes = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
     let now = env.monotonic();
     let task = Task {
+        checked_wall: env.wall(),
         env,
         consensus,
         inputs,
@@ -183,6 +184,8 @@ struct Task<E, P> {
     closing: Option<Closing>,
     group: Group,
     ticked_at: Instant,
+    /// The reading that passed the clock check. A later one could come after a step.
+    checked_wall: Micros,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -304,8 +307,11 @@ impl<E: Env, P: Propose> Task<E, P> {
 
     /// Why nothing can be dated: a clock is doubted only where enough members answer.
     fn doubt(&self) -> SubmitError {
-        if self.inputs.readiness.clock.borrow().lacks_majority {
+        let clock = self.inputs.readiness.clock.borrow().clone();
+        if clock.lacks_majority {
             self.no_majority()
+        } else if clock.step_ms.is_some() {
+            SubmitError::ClockStepped
         } else {
             SubmitError::ClockUnsure
         }
@@ -316,8 +322,9 @@ impl<E: Env, P: Propose> Task<E, P> {
         SubmitError::NoMajority { silent }
     }
 
-    fn clock_sure(&self) -> bool {
+    fn clock_sure(&mut self) -> bool {
         let (now, wall) = (self.env.monotonic(), self.env.wall());
+        self.checked_wall = wall;
         self.inputs.readiness.clock.borrow().may_stamp(now, wall)
     }
 
@@ -384,7 +391,8 @@ impl<E: Env, P: Propose> Task<E, P> {
                 leader: leader(&self.inputs.leadership.borrow()),
             })
         } else {
-            let unsure = || (!self.clock_sure()).then(|| self.doubt());
+            let is_sure = self.clock_sure();
+            let unsure = || (!is_sure).then(|| self.doubt());
             self.storage_refuses().or_else(unsure)
         };
         if let Some(refusal) = refusal {
@@ -429,7 +437,7 @@ impl<E: Env, P: Propose> Task<E, P> {
         }
         let mut seed = [0; 32];
         self.env.fill_random(&mut seed);
-        let time = self.env.wall().min(Micros::MAX);
+        let time = self.checked_wall.min(Micros::MAX);
         let rules = self.rules();
         Batch {
             stamp: Stamp { time, seed, rules },
@@ -512,7 +520,8 @@ fn awaits_seal(item: &Item) -> bool {
             request.operation,
             Operation::Get(_) | Operation::ReadAsOf(_) | Operation::ReadContent(_)
         ),
-        Item::Admin(_) | Item::Genesis(_) | Item::Tick => false,
+        Item::Admin(_) => true,
+        Item::Genesis(_) | Item::Tick => false,
     }
 }
 

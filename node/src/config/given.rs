@@ -6,12 +6,14 @@ use toml::{Table, Value};
 use super::EXAMPLE;
 
 /// Keys that the example shows in comments, because a node needs none of them.
-const OPTIONAL: [(&str, &str); 6] = [
+const OPTIONAL: [(&str, &str); 8] = [
     ("advertise", "client"),
     ("advertise", "peer"),
     ("keys", "log"),
+    ("keys", "passphrase_file"),
     ("tls", "ca"),
     ("tls", "certificate"),
+    ("tls", "client_ca"),
     ("tls", "key"),
 ];
 

@@ -43,8 +43,10 @@ pub struct TlsSection {
     pub certificate: String,
     /// Its secret key.
     pub key: String,
-    /// The authorities whose certificates let in members, and clients without a token.
+    /// The CAs that issue the nodes' certificates.
     pub ca: String,
+    /// The CAs that issue client certificates. Default: `ca`.
+    pub client_ca: Option<String>,
 }
 
 impl ListenSection {
@@ -84,6 +86,7 @@ impl TlsSection {
             certificate: from(self.certificate),
             key: from(self.key),
             ca: from(self.ca),
+            client_ca: self.client_ca.map(from),
         }
     }
 

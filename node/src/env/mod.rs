@@ -55,6 +55,12 @@ pub trait Env: Clone + Send + Sync + 'static {
         tokio::time::Instant::now()
     }
 
+    /// Time since the machine started, including the time it was suspended, which
+    /// [`Env::monotonic`] leaves out. `None` where the system does not tell.
+    fn uptime(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Fills the buffer with bytes fit for keys and nonces.
     fn fill_random(&self, buf: &mut [u8]);
 
@@ -198,6 +204,9 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Makes content and length durable. After an error the state of the file is unknown: the
     /// caller ends the process, and never tries again.
     fn sync_data(&self) -> io::Result<()>;
+
+    /// Gives the blocks of a range that holds only zeros back to the file system, if it takes them.
+    fn release(&self, _offset: u64, _len: u64) {}
 
     /// Cuts the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;

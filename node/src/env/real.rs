@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -50,6 +50,12 @@ impl Env for RealEnv {
             u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
         });
         Micros(micros).min(Micros::MAX)
+    }
+
+    fn uptime(&self) -> Option<Duration> {
+        let text = fs::read_to_string("/proc/uptime").ok()?;
+        let seconds = text.split_ascii_whitespace().next()?.parse().ok()?;
+        Duration::try_from_secs_f64(seconds).ok()
     }
 
     fn fill_random(&self, buf: &mut [u8]) {
@@ -302,6 +308,15 @@ pub struct RealFile {
 }
 
 impl DiskFile for RealFile {
+    #[cfg(target_os = "linux")]
+    fn release(&self, offset: u64, len: u64) {
+        use rustix::fs::{FallocateFlags, fallocate};
+
+        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        // A file system without holes keeps the zeros.
+        let _ = fallocate(&self.file, hole, offset, len);
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut done = 0;
         while let Some(rest) = buf.get_mut(done..).filter(|rest| !rest.is_empty()) {

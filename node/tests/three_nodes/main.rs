@@ -8,6 +8,7 @@
     reason = "test"
 )]
 
+mod clock;
 mod lag;
 mod members;
 mod nodes;

@@ -76,6 +76,7 @@ impl TestNode {
         let text = format!(
             "[node]\nid = {id}\nfolder = \"x\"\n[listen]\nclient = \"127.0.0.1:{client}\"\n\
              peer = \"127.0.0.1:{peer}\"\nhttp = \"127.0.0.1:{http}\"\n[keys]\ntokens = \"x\"\n\
+             [access]\ntrail = false\n\
              [raft]\nheartbeat_ms = 200\nelection_min_ms = 1000\nelection_max_ms = 2000\n"
         );
         Self {
@@ -368,6 +369,7 @@ async fn found(nodes: &[TestNode], keys: &KeySet, rules: u32, params: Params) {
     for node in nodes {
         let request = PrepareGenesisRequest {
             genesis: genesis.clone().into(),
+            members: members.clone(),
         };
         genesis_digest = node
             .cluster()

@@ -15,12 +15,21 @@ use candor_node::env::{DirEntry, Disk, DiskFile, Env, OpenMode, Stat, SyncCounts
 
 /// How far the clocks of a test's nodes are ahead of this machine's.
 #[derive(Clone, Default)]
-pub(crate) struct Ahead(Arc<AtomicU64>);
+pub(crate) struct Ahead {
+    passed: Arc<AtomicU64>,
+    stepped: Arc<AtomicU64>,
+}
 
 impl Ahead {
     pub(crate) fn advance(&self, by: Duration) {
         let by = u64::try_from(by.as_micros()).unwrap();
-        self.0.fetch_add(by, Ordering::SeqCst);
+        self.passed.fetch_add(by, Ordering::SeqCst);
+    }
+
+    /// Sets the wall clocks this far ahead of the true time, as a bad time server does.
+    pub(crate) fn set_wrong(&self, by: Duration) {
+        let by = u64::try_from(by.as_micros()).unwrap();
+        self.stepped.store(by, Ordering::SeqCst);
     }
 }
 
@@ -127,7 +136,13 @@ impl Env for ShiftedEnv {
     type Listener = <RealEnv as Env>::Listener;
 
     fn wall(&self) -> Micros {
-        Micros(self.real.wall().0 + self.ahead.0.load(Ordering::SeqCst))
+        let Ahead { passed, stepped } = &self.ahead;
+        Micros(self.real.wall().0 + passed.load(Ordering::SeqCst) + stepped.load(Ordering::SeqCst))
+    }
+
+    /// As if the machines had been suspended, which is no step of the clock.
+    fn uptime(&self) -> Option<Duration> {
+        Some(self.real.uptime()? + Duration::from_micros(self.ahead.passed.load(Ordering::SeqCst)))
     }
 
     fn fill_random(&self, buf: &mut [u8]) {

@@ -16,9 +16,10 @@ const BASE: &str = "https://candor.invalid/records/";
 const COMMON: &str = include_str!("../common-1.json");
 
 /// The schemas, by the kind of record that each is for.
-const SCHEMAS: [(&str, &str); 10] = [
+const SCHEMAS: [(&str, &str); 11] = [
     ("access", include_str!("../access-1.json")),
     ("agent", include_str!("../agent-1.json")),
+    ("cluster_event", include_str!("../cluster_event-1.json")),
     ("decision", include_str!("../decision-1.json")),
     ("hold", include_str!("../hold-1.json")),
     ("inference", include_str!("../inference-1.json")),

@@ -232,12 +232,16 @@ pub struct GetPolicyResponse {
     pub more_changes: bool,
 }
 /// Stores the genesis body.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PrepareGenesisRequest {
     /// The canonical JSON of the genesis body, the same bytes for every member. A node that joins later
     /// gets it from the members: `GetIdentityResponse.genesis`.
     #[prost(bytes = "bytes", tag = "1")]
     pub genesis: ::prost::bytes::Bytes,
+    /// The members of the cluster that this node is to join. Until it votes, it accepts peer sessions from
+    /// these. If empty, it accepts consensus messages from any node certificate until it has been added.
+    #[prost(message, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<Node>,
 }
 /// The genesis body is stored durably.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -379,6 +383,39 @@ pub struct UpgradeRulesResponse {
     /// The `ledger.rules` entry; absent when they were in force before.
     #[prost(uint64, optional, tag = "2")]
     pub seq: ::core::option::Option<u64>,
+}
+/// Accepts a step of the wall clock.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptClockRequest {}
+/// The wall clock is accepted as it is now.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptClockResponse {
+    /// The step that was accepted, in milliseconds; absent if there was none.
+    #[prost(sint64, optional, tag = "1")]
+    pub step_ms: ::core::option::Option<i64>,
+}
+/// Names the tokens to revoke: give `token` or `actor`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeTokenRequest {
+    /// A token itself.
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+    /// Every token and certificate name of this actor in the answering node's token file.
+    #[prost(string, tag = "2")]
+    pub actor: ::prost::alloc::string::String,
+    /// With `actor`: only those of this tenant.
+    #[prost(string, tag = "3")]
+    pub tenant: ::prost::alloc::string::String,
+}
+/// The revocations are sealed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeTokenResponse {
+    /// Ids of the revoked tokens, as the access trail names them.
+    #[prost(string, repeated, tag = "1")]
+    pub token_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Members that did not confirm that they apply revocations: they do not answer, or run an older release.
+    #[prost(uint64, repeated, tag = "2")]
+    pub unconfirmed_nodes: ::prost::alloc::vec::Vec<u64>,
 }
 /// What a node does in the consensus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -746,7 +783,7 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("candor.cluster.v1.ClusterService", "MoveNode"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes a learner that has caught up a voter.
+        /// Makes a learner that has caught up a voter. Returns when clients can follow the change.
         pub async fn promote_node(
             &mut self,
             request: impl tonic::IntoRequest<super::PromoteNodeRequest>,
@@ -773,7 +810,8 @@ pub mod cluster_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a node for ever; its id is not used again. Appends `ledger.member` after it has left.
+        /// Removes a node for ever; its id is not used again. Appends `ledger.member` after it has left, and
+        /// returns when clients can follow the change.
         pub async fn remove_node(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveNodeRequest>,
@@ -881,6 +919,60 @@ pub mod cluster_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Accepts this node's wall clock after a large step, so that the node may stamp entries with it.
+        pub async fn accept_clock(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AcceptClockRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptClockResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cluster.v1.ClusterService/AcceptClock",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.cluster.v1.ClusterService", "AcceptClock"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Revokes tokens on every node, whatever the token files say. Appends a record for each token.
+        pub async fn revoke_token(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RevokeTokenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeTokenResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cluster.v1.ClusterService/RevokeToken",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("candor.cluster.v1.ClusterService", "RevokeToken"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -952,7 +1044,7 @@ pub mod cluster_service_server {
             tonic::Response<super::MoveNodeResponse>,
             tonic::Status,
         >;
-        /// Makes a learner that has caught up a voter.
+        /// Makes a learner that has caught up a voter. Returns when clients can follow the change.
         async fn promote_node(
             &self,
             request: tonic::Request<super::PromoteNodeRequest>,
@@ -960,7 +1052,8 @@ pub mod cluster_service_server {
             tonic::Response<super::PromoteNodeResponse>,
             tonic::Status,
         >;
-        /// Removes a node for ever; its id is not used again. Appends `ledger.member` after it has left.
+        /// Removes a node for ever; its id is not used again. Appends `ledger.member` after it has left, and
+        /// returns when clients can follow the change.
         async fn remove_node(
             &self,
             request: tonic::Request<super::RemoveNodeRequest>,
@@ -989,6 +1082,22 @@ pub mod cluster_service_server {
             request: tonic::Request<super::UpgradeRulesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::UpgradeRulesResponse>,
+            tonic::Status,
+        >;
+        /// Accepts this node's wall clock after a large step, so that the node may stamp entries with it.
+        async fn accept_clock(
+            &self,
+            request: tonic::Request<super::AcceptClockRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptClockResponse>,
+            tonic::Status,
+        >;
+        /// Revokes tokens on every node, whatever the token files say. Appends a record for each token.
+        async fn revoke_token(
+            &self,
+            request: tonic::Request<super::RevokeTokenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeTokenResponse>,
             tonic::Status,
         >;
     }
@@ -1596,6 +1705,96 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpgradeRulesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.cluster.v1.ClusterService/AcceptClock" => {
+                    #[allow(non_camel_case_types)]
+                    struct AcceptClockSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::AcceptClockRequest>
+                    for AcceptClockSvc<T> {
+                        type Response = super::AcceptClockResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AcceptClockRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::accept_clock(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AcceptClockSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.cluster.v1.ClusterService/RevokeToken" => {
+                    #[allow(non_camel_case_types)]
+                    struct RevokeTokenSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::RevokeTokenRequest>
+                    for RevokeTokenSvc<T> {
+                        type Response = super::RevokeTokenResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RevokeTokenRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::revoke_token(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RevokeTokenSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -33,7 +33,7 @@ pub struct Hello {
     /// End of its Raft log; absent when empty.
     #[prost(message, optional, tag = "6")]
     pub last_log: ::core::option::Option<LogPosition>,
-    /// Its last 64 boot ids, 16 bytes each, oldest first; the last one is this start's. Each was on disk
+    /// Up to 64 of its boot ids, 16 bytes each, oldest first; the last one is this start's. Each was on disk
     /// before the node listened.
     #[prost(bytes = "bytes", repeated, tag = "7")]
     pub boot_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
@@ -139,7 +139,7 @@ pub struct ClockRequest {
     pub session: ::prost::bytes::Bytes,
 }
 /// A wall clock.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClockResponse {
     /// Microseconds since the Unix epoch.
     #[prost(uint64, tag = "1")]
@@ -151,6 +151,23 @@ pub struct ClockResponse {
     /// The newest version of the ledger's rules that this node knows; 0 stands for 1.
     #[prost(uint32, tag = "3")]
     pub rules: u32,
+    /// Peer address by node number of the members, as this node knows them. A node that was offline during a
+    /// membership change learns from this whom to accept.
+    #[prost(message, repeated, tag = "4")]
+    pub members: ::prost::alloc::vec::Vec<MemberAddress>,
+    /// SHA3-256 of what this node's token file grants; empty from a release that cannot revoke tokens.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub tokens_digest: ::prost::bytes::Bytes,
+}
+/// Where a member listens for its peers.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberAddress {
+    /// Its number.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// `host:port`.
+    #[prost(string, tag = "2")]
+    pub peer_address: ::prost::alloc::string::String,
 }
 /// A client's call, passed on.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

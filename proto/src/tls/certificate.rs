@@ -13,6 +13,8 @@ pub struct Certificate {
     names: Vec<String>,
     not_before: i64,
     not_after: i64,
+    has_alternative_names: bool,
+    allows_server_auth: bool,
 }
 
 impl Certificate {
@@ -26,6 +28,9 @@ impl Certificate {
             .flatten()
             .filter_map(name_of)
             .collect();
+        let has_alternative_names = !names.is_empty();
+        let usage = parsed.extended_key_usage().ok()?;
+        let allows_server_auth = usage.is_none_or(|usage| usage.value.server_auth);
         // Client certificates often have no other name.
         let common = parsed.subject().iter_common_name();
         names.extend(common.filter_map(|name| name.as_str().ok().map(ToOwned::to_owned)));
@@ -35,6 +40,8 @@ impl Certificate {
             names,
             not_before: parsed.validity().not_before.timestamp(),
             not_after: parsed.validity().not_after.timestamp(),
+            has_alternative_names,
+            allows_server_auth,
         })
     }
 
@@ -51,6 +58,16 @@ impl Certificate {
     /// The last one.
     pub fn not_after(&self) -> i64 {
         self.not_after
+    }
+
+    /// Whether a server may show it for any host. Every node's certificate is like this.
+    pub fn is_for_a_server(&self) -> bool {
+        self.has_alternative_names && self.allows_server_auth
+    }
+
+    /// Whether it has a subject alternative name. TLS ignores the common name.
+    pub(super) fn has_alternative_names(&self) -> bool {
+        self.has_alternative_names
     }
 
     /// Whether a server may show it for this host, by the rules that clients go by.

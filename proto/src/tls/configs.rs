@@ -14,7 +14,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::Door;
 use super::certificate::Certificate;
-use super::explain::words;
+use super::explain::{without_san, words};
 use super::files::{Contents, Own, TlsError, TlsFiles};
 
 /// One state of the files, ready for connections.
@@ -58,7 +58,9 @@ impl Configs {
             None
         } else {
             check_member(files, &own, &certificate, &roots, &provider, hosts)?;
-            Some(servers(&own, &roots, &provider).map_err(refused)?)
+            let client_roots = contents.client_roots()?.map(Arc::new);
+            let client_roots = client_roots.as_ref().unwrap_or(&roots);
+            Some(servers(&own, &roots, client_roots, &provider).map_err(refused)?)
         };
         Ok(Self {
             client,
@@ -126,6 +128,9 @@ fn check_member(
     for host in hosts {
         let name = ServerName::try_from(host.as_str())
             .map_err(|_| refuse(format!("cannot be for `{host}`, which is no host name")))?;
+        if !certificate.has_alternative_names() {
+            return Err(refuse(without_san(host)));
+        }
         if !certificate.is_for(host) {
             let names = certificate.names().join("`, `");
             return Err(refuse(format!(
@@ -141,10 +146,11 @@ fn check_member(
 
 fn servers(
     own: &Own,
-    roots: &Arc<RootCertStore>,
+    node_roots: &Arc<RootCertStore>,
+    client_roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<[Arc<ServerConfig>; 3], rustls::Error> {
-    let server = |is_needed: bool, protocol: &[u8]| {
+    let server = |roots, is_needed: bool, protocol: &[u8]| {
         let builder = ServerConfig::builder_with_provider(Arc::clone(provider));
         let mut config = builder
             .with_protocol_versions(&[&TLS13])?
@@ -154,9 +160,9 @@ fn servers(
         Ok::<_, rustls::Error>(Arc::new(config))
     };
     Ok([
-        server(false, b"h2")?,
-        server(false, b"http/1.1")?,
-        server(true, b"h2")?,
+        server(client_roots, false, b"h2")?,
+        server(client_roots, false, b"http/1.1")?,
+        server(node_roots, true, b"h2")?,
     ])
 }
 

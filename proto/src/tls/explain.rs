@@ -44,6 +44,12 @@ fn certificate(problem: &CertificateError) -> String {
         CertificateError::NotValidForNameContext {
             expected,
             presented,
+        } if presented.is_empty() => {
+            return format!("the certificate {}", without_san(&expected.to_str()));
+        }
+        CertificateError::NotValidForNameContext {
+            expected,
+            presented,
         } => {
             return format!(
                 "the certificate is for {}, not for `{}`",
@@ -54,6 +60,13 @@ fn certificate(problem: &CertificateError) -> String {
         other => return format!("the certificate is refused: {other}"),
     };
     text.to_owned()
+}
+
+pub(super) fn without_san(host: &str) -> String {
+    format!(
+        "has no subject alternative name (SAN), and TLS ignores the common name: issue it with \
+         `{host}` as a SAN"
+    )
 }
 
 fn told(alert: AlertDescription) -> String {

@@ -109,31 +109,35 @@ pub(super) fn no_own(ca: &Path) -> TlsError {
 #[derive(Hash)]
 pub(super) struct Contents {
     ca: Vec<u8>,
+    /// The CA for client certificates, if it is a separate one.
+    client_ca: Option<(PathBuf, Vec<u8>)>,
     /// Certificate and key.
     own: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Contents {
-    pub(super) fn read(files: &TlsFiles) -> Result<Self, TlsError> {
+    pub(super) fn read(files: &TlsFiles, client_ca: Option<&Path>) -> Result<Self, TlsError> {
         let read =
             |path: &Path| std::fs::read(path).map_err(|error| TlsError::unreadable(path, &error));
         let own = files.own.as_ref();
         let own = own.map(|own| Ok((read(&own.certificate)?, read(&own.key)?)));
+        let client_ca = client_ca.map(|path| Ok((path.to_owned(), read(path)?)));
         Ok(Self {
             ca: read(&files.ca)?,
+            client_ca: client_ca.transpose()?,
             own: own.transpose()?,
         })
     }
 
     /// The authorities.
     pub(super) fn roots(&self, files: &TlsFiles) -> Result<RootCertStore, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates(&files.ca, &self.ca)? {
-            roots
-                .add(certificate)
-                .map_err(|error| TlsError::of(&files.ca, format!("holds no authority: {error}")))?;
-        }
-        Ok(roots)
+        roots(&files.ca, &self.ca)
+    }
+
+    /// The CAs for client certificates; `None` if they are those of the nodes.
+    pub(super) fn client_roots(&self) -> Result<Option<RootCertStore>, TlsError> {
+        let client_ca = self.client_ca.as_ref();
+        client_ca.map(|(path, pem)| roots(path, pem)).transpose()
     }
 
     /// The own certificate with its chain, and the key.
@@ -147,6 +151,16 @@ impl Contents {
         })?;
         Ok(Some(Own { chain, key }))
     }
+}
+
+fn roots(path: &Path, bytes: &[u8]) -> Result<RootCertStore, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(path, bytes)? {
+        roots
+            .add(certificate)
+            .map_err(|error| TlsError::of(path, format!("holds no authority: {error}")))?;
+    }
+    Ok(roots)
 }
 
 /// A certificate that can be shown.

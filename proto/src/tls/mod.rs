@@ -15,6 +15,7 @@ pub use stream::{Caller, Stream};
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -51,6 +52,8 @@ pub enum News {
 /// A program's certificate and the authorities that it believes.
 pub struct Tls {
     files: TlsFiles,
+    /// The CA for client certificates, if it is a separate one.
+    client_ca: Option<PathBuf>,
     /// Hosts that the own certificate must be for: those under which others reach a member.
     hosts: Vec<String>,
     current: ArcSwap<Configs>,
@@ -69,7 +72,7 @@ impl Tls {
     /// # Errors
     /// [`TlsError`] names the file.
     pub fn client(files: TlsFiles) -> Result<Self, TlsError> {
-        Self::open(files, Vec::new())
+        Self::open(files, None, Vec::new())
     }
 
     /// For a member of a cluster, which others reach under these hosts: it has a certificate for them, by an
@@ -78,18 +81,36 @@ impl Tls {
     /// # Errors
     /// [`TlsError`] names the file.
     pub fn member(files: TlsFiles, hosts: Vec<String>) -> Result<Self, TlsError> {
+        Self::member_with_client_ca(files, None, hosts)
+    }
+
+    /// As [`Tls::member`]. With `client_ca`, client certificates must come from that CA, and it is
+    /// not trusted on the peer port.
+    ///
+    /// # Errors
+    /// [`TlsError`] names the file.
+    pub fn member_with_client_ca(
+        files: TlsFiles,
+        client_ca: Option<PathBuf>,
+        hosts: Vec<String>,
+    ) -> Result<Self, TlsError> {
         if files.own.is_none() {
             return Err(files::no_own(&files.ca));
         }
-        Self::open(files, hosts)
+        Self::open(files, client_ca, hosts)
     }
 
-    fn open(files: TlsFiles, hosts: Vec<String>) -> Result<Self, TlsError> {
-        let contents = Contents::read(&files)?;
+    fn open(
+        files: TlsFiles,
+        client_ca: Option<PathBuf>,
+        hosts: Vec<String>,
+    ) -> Result<Self, TlsError> {
+        let contents = Contents::read(&files, client_ca.as_deref())?;
         let hash = hash_of(&contents);
         let configs = Configs::new(&files, &contents, &hosts)?;
         Ok(Self {
             files,
+            client_ca,
             hosts,
             current: ArcSwap::from_pointee(configs),
             seen: Mutex::new(Seen {
@@ -102,7 +123,7 @@ impl Tls {
     /// Looks at the files again. Connections that are open stay as they are.
     pub fn refresh(&self) -> News {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let contents = match Contents::read(&self.files) {
+        let contents = match Contents::read(&self.files, self.client_ca.as_deref()) {
             Ok(contents) => contents,
             Err(problem) => return seen.refuse(problem),
         };

@@ -99,7 +99,11 @@ pub(super) async fn create(connection: &Connection, place: &Place) -> anyhow::Re
 /// What a run that was cut off has left, else the backup that is there, else nothing.
 async fn begin(place: &Place, done: Option<&Manifest>) -> anyhow::Result<Manifest> {
     let unfinished = Manifest::load(place, UNFINISHED).await?;
-    let further = unfinished.filter(|left| done.is_none_or(|done| left.sealed >= done.sealed));
+    // One that knows fewer erasures than the backup names files that were removed since.
+    let is_further = |left: &Manifest| {
+        done.is_none_or(|done| left.sealed >= done.sealed && left.erased >= done.erased)
+    };
+    let further = unfinished.filter(is_further);
     Ok(further.or_else(|| done.cloned()).unwrap_or_default())
 }
 
@@ -246,7 +250,7 @@ impl Run<'_> {
         let missing = self.manifest.missing()?.into_iter().filter(is_kept);
         self.manifest.missing = missing.map(Into::into).collect();
         self.manifest.erased = count;
-        Ok(())
+        self.manifest.store(self.place, UNFINISHED).await
     }
 
     /// Outputs with their tenants, and the names of those that no node holds.

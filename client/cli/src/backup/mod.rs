@@ -17,6 +17,8 @@ use crate::session::{Connection, block_on, text_of};
 
 mod check;
 mod create;
+#[cfg(feature = "server")]
+mod later;
 mod manifest;
 mod place;
 #[cfg(feature = "server")]

@@ -1,19 +1,24 @@
 //! Founding a cluster of nodes that run.
 
+use std::path::Path;
+
 use anyhow::{Context as _, bail};
 use candor_client::operator::messages::GetIdentityResponse;
 use candor_client::{Error, Operator};
-use candor_ledger::entry::ClusterId;
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::entry::{ClusterId, Former};
+use candor_ledger::note::Note;
 use candor_ledger::signature::{KeySet, SUITE_1};
-use candor_local::{found, node_of};
+use candor_local::{found_after, node_of};
 use tokio::time::Instant;
 
 use super::{Cluster, LOOK_EVERY};
 use crate::keys::fill_random;
+use crate::session::text_of;
 
 /// Founds a cluster of these nodes and returns its trust policy. Founding again what was founded
 /// half is refused by the nodes only where another genesis is stored already.
-pub(crate) async fn init(cluster: &Cluster) -> anyhow::Result<String> {
+pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::Result<String> {
     let deadline = Instant::now() + cluster.timeout;
     let mut operators = Vec::new();
     let mut identities = Vec::new();
@@ -25,11 +30,31 @@ pub(crate) async fn init(cluster: &Cluster) -> anyhow::Result<String> {
     let mut id = [0; 16];
     fill_random(&mut id);
     let id = ClusterId(id);
-    found(&operators, &common_keys(&identities)?, id).await?;
+    let keys = common_keys(&identities)?;
+    if former
+        .as_ref()
+        .is_some_and(|former| former.origin == keys.origin())
+    {
+        bail!("a ledger that replaces another needs a new origin: `candor keys generate --origin`");
+    }
+    found_after(&operators, &keys, id, former).await?;
     eprintln!("founded cluster {id} with {} nodes", operators.len());
     let first = operators.first().context("a cluster needs a node")?;
     first_checkpoint(first, deadline).await?;
     Ok(first.policy().await?)
+}
+
+/// The ledger of the checkpoint in this file, as its successor names it.
+pub(super) fn former(note: &Path, cause: String) -> anyhow::Result<Former> {
+    let no_checkpoint = || format!("`{}` is not a checkpoint", note.display());
+    let signed = Note::parse(text_of(note)?.as_bytes()).with_context(no_checkpoint)?;
+    let checkpoint = Checkpoint::parse(&signed.text).with_context(no_checkpoint)?;
+    Ok(Former {
+        origin: checkpoint.origin,
+        size: checkpoint.size,
+        root: checkpoint.root.0,
+        cause,
+    })
 }
 
 /// What a node says of itself; one that was started a moment ago is waited for.

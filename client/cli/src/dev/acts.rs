@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use candor_client::operator::messages::SettledNode;
 use candor_client::{Client, ClientBuilder, Fields as _};
-use candor_ledger::entry::Entry;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_local::load::Load;
@@ -248,19 +247,8 @@ impl Stage<'_> {
 
     /// How many of these requests have an entry, by the auditor's own list of all entries.
     async fn count_in_ledger(&self, acks: &[Ack]) -> anyhow::Result<usize> {
-        let leader = self.cluster.operator(self.cluster.leader().await?)?;
-        let mut recorded: BTreeSet<RequestId> = BTreeSet::new();
-        let mut next = 0;
-        loop {
-            let page = leader.list_entries(next).await?;
-            if page.entries.is_empty() {
-                break;
-            }
-            for line in &page.entries {
-                recorded.extend(Entry::parse(line)?.request_id);
-                next += 1;
-            }
-        }
+        let entries = self.cluster.entries(self.cluster.leader().await?)?;
+        let recorded: BTreeSet<RequestId> = entries.iter().filter_map(|it| it.request_id).collect();
         Ok(acks.iter().filter(|ack| recorded.contains(&ack.id)).count())
     }
 

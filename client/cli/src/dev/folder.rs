@@ -97,6 +97,7 @@ impl DevFolder {
     pub(crate) fn cluster(&self) -> anyhow::Result<Cluster> {
         let program = std::env::current_exe().context("cannot find this program's own file")?;
         let setup = Setup::plain(program)
+            .access_trail()
             .folder(&self.root)
             .nodes(self.marker.nodes.into())
             .base_port(self.marker.base_port);

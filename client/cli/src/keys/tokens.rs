@@ -55,7 +55,8 @@ pub(crate) struct TokenArgs {
 
 /// Revoke tokens: their lines are taken out of the token file.
 ///
-/// Running nodes take a changed file up within a second or two. Do it to the file of each node.
+/// Running nodes take a changed file up within a second or two. Do it to the file of each node, or
+/// use `candor cluster revoke-token`, which holds on all nodes at once.
 #[derive(Args)]
 pub(crate) struct RevokeArgs {
     /// The node's token file.

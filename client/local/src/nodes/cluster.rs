@@ -49,6 +49,7 @@ pub struct Cluster {
     pub(crate) policy: String,
     /// What clients check the nodes by, where they speak TLS.
     tls: Option<TlsFiles>,
+    has_access_trail: bool,
     folders_in: PathBuf,
     root: PathBuf,
     temporary: Option<TempDir>,
@@ -152,6 +153,7 @@ impl Cluster {
                 ca: root.join("tls.crt"),
                 own: None,
             }),
+            has_access_trail: setup.has_access_trail,
             folders_in: setup.folders_in.unwrap_or_else(|| root.clone()),
             root,
             temporary,
@@ -184,6 +186,7 @@ impl Cluster {
             hosts: Arc::clone(&self.hosts),
             operator_token: self.principal("operator")?.token.clone(),
             tls: self.tls.clone(),
+            has_access_trail: self.has_access_trail,
         };
         self.processes.insert(id, Process::new(node, &self.root));
         self.made = id;

@@ -66,6 +66,7 @@ pub struct Node {
     pub(crate) hosts: Arc<dyn Hosts>,
     pub(crate) operator_token: String,
     pub(crate) tls: Option<TlsFiles>,
+    pub(crate) has_access_trail: bool,
 }
 
 impl Node {
@@ -137,6 +138,10 @@ impl Service for Node {
         command
             .args(["node", "--exit-with-stdin", "--config"])
             .arg(&self.config);
+        if !self.has_access_trail {
+            // Not in the configuration file, which earlier releases must be able to read.
+            command.env("CANDOR_ACCESS_TRAIL", "false");
+        }
         Ok(command)
     }
 

@@ -137,7 +137,11 @@ impl Cluster {
         let identity = node_of(joining.identity().await?)?;
         let leader = self.operator(self.leader().await?)?;
         let told = leader.identity().await?;
-        let stored = joining.prepare_genesis(told.genesis.to_vec()).await?;
+        let members = leader.status().await?.members.into_iter();
+        let members = members.filter_map(|member| member.node).collect();
+        let stored = joining
+            .prepare_to_join(told.genesis.to_vec(), members)
+            .await?;
         ensure!(stored == told.genesis_digest, "another genesis was stored");
         leader.add_node(identity).await?;
         Ok(())

@@ -43,6 +43,7 @@ pub struct Setup {
     pub(crate) below: Option<PathBuf>,
     pub(crate) hosts: Arc<dyn Hosts>,
     pub(crate) is_secured: bool,
+    pub(crate) has_access_trail: bool,
 }
 
 impl Setup {
@@ -77,6 +78,7 @@ impl Setup {
             below: None,
             hosts: Arc::new(Loopback),
             is_secured: false,
+            has_access_trail: false,
         };
         let service = &[Right::Read, Right::Write, Right::Audit];
         setup.principal("acme", "service-a", service).principal(
@@ -117,6 +119,14 @@ impl Setup {
     pub fn secured(mut self) -> Self {
         self.is_secured = true;
         self.sections(TLS)
+    }
+
+    /// Nodes record the access trail, as they do by default. Without this, every entry is one that
+    /// the caller asked for.
+    #[must_use]
+    pub fn access_trail(mut self) -> Self {
+        self.has_access_trail = true;
+        self
     }
 
     /// More keys of every node's `[raft]` section.

@@ -109,12 +109,25 @@ def plain(value: Any) -> Any:
     raise TypeError(f"{type(value).__name__} has no JSON form")
 
 
+_SCHEME_IS_SECURE = {
+    "candor": False,
+    "candors": True,
+    "grpc": False,
+    "grpcs": True,
+    "http": False,
+    "https": True,
+}
+
+
 def to_endpoint(address: str | None) -> str | None:
-    """`candor://host:port` and the like; `candors` and `https` are checked by certificates."""
+    """`candor://host:port` and the like; `candors`, `grpcs` and `https` use TLS."""
     if address is None:
         return None
     scheme, separator, rest = address.partition("://")
     if not separator:
         scheme, rest = "http", address
-    secure = scheme in ("https", "candors")
+    secure = _SCHEME_IS_SECURE.get(scheme.lower())
+    if secure is None:
+        known = ", ".join(_SCHEME_IS_SECURE)
+        raise FieldError(f"the address has the scheme {scheme!r}: want {known}", "INVALID_FIELD")
     return f"{'https' if secure else 'http'}://{rest.rstrip('/')}"

@@ -4,7 +4,10 @@
     reason = "every method has the one shape that `methods!` awaits"
 )]
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use candor_ledger::checkpoint::majority;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::fold;
 use candor_ledger::ids::{NodeId, Seq};
@@ -14,11 +17,12 @@ use candor_ledger::proof::TlogProof;
 use candor_ledger::receipt::Receipt;
 use candor_proto::cluster_v1::cluster_service_server::ClusterService;
 use candor_proto::cluster_v1::{
-    self as wire, AddNodeRequest, AddNodeResponse, GetIdentityRequest, GetIdentityResponse,
-    GetPolicyRequest, GetPolicyResponse, GetStatusRequest, GetStatusResponse, InitializeRequest,
-    InitializeResponse, MemberStatus, MoveNodeRequest, MoveNodeResponse, Node, NodeRole,
-    PrepareGenesisRequest, PrepareGenesisResponse, PromoteNodeRequest, PromoteNodeResponse,
-    RemoveNodeRequest, RemoveNodeResponse, SettleRequest, SettleResponse, SettledNode,
+    self as wire, AcceptClockRequest, AcceptClockResponse, AddNodeRequest, AddNodeResponse,
+    GetIdentityRequest, GetIdentityResponse, GetPolicyRequest, GetPolicyResponse, GetStatusRequest,
+    GetStatusResponse, InitializeRequest, InitializeResponse, MemberStatus, MoveNodeRequest,
+    MoveNodeResponse, Node, NodeRole, PrepareGenesisRequest, PrepareGenesisResponse,
+    PromoteNodeRequest, PromoteNodeResponse, RemoveNodeRequest, RemoveNodeResponse,
+    RevokeTokenRequest, RevokeTokenResponse, SettleRequest, SettleResponse, SettledNode,
     TransferLeadershipRequest, TransferLeadershipResponse, UpgradeRulesRequest,
     UpgradeRulesResponse,
 };
@@ -32,16 +36,16 @@ use crate::commit::applied::cosigners;
 use crate::commit::apply::log_keys;
 use crate::commit::consensus::Role;
 use crate::commit::shelf::Stage;
-use crate::data::storage::Pace;
 use crate::data::store::DamageKind;
 use crate::env::{Disk as _, Env};
-use crate::error::{ApiError, ErrorCode, silence_of};
+use crate::error::{ApiError, ErrorCode};
 
 /// Changes of members in one reply: each has a note of 31 KiB, together 1 MiB.
 const CHANGES_MAX: usize = 32;
-
-/// A certificate that expires sooner than this is trouble, unless it lives for days only.
-const EXPIRES_SOON_S: i64 = 7 * 86_400;
+/// How often a wait for a seal checks that one is possible.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How long adding a node waits for the seal of its entry.
+const JOIN_SEAL_WAIT: Duration = Duration::from_secs(2);
 
 impl<E: Env> Api<E> {
     async fn get_status(
@@ -133,52 +137,6 @@ impl<E: Env> Api<E> {
             installing: progress.stage == Stage::Installing,
             refused: progress.refused,
         })
-    }
-
-    /// Not ready, or ready and yet something an operator must see to.
-    fn status_trouble(&self) -> Vec<String> {
-        let mut trouble = self.trouble();
-        let clock = self.readiness.clock.borrow().clone();
-        let is_member = !self.cluster.own.introductions.is_removed();
-        if is_member && !clock.lacks_majority && !clock.silent.is_empty() {
-            trouble.push(silence_of(&clock.silent));
-        }
-        trouble.extend(self.certificate_trouble());
-        if self.readiness.storage.borrow().pace == Pace::Slow {
-            trouble.push("the disk is slow: this node hands over when it leads".to_owned());
-        }
-        let damages = self.ledger.reader.damages();
-        let damages = damages.borrow();
-        trouble.extend(damages.iter().filter_map(|damage| {
-            let what = match damage.kind {
-                // One of these is enough to be not ready: it stands there already.
-                DamageKind::Ledger => return None,
-                DamageKind::Value => "a value is lost here",
-                DamageKind::RaftLog => {
-                    "a start would refuse the Raft log until a snapshot stands for it"
-                }
-            };
-            Some(format!("{what}: {}", damage.problem))
-        }));
-        trouble
-    }
-
-    fn certificate_trouble(&self) -> Option<String> {
-        let tls = self.cluster.own.tls.as_ref()?;
-        if let Some(problem) = tls.problem() {
-            return Some(format!(
-                "new certificates are refused, the former ones are in use: {problem}"
-            ));
-        }
-        let now = i64::try_from(self.cluster.env.wall().0 / 1_000_000).ok()?;
-        let own = tls.own()?;
-        let (life, left) = (
-            own.not_after().saturating_sub(own.not_before()),
-            own.not_after().saturating_sub(now),
-        );
-        let hours = left.max(0) / 3_600;
-        let is_late = left < EXPIRES_SOON_S.min(life / 4);
-        is_late.then(|| format!("this node's certificate expires in {hours} hours"))
     }
 
     fn damages(&self) -> Vec<wire::Damage> {
@@ -293,7 +251,15 @@ impl<E: Env> Api<E> {
         _call: &Call,
         m: PrepareGenesisRequest,
     ) -> Result<PrepareGenesisResponse, ApiError> {
+        let members = m.members.iter();
+        let invited = members.map(|it| (it.node_id, it.peer_address.clone()));
         let digest = self.cluster.prepare_genesis(&m.genesis)?;
+        if !m.members.is_empty() {
+            let (disk, invitation) = (self.cluster.env.disk(), &self.cluster.own.invitation);
+            let stored = invitation.replace(disk, invited.collect());
+            stored
+                .map_err(|error| ApiError::new(ErrorCode::BootstrapRefused, error.to_string()))?;
+        }
         Ok(PrepareGenesisResponse {
             genesis_digest: TaggedDigest::sha3(digest).to_string(),
         })
@@ -317,6 +283,10 @@ impl<E: Env> Api<E> {
             .cluster
             .add(&call.principal.actor, member(&node)?)
             .await?;
+        // The seal may need the new node's cosignature, and so its whole catch-up. Promotion waits
+        // for that.
+        let patience = self.cluster.env.monotonic() + JOIN_SEAL_WAIT;
+        self.sealed_by(seq, None, call.deadline.min(patience)).await;
         Ok(AddNodeResponse {
             seq: seq.map_or(0, |seq| seq.0),
         })
@@ -334,10 +304,11 @@ impl<E: Env> Api<E> {
 
     async fn promote_node(
         &self,
-        _call: &Call,
+        call: &Call,
         m: PromoteNodeRequest,
     ) -> Result<PromoteNodeResponse, ApiError> {
         let voters = self.cluster.promote(m.node_id).await?;
+        self.need_changes_sealed(call).await?;
         Ok(PromoteNodeResponse {
             voters: voters.into_iter().collect(),
         })
@@ -352,10 +323,54 @@ impl<E: Env> Api<E> {
             .cluster
             .remove(&call.principal.actor, m.node_id)
             .await?;
+        self.need_changes_sealed(call).await?;
         Ok(RemoveNodeResponse {
             seq: seq.map_or(0, |seq| seq.0),
             voters: voters.into_iter().collect(),
         })
+    }
+
+    /// Clients follow a membership change by its receipt, which the members before the change must
+    /// have signed. So each change needs a checkpoint before the next is made.
+    async fn need_changes_sealed(&self, call: &Call) -> Result<(), ApiError> {
+        let (env, last) = (&self.cluster.env, self.ledger.reader.size().last());
+        while env.monotonic() < call.deadline {
+            let until = call.deadline.min(env.monotonic() + LOOK_EVERY);
+            if self.sealed_by(last, None, until).await {
+                return Ok(());
+            }
+            // The operator's next change may be what ends this.
+            if self.lacks_cosigners()? {
+                tracing::warn!("too few members answer to seal a change: clients cannot follow it");
+                return Ok(());
+            }
+        }
+        let problem =
+            "the change is made but not sealed, so clients cannot follow it yet: repeat the call";
+        Err(ApiError::new(ErrorCode::NotSealed, problem))
+    }
+
+    fn lacks_cosigners(&self) -> Result<bool, ApiError> {
+        let (members, clock) = (self.log()?.members, self.readiness.clock.borrow());
+        let answering = members
+            .iter()
+            .filter(|it| !clock.silent.contains(&it.node.0));
+        Ok(answering.count() < majority(members.len()))
+    }
+
+    async fn accept_clock(
+        &self,
+        call: &Call,
+        _m: AcceptClockRequest,
+    ) -> Result<AcceptClockResponse, ApiError> {
+        let step_ms = self.cluster.accept_clock();
+        if let Some(step_ms) = step_ms {
+            tracing::warn!(step_ms, "a step of the wall clock was accepted");
+            let now = self.cluster.env.wall();
+            self.trail
+                .count("clock_accepted", Some(&call.principal), "accept_clock", now);
+        }
+        Ok(AcceptClockResponse { step_ms })
     }
 
     async fn transfer_leadership(
@@ -459,4 +474,6 @@ methods! {
     transfer_leadership(TransferLeadershipRequest) -> TransferLeadershipResponse;
     settle(SettleRequest) -> SettleResponse;
     upgrade_rules(UpgradeRulesRequest) -> UpgradeRulesResponse;
+    accept_clock(AcceptClockRequest) -> AcceptClockResponse;
+    revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
 }

@@ -5,26 +5,29 @@
 
 mod admission;
 mod audit;
+mod authorize;
 mod backup;
 mod cache;
 pub mod call;
 mod cluster;
 mod convert;
+mod events;
 mod lag;
 mod pages;
 mod past;
 mod proofs;
 mod records;
 mod submission;
+mod trouble;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::fold::{self, LogState, Outcome};
 use candor_proto::audit_v1::{Acknowledgement, Recorded};
 use candor_proto::raft_v1::ForwardRequest;
-use candor_proto::tls::Caller;
 use candor_proto::{error_domain, error_metadata, header};
 use prost::Message;
 use tokio::time::Instant;
@@ -40,24 +43,19 @@ pub(crate) use self::admission::NewSubjects;
 use self::call::Call;
 use self::proofs::Anchor;
 use self::submission::Submitted;
+pub(crate) use self::trouble::TokenFiles;
 use crate::api::access::rights_for;
 use crate::api::principal::{Principal, Quota, Right};
 use crate::api::rates::Rates;
-use crate::api::tokens::Shown;
 use crate::api::tokens::Tokens;
-use crate::cluster::duties::alone;
-use crate::cluster::keys::LOG_KEY_PATH;
+use crate::api::trail::Trail;
 use crate::cluster::members::Cluster;
 use crate::commit::applied::Replica;
-use crate::commit::clock::ClockVerdict;
 use crate::commit::outcome;
 use crate::commit::proposer::Readiness;
-use crate::commit::shelf::Stage;
 use crate::config::LimitsSection;
-use crate::data::storage::{Pace, Room};
-use crate::data::store::ledger_damage;
-use crate::env::{Disk as _, Env};
-use crate::error::{ApiError, ErrorCode, silence_of};
+use crate::env::Env;
+use crate::error::{ApiError, ErrorCode};
 
 /// Largest message a client may send: a batch of values as large as one command.
 pub const MESSAGE_LEN_MAX: usize = 10 << 20;
@@ -80,6 +78,10 @@ pub struct Api<E: Env> {
     pub(crate) rates: Rates,
     /// What each principal has lately brought into the state.
     pub(crate) new_subjects: NewSubjects,
+    /// Denied requests and bulk reads that are not recorded yet.
+    pub(crate) trail: Trail,
+    /// Whose token files differ from this node's.
+    pub(crate) token_files: TokenFiles,
     /// What this node thinks of its clock and disk, and whether it drains.
     pub readiness: Readiness,
     /// When the process started.
@@ -121,84 +123,16 @@ impl<E: Env> Api<E> {
         Ok((recorded, outcome))
     }
 
-    /// Why this node cannot serve, one sentence each; empty when it can.
-    pub fn trouble(&self) -> Vec<String> {
-        let mut trouble = Vec::new();
-        let status = self.cluster.consensus.status();
-        let removed = self.need_membership().err();
-        if *self.readiness.stopping.borrow() {
-            trouble.push("the node is stopping".to_owned());
-        }
-        if self.cluster.own.keys.log.is_none() {
-            let installed = self.cluster.env.disk().stat(LOG_KEY_PATH);
-            trouble.push(
-                match installed {
-                    Ok(Some(_)) => "log keys were installed after the start: restart this node",
-                    Ok(None) | Err(_) => "no log keys are installed",
-                }
-                .to_owned(),
-            );
-        } else if let Some(file) = self.cluster.foreign_key() {
-            let which = match file {
-                LOG_KEY_PATH => "the log keys here are not those that sign this ledger",
-                _ => {
-                    "the cosigner key here is not the one that the ledger names: replace this node"
-                }
-            };
-            trouble.push(which.to_owned());
-        }
-        if let Some(removed) = &removed {
-            trouble.push(removed.message.clone());
-        } else if status.voters.is_empty() {
-            trouble.push("the cluster is not initialised".to_owned());
-        } else if status.leader.is_none() {
-            trouble.push("no leader is known".to_owned());
-        } else if self.ledger.applying.borrow().sealed.0 == 0 {
-            trouble.push("no checkpoint yet".to_owned());
-        } else if matches!(self.cluster.env.disk().stat(alone::FILE), Ok(Some(_))) {
-            trouble.push("no checkpoint yet since this node went on alone".to_owned());
-        }
-        let clock = self.readiness.clock.borrow();
-        // After a start nobody has answered yet, which is no silence.
-        if clock.lacks_majority && !clock.silent.is_empty() && removed.is_none() {
-            let silence = silence_of(&clock.silent);
-            trouble.push(format!("a majority of the members is missing: {silence}"));
-        } else if clock.verdict == ClockVerdict::Unsure && status.leader == Some(status.node) {
-            trouble.push("no majority agrees with this node's clock".to_owned());
-        }
-        drop(clock);
-        let catch_up = self.cluster.log.shelf.progress();
-        if catch_up.stage != Stage::Idle {
-            let (done, total) = (catch_up.done, catch_up.total);
-            trouble.push(format!("catching up: {done} of {total} entries are here"));
-        }
-        let storage = *self.readiness.storage.borrow();
-        if storage.room > Room::Enough {
-            let free = storage.free;
-            let gives_up = match storage.room {
-                Room::Exhausted => "records nothing and stores nothing for others",
-                Room::Enough | Room::Low => "records nothing",
-            };
-            trouble.push(format!(
-                "the disk is nearly full, {free} bytes: this node {gives_up}"
-            ));
-        }
-        if storage.pace == Pace::Stalled {
-            trouble.push("a write of the disk does not end: this node records nothing".to_owned());
-        }
-        let damages = self.ledger.reader.damages();
-        if let Some(damage) = ledger_damage(&damages.borrow()) {
-            let given_up = "this node neither leads, seals nor cosigns";
-            trouble.push(format!("{given_up}: {}", damage.problem));
-        }
-        trouble
-    }
-
-    /// Whether what this node holds can be served: not once it was removed.
+    /// Whether what this node holds can be served: not once it was removed, and not before a
+    /// restore is finished.
     ///
     /// # Errors
     /// `NO_LEADER`, as for any node that is cut off: another one can answer.
     pub fn need_membership(&self) -> Result<(), ApiError> {
+        if self.cluster.is_restoring.load(Ordering::Acquire) {
+            let problem = "this node was restored, and is applying later erasures and revocations";
+            return Err(ApiError::new(ErrorCode::NoLeader, problem));
+        }
         if !self.cluster.own.introductions.is_removed() {
             return Ok(());
         }
@@ -225,23 +159,6 @@ impl<E: Env> Api<E> {
             Some((_, client)) => error.with(error_metadata::LEADER_ADDRESS, client),
             None => error,
         }
-    }
-
-    /// Who is asking, over gRPC or HTTP.
-    ///
-    /// # Errors
-    /// `UNAUTHENTICATED`
-    pub fn principal(
-        &self,
-        authorization: Option<&str>,
-        caller: &Caller,
-    ) -> Result<Principal, ApiError> {
-        let certificate = caller.certificate.as_deref();
-        let shown = Shown {
-            authorization,
-            certificate,
-        };
-        self.tokens.admit(shown, self.cluster.env.wall())
     }
 
     /// # Errors
@@ -298,9 +215,56 @@ impl<E: Env> Api<E> {
                         .unwrap_or_else(|| Err(ApiError::field("method", "cannot be sent on"))),
                 },
             };
-            answer.map_err(|error| self.count(error))
+            answer.map_err(|error| {
+                self.note_denial(method, Some(&call.principal), &error);
+                self.count(error)
+            })
         };
         answer.instrument(call.span(method)).await
+    }
+
+    /// Has the leader answer a call; returns its reply and its client address.
+    async fn send_on(
+        &self,
+        leader: u64,
+        call: &Call,
+        method: &str,
+        message: Bytes,
+    ) -> Result<(Bytes, String), Status> {
+        // A leader is heard of before the entry that makes it a member.
+        let Some((address, client_address)) = self.cluster.address(leader) else {
+            let problem = format!("the address of the leader, node {leader}, is not known yet");
+            return Err(self.count(ApiError::new(ErrorCode::NoLeader, problem)));
+        };
+        let left = call
+            .deadline
+            .saturating_duration_since(self.cluster.env.monotonic());
+        let rights = call.principal.rights();
+        let request = ForwardRequest {
+            session: Bytes::new(),
+            tenant: call.principal.tenant.clone(),
+            actor: call.principal.actor.clone(),
+            scopes: rights.map(|right| right.as_str().to_owned()).collect(),
+            method: method.to_owned(),
+            message,
+        };
+        tracing::debug!(leader, "sent on");
+        let forwarded = tokio::select! {
+            biased;
+            forwarded = self.cluster.peers.forward(leader, &address, request, left) => forwarded,
+            // Who led before may be gone, and would be waited for until the deadline.
+            Some(_) = self.cluster.other_leader(leader) => {
+                Err(Status::unavailable("it did not answer, and leads no more"))
+            }
+        };
+        let reply = forwarded.map_err(|status| match not_answered(&status) {
+            Some((code, problem)) => {
+                let problem = format!("node {leader}, the leader: {problem}");
+                self.count(ApiError::new(code, problem))
+            }
+            None => status,
+        })?;
+        Ok((reply, client_address))
     }
 
     fn count(&self, error: ApiError) -> Status {
@@ -337,7 +301,11 @@ impl<E: Env> Service<E> {
         let caller = request.extensions().get().cloned().unwrap_or_default();
         let header = request.metadata().get(call::AUTHORIZATION);
         let call = api
-            .principal(header.and_then(|header| header.to_str().ok()), &caller)
+            .authorize(
+                method,
+                header.and_then(|header| header.to_str().ok()),
+                &caller,
+            )
             .and_then(|principal| {
                 let rights = rights_for(method);
                 Call::admit(request.metadata(), principal, rights, now, longest)
@@ -357,48 +325,15 @@ impl<E: Env> Service<E> {
             Ok(reply) => return Ok(Response::new(reply)),
             Err(error) => error,
         };
+        api.note_denial(method, Some(&call.principal), &error);
         let (Some(leader), ErrorCode::NotLeader, false) =
             (leader_of(&error), error.code, call.forwarded)
         else {
             return Err(span.in_scope(|| api.count(error)));
         };
-        // A leader is heard of before the entry that makes it a member.
-        let Some((address, client_address)) = api.cluster.address(leader) else {
-            let problem = format!("the address of the leader, node {leader}, is not known yet");
-            let error = ApiError::new(ErrorCode::NoLeader, problem);
-            return Err(span.in_scope(|| api.count(error)));
-        };
-        let left = call
-            .deadline
-            .saturating_duration_since(api.cluster.env.monotonic());
-        let request = ForwardRequest {
-            session: Bytes::new(),
-            tenant: call.principal.tenant.clone(),
-            actor: call.principal.actor.clone(),
-            scopes: call
-                .principal
-                .rights()
-                .map(|right| right.as_str().to_owned())
-                .collect(),
-            method: method.to_owned(),
-            message: Bytes::from(kept.encode_to_vec()),
-        };
-        span.in_scope(|| tracing::debug!(leader, "sent on"));
-        let forwarded = tokio::select! {
-            biased;
-            forwarded = api.cluster.peers.forward(leader, &address, request, left) => forwarded,
-            // Who led before may be gone, and would be waited for until the deadline.
-            Some(_) = api.cluster.other_leader(leader) => {
-                Err(Status::unavailable("it did not answer, and leads no more"))
-            }
-        };
-        let reply = forwarded.map_err(|status| match not_answered(&status) {
-            Some((code, problem)) => {
-                let problem = format!("node {leader}, the leader: {problem}");
-                api.count(ApiError::new(code, problem))
-            }
-            None => status,
-        })?;
+        let message = Bytes::from(kept.encode_to_vec());
+        let sent = api.send_on(leader, &call, method, message);
+        let (reply, client_address) = sent.instrument(span).await?;
         let reply =
             R::decode(reply).map_err(|_| Status::internal("the leader's reply is garbled"))?;
         let mut response = Response::new(reply);
@@ -426,7 +361,7 @@ fn not_answered(status: &Status) -> Option<(ErrorCode, String)> {
     let info = info.filter(|info| info.domain == error_domain::CANDOR);
     let code = match (info, status.code()) {
         (Some(info), _) if info.reason == ErrorCode::PeerRefused.as_str() => ErrorCode::NoLeader,
-        (None, Code::FailedPrecondition) => ErrorCode::NoLeader,
+        (None, Code::FailedPrecondition | Code::PermissionDenied) => ErrorCode::NoLeader,
         (None, Code::Unavailable) => ErrorCode::OutcomeUnknown,
         _ => return None,
     };

@@ -23,10 +23,9 @@ use tonic::transport::server::Connected as _;
 use candor_proto::tls::{Caller, Stream as Secure};
 use futures::StreamExt as _;
 
-use crate::api::access::{METRICS, rights_for};
+use crate::api::access::METRICS;
 use crate::api::cut::Bound;
 use crate::api::grpc::Api;
-use crate::api::grpc::call::need;
 use crate::api::incoming::Incoming;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
@@ -120,8 +119,7 @@ fn admit<E: Env>(
 ) -> Result<(), ApiError> {
     let authorization = headers.get(header::AUTHORIZATION);
     let authorization = authorization.and_then(|header| header.to_str().ok());
-    let principal = api.principal(authorization, caller)?;
-    need(&principal, rights_for(route))
+    api.authorize(route, authorization, caller).map(drop)
 }
 
 /// Who is at the other end of a connection.

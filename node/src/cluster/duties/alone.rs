@@ -2,6 +2,7 @@
 //! because a majority of those that it names would have to sign.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use candor_ledger::ids::NodeId;
@@ -9,13 +10,12 @@ use tokio::sync::watch;
 
 use super::leads;
 use crate::cluster::members::{Cluster, NewMember};
+use crate::cluster::redo::{ACTOR, Redo};
 use crate::env::{Disk, Env, MODE_PUBLIC};
 use crate::error::ApiError;
 
 /// There until a checkpoint says that this node is alone.
 pub(crate) const FILE: &str = "alone";
-/// Under this name the ledger has the changes.
-const ACTOR: &str = "recovery";
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The members that were left behind.
@@ -40,11 +40,16 @@ impl Left {
     }
 }
 
-/// Records who left, once this node leads; ends when that is done, or the node drains.
-pub async fn end_alone<E: Env>(cluster: Arc<Cluster<E>>, mut stopping: watch::Receiver<bool>) {
+/// Records who left and what a restore brought along, once this node leads; ends when that is
+/// done, or the node drains.
+pub async fn end_alone<E: Env>(
+    cluster: Arc<Cluster<E>>,
+    redo: Option<Redo>,
+    mut stopping: watch::Receiver<bool>,
+) {
     let left = match Left::load(cluster.env.disk()) {
-        Ok(None) => return,
-        Ok(Some(left)) => left,
+        Ok(None) if redo.is_none() => return,
+        Ok(left) => left.unwrap_or(Left(Vec::new())),
         Err(problem) => {
             tracing::error!(%problem, "`{FILE}`: remove the lost nodes with `candor cluster remove`");
             return;
@@ -53,6 +58,9 @@ pub async fn end_alone<E: Env>(cluster: Arc<Cluster<E>>, mut stopping: watch::Re
     let done = async {
         while !leads(&cluster) || !is_recorded(&cluster, &left.0).await {
             tokio::time::sleep(LOOK_EVERY).await;
+        }
+        if let Some(redo) = &redo {
+            finish_restore(&cluster, redo).await;
         }
         let size = cluster.ledger.reader.size();
         let mut applying = cluster.ledger.applying.clone();
@@ -67,6 +75,19 @@ pub async fn end_alone<E: Env>(cluster: Arc<Cluster<E>>, mut stopping: watch::Re
     if let Err(problem) = cluster.env.disk().remove_file(FILE) {
         tracing::warn!(%problem, "`{FILE}` stays");
     }
+}
+
+async fn finish_restore<E: Env>(cluster: &Cluster<E>, redo: &Redo) {
+    while let Err(problem) = redo.apply(cluster).await {
+        tracing::warn!(problem = problem.message, "the restore is not finished yet");
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    // Left behind, the file would undo later changes at the next start.
+    while let Err(problem) = Redo::remove(cluster.env.disk()) {
+        tracing::error!(%problem, "the restore is not finished yet");
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    cluster.is_restoring.store(false, Ordering::Release);
 }
 
 async fn is_recorded<E: Env>(cluster: &Cluster<E>, left: &[NodeId]) -> bool {

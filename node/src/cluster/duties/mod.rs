@@ -1,12 +1,14 @@
 //! When a node is fit to lead, and how it gives up leadership when it is not: by its files and keys
 //! ([`guard`]), its disk ([`disk`]) and its clock ([`clock`]), or because it is no member any more
-//! ([`removal`]). And what it has to say first where it is the only one left ([`alone`]).
+//! ([`removal`]). And what it has to say first where it is the only one left ([`alone`]), and
+//! which outputs it keeps ([`retention`]).
 
 pub mod alone;
 pub mod clock;
 pub mod disk;
 pub mod guard;
 pub mod removal;
+pub mod retention;
 
 use std::time::Duration;
 

@@ -97,3 +97,24 @@ fn a_copy_is_not_believed_once_an_earlier_release_has_written_the_file_alone() {
     let found = PeerMemory::load(&env, &identity).unwrap();
     assert_eq!(found.peers, memory.peers);
 }
+
+#[test]
+fn a_peer_recognises_a_node_after_any_number_of_starts_that_it_did_not_see() {
+    let env = SimEnv::new(SimDisk::new(), 1);
+    let mut peers = [PeerMemory::default(), PeerMemory::default()];
+    let mut meet = |peer: u64, identity: &Identity| {
+        let memory = &mut peers[usize::try_from(peer).unwrap() - 1];
+        let admitted = memory.admit(3, &identity.incarnation, &identity.boot_ids, mark(0, 0));
+        let mut seen = SeenBoots::load(env.disk()).unwrap();
+        seen.note(env.disk(), peer, identity.boot_id(), true);
+        admitted
+    };
+    meet(1, &Identity::start(&env, 3).unwrap()).unwrap();
+    // Node 1 is away while node 2 sees every start.
+    for _ in 0..3 * BOOT_IDS_MAX {
+        meet(2, &Identity::start(&env, 3).unwrap()).unwrap();
+    }
+    let last = Identity::start(&env, 3).unwrap();
+    assert_eq!(last.boot_ids.len(), BOOT_IDS_MAX);
+    assert_eq!(meet(1, &last), Ok(()));
+}

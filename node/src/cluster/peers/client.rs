@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 
 use super::talk::Talk;
-use super::{Introductions, MESSAGE_LEN_MAX, WINDOW};
+use super::{Introductions, MESSAGE_LEN_MAX, Reports, WINDOW, lock};
 use crate::commit::consensus::{PeerError, PeerTransport, RaftCall};
 use crate::commit::sealer::{AskCosign, COSIGN_TIMEOUT, CosignAnswer};
 use crate::env::Env;
@@ -79,6 +79,7 @@ struct SharedPeers<E: Env> {
     addresses: Mutex<BTreeMap<u64, String>>,
     /// Keyed by node and lane: a heartbeat must not queue behind a large append.
     links: Mutex<BTreeMap<(u64, Lane), Link>>,
+    reports: Reports,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,6 +98,8 @@ struct Link {
     heard: Arc<Mutex<Instant>>,
     /// Its calls end with it.
     given_up: CancellationToken,
+    /// Why a certificate kept it from opening, the last time.
+    tls_problem: Arc<Mutex<String>>,
 }
 
 impl<E: Env> Peers<E> {
@@ -114,13 +117,20 @@ impl<E: Env> Peers<E> {
                 route,
                 addresses: Mutex::default(),
                 links: Mutex::default(),
+                reports: Reports::default(),
             }),
         }
     }
 
     /// Learns where each node listens for its peers.
     pub fn listen_at(&self, addresses: BTreeMap<u64, String>) {
+        self.reports().retain(|node| addresses.contains_key(&node));
         *lock(&self.shared.addresses) = addresses;
+    }
+
+    /// What the last exchange with each peer brought.
+    pub fn reports(&self) -> &Reports {
+        &self.shared.reports
     }
 
     /// Where the configuration has a node, if the membership is out of date.
@@ -138,7 +148,9 @@ impl<E: Env> Peers<E> {
                 |mut client, session| async move { client.clock(ClockRequest { session }).await },
             )
             .await;
-        answer.ok().map(|reply| reply.wall_us)
+        let wall = answer.as_ref().ok().map(|reply| reply.wall_us);
+        self.reports().set_answer(node, answer.ok());
+        wall
     }
 
     /// Asks a peer to apply the log up to an index and write its marker.
@@ -265,10 +277,11 @@ impl<E: Env> Peers<E> {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(2 * WINDOW);
+        let tls_problem = Arc::default();
         let way = Arc::new(Way {
             env: self.shared.env.clone(),
             tls: self.shared.route.tls.clone(),
-            problem: Mutex::default(),
+            problem: Arc::clone(&tls_problem),
         });
         let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
             let way = Arc::clone(&way);
@@ -288,6 +301,7 @@ impl<E: Env> Peers<E> {
             session: Arc::default(),
             heard: Arc::new(Mutex::new(self.shared.env.monotonic())),
             given_up: CancellationToken::new(),
+            tls_problem,
         })
     }
 
@@ -307,17 +321,22 @@ impl<E: Env> Peers<E> {
             hello: Some(self.shared.own.hello()),
             to: node,
         };
-        let reply = link
-            .client
-            .clone()
-            .handshake(Request::new(request))
-            .await?
+        let reply = link.client.clone().handshake(Request::new(request)).await;
+        let reply = reply
+            .inspect_err(|status| {
+                let problem = refusal(node, link, status);
+                self.reports().set_refusal(node, problem);
+            })?
             .into_inner();
         let hello = reply.hello.unwrap_or_default();
-        self.shared
-            .own
-            .admit(&hello, Some(node))
-            .map_err(|refused| Status::failed_precondition(format!("node {node}: {refused}")))?;
+        let admitted = self.shared.own.admit(&hello, Some(node));
+        let problem = admitted
+            .err()
+            .map(|why| format!("node {node} is refused: {why}"));
+        self.reports().set_refusal(node, problem.clone());
+        if let Some(problem) = problem {
+            return Err(Status::failed_precondition(problem));
+        }
         *held = Some(reply.session.clone());
         Ok(reply.session)
     }
@@ -328,12 +347,13 @@ struct Way<E: Env> {
     env: E,
     tls: Option<Arc<Tls>>,
     /// Why a certificate kept it from opening, the last time.
-    problem: Mutex<String>,
+    problem: Arc<Mutex<String>>,
 }
 
 impl<E: Env> Way<E> {
     async fn connect(&self, address: &str) -> io::Result<Stream<E::Stream>> {
-        let stream = self.env.connect(address).await?;
+        let connected = self.env.connect(address).await;
+        let stream = connected.inspect_err(|_| lock(&self.problem).clear())?;
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(stream));
         };
@@ -437,6 +457,19 @@ impl<E: Env> AskCosign for Peers<E> {
     }
 }
 
+/// Why a handshake failed, unless the peer is simply down.
+fn refusal(node: u64, link: &Link, status: &Status) -> Option<String> {
+    let tls_problem = lock(&link.tls_problem);
+    match status.code() {
+        Code::FailedPrecondition | Code::PermissionDenied => Some(format!(
+            "node {node} refused this node: {}",
+            status.message()
+        )),
+        _ if tls_problem.is_empty() => None,
+        _ => Some(format!("node {node} is refused: {tls_problem}")),
+    }
+}
+
 fn is_silence(kind: io::ErrorKind) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     matches!(
@@ -451,10 +484,6 @@ fn says_removed(status: &Status) -> bool {
     details.error_info().is_some_and(|info| {
         info.domain == error_domain::CANDOR && info.reason == ErrorCode::PeerRefused.as_str()
     })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

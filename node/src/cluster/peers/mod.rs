@@ -4,16 +4,22 @@
 //! wiped, cloned or rolled-back folder is refused under its old id. A session is named in every
 //! call and ends with the process that gave it.
 
+mod admission;
 mod client;
 mod files;
 mod fitness;
 mod gather;
+mod reports;
 mod service;
+mod sessions;
 mod talk;
 
+pub use admission::Claimed;
 pub use client::{Peers, Route, Source};
 pub use files::{ASK_MAX, PAGE_BYTES, Page, SIZES_MAX, VALUES_MAX, ValueKey};
-pub use service::{Handle, PeerApi, Settled};
+pub use reports::Reports;
+pub use service::PeerApi;
+pub use sessions::{Handle, Settled};
 
 use std::sync::{Mutex, PoisonError};
 
@@ -21,7 +27,9 @@ use bytes::Bytes;
 use candor_proto::raft_v1::{Hello, LogPosition};
 use tokio::sync::watch;
 
-use crate::cluster::identity::{Identity, IdentityError, LogMark, PeerMemory, PeerRefused};
+use crate::cluster::identity::{
+    Identity, IdentityError, LogMark, PeerMemory, PeerRefused, SeenBoots,
+};
 use crate::commit::consensus::{Status, last_on_disk};
 use crate::data::position::LogPos;
 use crate::data::wal::Wal;
@@ -48,6 +56,7 @@ struct Inner {
     identity: Identity,
     genesis_digest: Option<[u8; 32]>,
     memory: PeerMemory,
+    seen: SeenBoots,
 }
 
 /// Why a peer's hello is refused.
@@ -94,6 +103,7 @@ impl<E: Env> Introductions<E> {
             identity,
             genesis_digest,
             memory,
+            seen: SeenBoots::load(env.disk()).unwrap_or_default(),
         };
         Ok(Self {
             env,
@@ -189,17 +199,17 @@ impl<E: Env> Introductions<E> {
         }
     }
 
-    /// Checks a peer's hello, remembers its start durably and returns its number.
+    /// Checks that a hello is from this cluster, and remembers nothing.
     ///
     /// # Errors
-    /// [`HelloRefused`]; nothing else of the peer may be believed then.
-    pub fn admit(&self, hello: &Hello, expected: Option<u64>) -> Result<u64, HelloRefused> {
+    /// [`HelloRefused::Protocol`] or [`HelloRefused::Foreign`].
+    pub fn check_cluster(&self, hello: &Hello) -> Result<(), HelloRefused> {
         if hello.protocol != PROTOCOL {
             return Err(HelloRefused::Protocol {
                 found: hello.protocol,
             });
         }
-        let mut inner = self.lock();
+        let inner = self.lock();
         let own_cluster = inner.identity.cluster_id.as_deref();
         let same_genesis = inner
             .genesis_digest
@@ -207,6 +217,17 @@ impl<E: Env> Introductions<E> {
         if own_cluster != Some(hello.cluster_id.as_str()) || !same_genesis {
             return Err(HelloRefused::Foreign);
         }
+        Ok(())
+    }
+
+    /// Checks a peer's hello, remembers its start durably and returns its number. `expected` is the
+    /// node that was dialled, if the hello is its reply.
+    ///
+    /// # Errors
+    /// [`HelloRefused`]; nothing else of the peer may be believed then.
+    pub fn admit(&self, hello: &Hello, expected: Option<u64>) -> Result<u64, HelloRefused> {
+        self.check_cluster(hello)?;
+        let mut inner = self.lock();
         if let Some(expected) = expected
             && expected != hello.node_id
         {
@@ -238,12 +259,19 @@ impl<E: Env> Introductions<E> {
         if inner.memory != before {
             inner.memory.save(&self.env)?;
         }
+        let Inner { identity, seen, .. } = &mut *inner;
+        let is_reply = expected.is_some();
+        seen.note(self.env.disk(), hello.node_id, identity.boot_id(), is_reply);
         Ok(hello.node_id)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A member's two addresses as the membership carries them: `<peer> <client>`.

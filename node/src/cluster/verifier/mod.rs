@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 use crate::cluster::members::Cluster;
 use crate::cluster::peers::{ASK_MAX, Source};
-use crate::config::VerifierSection;
+use crate::config::{ValuesSection, VerifierSection};
 use crate::data::store::{Damage, DamageKind, Repairer, StoreError};
 use crate::data::wal::EXIT_DISK;
 use crate::env::Env;
@@ -45,6 +45,8 @@ pub struct Verifier<E: Env> {
     pub repairer: Repairer<E::Disk>,
     /// How fast, how often, and whether anything is changed.
     pub config: VerifierSection,
+    /// Which outputs must be here.
+    pub values: ValuesSection,
 }
 
 /// Where a pass stands.

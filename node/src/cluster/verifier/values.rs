@@ -3,6 +3,7 @@
 use candor_ledger::fold::{Key, Prefix, Record, StateView as _, ViewError};
 
 use super::{Pass, Verifier};
+use crate::cluster::duties::retention;
 use crate::cluster::peers::ValueKey;
 use crate::data::store::StoreError;
 use crate::env::Env;
@@ -51,6 +52,7 @@ impl<E: Env> Verifier<E> {
         within: &Prefix,
         after: Option<&Key>,
     ) -> Result<(Vec<ValueKey>, Option<Key>), ViewError> {
+        let cutoff = retention::cutoff(&self.values, self.cluster.ledger.applying.borrow().time);
         let state = self.cluster.ledger.state.read();
         let (mut names, mut last) = (Vec::new(), None::<Key>);
         for _ in 0..RESULTS {
@@ -59,7 +61,7 @@ impl<E: Env> Verifier<E> {
             };
             match (&key, &record) {
                 (Key::Result { tenant, .. }, Record::Result(result)) => {
-                    for held in result.results() {
+                    for held in retention::kept(result, cutoff) {
                         if !state.is_erased(tenant, &held.output_hash)? {
                             names.push((tenant.clone(), held.output_hash));
                         }

@@ -101,6 +101,24 @@ impl<D: Disk> Repairer<D> {
         Self(shared)
     }
 
+    /// Marks every value for [`Repairer::remove_marked_value`]. Storing a value takes its mark off.
+    pub fn mark_values(&self) {
+        self.0.values.mark_all();
+    }
+
+    /// Takes the mark off a value that is needed.
+    pub fn unmark_value(&self, tenant: &str, hash: &[u8; 32]) {
+        self.0.values.unmark(tenant, hash);
+    }
+
+    /// Removes one marked value from the disk; `false` when none is left.
+    ///
+    /// # Errors
+    /// [`StoreError::Io`].
+    pub fn remove_marked_value(&self) -> Result<bool, StoreError> {
+        locked(&self.0.packs).remove_marked(&self.0.values, &self.0.dirty)
+    }
+
     /// Has the bytes of a value go that an entry erased; `false` when they are not there.
     ///
     /// # Errors

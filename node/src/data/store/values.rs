@@ -41,6 +41,9 @@ const HEADER_BYTES: usize = 4 + 4 + 32 + 8 + 4;
 /// Where frames may start: the sector, which is what a device writes whole or not at all.
 const FRAME_ALIGN: u64 = 512;
 
+/// The name of an erased value.
+const NO_NAME: [u8; 32] = [0; 32];
+
 /// What erased bytes become.
 const ZEROS: [u8; 4_096] = [0; 4_096];
 
@@ -79,6 +82,8 @@ pub(super) struct Values {
     tenants: RwLock<BTreeMap<String, Tenant>>,
     /// Erased since this process began: whoever looked for them before that may bring them now.
     erased: RwLock<BTreeSet<(String, [u8; 32])>>,
+    /// Values that are about to be removed, unless something turns out to need them.
+    marked: RwLock<BTreeSet<(String, [u8; 32])>>,
     recent: Recent,
 }
 
@@ -126,6 +131,7 @@ impl Values {
         let values = Self {
             tenants: RwLock::new(tenants),
             erased: RwLock::default(),
+            marked: RwLock::default(),
             recent: Recent::default(),
         };
         Ok((values, damages))
@@ -164,6 +170,8 @@ impl Values {
         match read {
             Ok(read) if read == value.len() && sha3_256(&value) == *hash => return Ok(Some(value)),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
+            // It was removed while it was read.
+            _ if self.place(tenant, hash) != Some(place) => return Ok(None),
             _ => {}
         }
         self.forget(tenant, hash, place);
@@ -214,6 +222,29 @@ impl Values {
     /// Takes out every place of a value, and lets none come again.
     fn take_erased(&self, tenant: &str, hash: &[u8; 32]) -> Vec<Place> {
         write_locked(&self.erased).insert((tenant.to_owned(), *hash));
+        self.take(tenant, hash)
+    }
+
+    /// Marks every value for removal.
+    pub(super) fn mark_all(&self) {
+        let tenants = read_locked(&self.tenants);
+        let names = tenants.iter().flat_map(|(name, tenant)| {
+            let hashes = tenant.index.keys().filter(|hash| **hash != NO_NAME);
+            hashes.map(|hash| (name.clone(), *hash))
+        });
+        *write_locked(&self.marked) = names.collect();
+    }
+
+    /// Takes the mark off a value that is needed.
+    pub(super) fn unmark(&self, tenant: &str, hash: &[u8; 32]) {
+        let mut marked = write_locked(&self.marked);
+        if !marked.is_empty() {
+            marked.remove(&(tenant.to_owned(), *hash));
+        }
+    }
+
+    /// Takes out every place of a value.
+    fn take(&self, tenant: &str, hash: &[u8; 32]) -> Vec<Place> {
         self.recent.forget(tenant, hash);
         let mut tenants = write_locked(&self.tenants);
         let Some(tenant) = tenants.get_mut(tenant) else {
@@ -277,6 +308,7 @@ impl<D: Disk> PackWriter<D> {
         tenant: &str,
         HashedValue { hash, value }: HashedValue<'_>,
     ) -> Result<bool, StoreError> {
+        values.unmark(tenant, &hash);
         if values.has(tenant, &hash) || values.is_erased(tenant, &hash) {
             return Ok(false);
         }
@@ -310,6 +342,22 @@ impl<D: Disk> PackWriter<D> {
         Ok(!places.is_empty())
     }
 
+    /// Removes one marked value as [`PackWriter::erase`] does, but it may be stored again. `false`
+    /// when none is left.
+    pub(super) fn remove_marked(
+        &mut self,
+        values: &Values,
+        dirty: &Dirty<D>,
+    ) -> Result<bool, StoreError> {
+        let Some((tenant, hash)) = write_locked(&values.marked).pop_first() else {
+            return Ok(false);
+        };
+        for place in values.take(&tenant, &hash) {
+            self.write_zeros(dirty, &tenant, place)?;
+        }
+        Ok(true)
+    }
+
     fn write_zeros(
         &mut self,
         dirty: &Dirty<D>,
@@ -317,7 +365,7 @@ impl<D: Disk> PackWriter<D> {
         place: Place,
     ) -> Result<(), StoreError> {
         let (path, file) = self.pack(dirty, tenant, place.pack)?;
-        let header = header(&[0; 32], place.len);
+        let header = header(&NO_NAME, place.len);
         let mut at = place.offset + bytes_of(&header);
         let end = at + place.len;
         while at < end {
@@ -327,6 +375,7 @@ impl<D: Disk> PackWriter<D> {
             at += bytes_of(zeros);
         }
         file.write_all_at(&header, place.offset)?;
+        file.release(end - place.len, place.len);
         dirty.file(&path, &file);
         Ok(())
     }

@@ -14,7 +14,10 @@ use candor_node::principal::Right;
 use common::{Installed, candor, said};
 
 #[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[path = "../common/mod.rs"]
 mod common;
+mod erased;
+mod replaced;
 
 const HOUR: Duration = Duration::from_hours(1);
 

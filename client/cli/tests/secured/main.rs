@@ -9,8 +9,11 @@ use std::time::{Duration, Instant};
 
 use common::{Ended, candor, free_ports, log, said};
 
+mod access;
 #[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[path = "../common/mod.rs"]
 mod common;
+mod peer_port;
 
 /// A hang becomes a failure.
 const BOUND: Duration = Duration::from_mins(1);
@@ -177,6 +180,11 @@ fn a_cluster_under_tls_serves_moves_a_member_and_turns_strangers_away() {
     cluster.configure(3, 4, 3);
     let refused = cluster.refused("config check node-3.toml");
     assert!(refused.contains("not for `127.0.0.4`"), "{refused}");
+    cluster.run("certs client 127.0.0.4");
+    let config = fs::read_to_string(cluster.config(3)).unwrap();
+    fs::write(cluster.config(3), config.replace("3/node.", "4/client.")).unwrap();
+    let refused = cluster.refused("config check node-3.toml");
+    assert!(refused.contains("no subject alternative name"), "{refused}");
     cluster.run("certs issue 127.0.0.4");
     cluster.configure(3, 4, 4);
     cluster.start(3);

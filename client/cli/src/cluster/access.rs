@@ -1,0 +1,51 @@
+//! `candor cluster revoke-token`.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use candor_client::operator::messages::RevokeTokenRequest;
+use clap::Args;
+use serde_json::json;
+
+use super::Cluster;
+use crate::output::{Lines, Output};
+use crate::session::text_of;
+
+#[derive(Args)]
+pub(super) struct RevokeArgs {
+    /// Every token and certificate name of this actor in the leader's token file.
+    #[arg(long, required_unless_present = "token")]
+    actor: Option<String>,
+    /// Only those of this tenant.
+    #[arg(long, requires = "actor")]
+    tenant: Option<String>,
+    /// The token in this file.
+    #[arg(long, value_name = "FILE", conflicts_with = "actor")]
+    token: Option<PathBuf>,
+}
+
+pub(super) async fn revoke(
+    cluster: &Cluster,
+    args: RevokeArgs,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let token = args.token.as_deref().map(text_of).transpose()?;
+    let request = RevokeTokenRequest {
+        token: token.unwrap_or_default().trim().to_owned(),
+        actor: args.actor.unwrap_or_default(),
+        tenant: args.tenant.unwrap_or_default(),
+    };
+    let done = cluster.leader().await?.revoke_token(request).await?;
+    let (ids, unconfirmed) = (&done.token_ids, &done.unconfirmed_nodes);
+    let fields = json!({ "token_ids": ids, "unconfirmed_nodes": unconfirmed });
+    output.print(fields, || {
+        let mut text = Lines::default();
+        text.push(format_args!("revoked for the whole cluster: {}", ids.join(", ")));
+        for node in unconfirmed {
+            text.push(format_args!(
+                "node {node} did not confirm: it accepts the token until it has caught up on this release"
+            ));
+        }
+        text.into_text()
+    })
+}

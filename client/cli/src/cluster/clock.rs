@@ -1,0 +1,35 @@
+//! `candor cluster accept-clock`.
+
+use std::process::ExitCode;
+
+use candor_ledger::shown::shown;
+use serde_json::json;
+
+use super::Cluster;
+use crate::output::{Lines, Output};
+
+/// Asks every member. It needs no leader, for a cluster with wrong clocks may have none.
+pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<ExitCode> {
+    let members = cluster.status().await?.members;
+    let (mut fields, mut text, mut code) = (Vec::new(), Lines::default(), ExitCode::SUCCESS);
+    for node in members.into_iter().filter_map(|member| member.node) {
+        let id = node.node_id;
+        let accepted = cluster.to(&node.client_address)?.accept_clock().await;
+        let accepted = accepted.map_err(|problem| problem.to_string());
+        match &accepted {
+            Ok(Some(ms)) => text.push(format_args!(
+                "node {id}: accepted a step of {:+} s",
+                ms / 1_000
+            )),
+            Ok(None) => text.push(format_args!("node {id}: no step")),
+            Err(problem) => {
+                code = ExitCode::FAILURE;
+                text.push(format_args!("node {id}: {}", shown(problem)));
+            }
+        }
+        let (step_ms, error) = (accepted.clone().ok().flatten(), accepted.err());
+        fields.push(json!({ "node_id": id, "step_ms": step_ms, "error": error }));
+    }
+    output.print(json!({ "nodes": fields }), || text.into_text())?;
+    Ok(code)
+}

@@ -1,0 +1,149 @@
+//! What was erased, revoked or has expired stays gone.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use candor_ledger::digest::sha3_256;
+use candor_local::{Cluster, PATIENCE, Setup};
+
+use super::{client_of, cluster, fields, files, holds, output, ready, refused, run, write};
+
+fn is_on_disk(folder: &Path, text: &str) -> bool {
+    let holds = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(text);
+    files(folder)
+        .iter()
+        .any(|file| holds(fs::read(file).unwrap()))
+}
+
+fn fingerprint(cluster: &Cluster, seed: u64) -> String {
+    let client = cluster.client("service-a").unwrap();
+    client.fingerprint(&fields(seed)).unwrap().to_string()
+}
+
+fn erase(cluster: &Cluster, seed: u64) {
+    let (root, subject) = (cluster.root(), fingerprint(cluster, seed));
+    let why = "--reason gdpr-17 --approver officer --config client.toml";
+    run(root, &format!("erase {subject} {why}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
+    let mut cluster = cluster().await;
+    write(&cluster.client("service-a").unwrap(), 0..3).await;
+    let root = cluster.root().to_owned();
+    run(&root, "backup create copy --config backup.toml");
+    erase(&cluster, 0);
+    let revoked = fingerprint(&cluster, 1);
+    run(
+        &root,
+        &format!("revoke {revoked} --reason wrong --config client.toml"),
+    );
+    run(
+        &root,
+        "cluster --config client.toml revoke-token --actor service-b",
+    );
+    run(&root, "backup create newer --config backup.toml");
+    run(&root, "export --out export --config client.toml");
+    cluster.settle().await.unwrap();
+    cluster.stop_all().await.unwrap();
+
+    let restore = "backup restore --from copy --trust policy --folder";
+    let blind = run(&root, &format!("{restore} blind"));
+    assert!(
+        blind.contains("come back") && blind.contains("rollback"),
+        "{blind}"
+    );
+    assert!(is_on_disk(&root.join("blind/values"), &output(0)));
+    for source in ["export", "newer"] {
+        let told = run(&root, &format!("{restore} by-{source} --later {source}"));
+        assert_eq!(
+            told.contains("no source shows"),
+            source == "export",
+            "{told}"
+        );
+        assert!(!is_on_disk(
+            &root.join(format!("by-{source}/values")),
+            &output(0)
+        ));
+    }
+    let no_source = refused(&root, &format!("{restore} unused --later logs"));
+    assert!(no_source.contains("is not a node's folder"), "{no_source}");
+
+    let node = cluster.make_node().unwrap();
+    run(&root, &format!("{restore} node-{node} --later node-2"));
+    run(
+        &root,
+        &format!("node recover --config node-{node}.toml --alone"),
+    );
+    cluster.start(node).await.unwrap();
+    ready(&root, node).await;
+    let client = client_of(&cluster, node);
+    for seed in [0, 1] {
+        let found: Option<String> = client.get_verified(&fields(seed)).await.unwrap();
+        assert_eq!(found, None, "{seed}");
+    }
+    holds(&client, 2..3).await;
+    let entries = root.join(format!("node-{node}/ledger/entries"));
+    for event in ["restore", "token_revoked"] {
+        assert!(
+            is_on_disk(&entries, &format!(r#""event":"{event}""#)),
+            "{event}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_was_cut_off_just_after_an_erasure_goes_on() {
+    let cluster = cluster().await;
+    let root = cluster.root();
+    write(&cluster.client("service-a").unwrap(), 0..3).await;
+    let create = "backup create copy --config backup.toml";
+    run(root, create);
+    let read = || {
+        let manifest = fs::read_to_string(root.join("copy/manifest")).unwrap();
+        serde_json::from_str::<serde_json::Value>(manifest.split_once('\n').unwrap().1).unwrap()
+    };
+    let before = read();
+    erase(&cluster, 0);
+    run(root, create);
+    // What a run leaves when it is cut off between writing its manifest and removing this one.
+    let mut left = read();
+    (left["values"], left["erased"]) = (before["values"].clone(), 0.into());
+    let body = format!("\n{left}\n");
+    let head = format!("candor-backup-1 {}", hex::encode(sha3_256(body.as_bytes())));
+    fs::write(root.join("copy/manifest.unfinished"), head + &body).unwrap();
+    run(root, create);
+    run(root, "backup verify copy --trust policy");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_output_is_removed_unless_another_result_shares_it() {
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).nodes(1);
+    let setup =
+        setup.sections("[values]\nremove_expired_after_s = 1\n[sealing]\nmax_silence_ms = 1000\n");
+    let cluster = setup.found().await.unwrap();
+    let client = cluster.client("service-a").unwrap();
+    write(&client, 1..2).await;
+    for (seed, same_as) in [(10, 1), (0, 0)] {
+        let (fields, output) = (fields(seed), output(same_as));
+        client
+            .set_attested(&fields, &output, Duration::from_secs(1))
+            .await
+            .unwrap();
+    }
+    let values = cluster.root().join("node-1/values");
+    assert!(is_on_disk(&values, &output(0)));
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    while is_on_disk(&values, &output(0)) {
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "{}",
+            cluster.log_text(1)
+        );
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    // Unlike an erased output, it can be stored again.
+    write(&client, 0..1).await;
+    holds(&client, 0..2).await;
+}

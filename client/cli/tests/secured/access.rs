@@ -1,0 +1,153 @@
+//! Client certificates, revocation, and the access trail.
+
+use std::fs;
+use std::time::{Duration, Instant, SystemTime};
+
+use candor_proto::tls::{Tls, TlsFiles};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::{BOUND, Cluster, founded};
+
+/// Writes `<name>.toml`: a client of one node, with these lines as its credential.
+fn configure_client(cluster: &Cluster, name: &str, node: usize, tenant: &str, credential: &str) {
+    let (host, port) = (cluster.host(node), cluster.port);
+    let text = format!(
+        "endpoints = [\"https://{host}:{port}\"]\ntenant = \"{tenant}\"\npolicy_file = \"policy\"\n\
+         ca_file = \"certs/ca.crt\"\n{credential}\n"
+    );
+    fs::write(cluster.folder().join(format!("{name}.toml")), text).unwrap();
+}
+
+fn restart_with(cluster: &mut Cluster, id: usize, from: &str, to: &str) {
+    cluster.nodes[id - 1] = None;
+    let config = fs::read_to_string(cluster.config(id)).unwrap();
+    fs::write(cluster.config(id), config.replace(from, to)).unwrap();
+    cluster.start(id);
+    cluster.until(&format!("health --config node-{id}.toml"), "ready\n");
+}
+
+#[test]
+fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
+    let mut cluster = founded(3);
+    cluster.run("keys token --file tokens --tenant _cluster --actor officer --rights read --out officer.token");
+    configure_client(
+        &cluster,
+        "officer",
+        1,
+        "_cluster",
+        "token_file = \"officer.token\"",
+    );
+    let trail = |cluster: &Cluster, wanted: &str| {
+        cluster.until(
+            "record find --kind cluster_event --config officer.toml --output json",
+            wanted,
+        );
+    };
+    trail(&cluster, "token_added");
+    cluster.run("export --config client.toml --out export");
+    trail(&cluster, "list_range");
+
+    cluster.run("cluster --config client.toml revoke-token --token service.token");
+    for node in 1..=3 {
+        configure_client(
+            &cluster,
+            "stolen",
+            node,
+            "acme",
+            "token_file = \"service.token\"",
+        );
+        cluster.until(
+            "checkpoint --config stolen.toml",
+            "was revoked for the whole cluster",
+        );
+    }
+    trail(&cluster, "token_revoked");
+    trail(&cluster, "get_checkpoint");
+    let logs = cluster.logs();
+    let is_denial = |line: &str| line.contains("denied") && line.contains("actor=\"service\"");
+    assert!(logs.lines().any(is_denial), "{logs}");
+    let mistyped = cluster.refused("cluster --config client.toml revoke-token --actor servise");
+    assert!(mistyped.contains("not in the token file"), "{mistyped}");
+
+    // A change made while the node is down, and on that node only.
+    fs::copy(
+        cluster.folder().join("tokens"),
+        cluster.folder().join("other"),
+    )
+    .unwrap();
+    cluster.run("keys revoke --file other --actor officer");
+    restart_with(&mut cluster, 3, "\"tokens\"", "\"other\"");
+    trail(&cluster, "token_removed");
+    cluster.until(
+        "cluster --config client.toml status",
+        "the token file of node 3",
+    );
+}
+
+#[test]
+fn with_a_client_ca_only_its_certificates_identify_clients() {
+    let mut cluster = founded(4);
+    cluster.run("certs client before");
+    cluster.run("certs client-ca");
+    cluster.run("certs client after");
+    for name in ["before", "after"] {
+        cluster.run(&format!(
+            "keys token --file tokens --tenant acme --actor {name} --rights read --certificate-name {name}"
+        ));
+        let files = format!(
+            "certificate_file = \"certs/{name}/client.crt\"\nkey_file = \"certs/{name}/client.key\""
+        );
+        configure_client(&cluster, name, 1, "acme", &files);
+    }
+    cluster.until(
+        "checkpoint --config before.toml",
+        "ledger.example.com/audit",
+    );
+    restart_with(
+        &mut cluster,
+        1,
+        "[tls]\n",
+        "[tls]\nclient_ca = \"certs/client-ca.crt\"\n",
+    );
+    cluster.run("checkpoint --config after.toml");
+    cluster.refused("checkpoint --config before.toml --timeout 1s");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_certificate_has_expired_is_not_ready() {
+    let cluster = founded(6);
+    let (host, at) = (cluster.host(1), |name: &str| cluster.folder().join(name));
+    let read = |name: &str| fs::read_to_string(at(name)).unwrap();
+    // A new connection would be refused, so this one is kept open.
+    let files = TlsFiles::new(at("certs/ca.crt"), None, None).unwrap();
+    let stream = TcpStream::connect((host.as_str(), cluster.port + 2))
+        .await
+        .unwrap();
+    let mut stream = Tls::client(files)
+        .unwrap()
+        .connect_http(&host, stream)
+        .await
+        .unwrap();
+
+    let key_of = |name: &str| rcgen::KeyPair::from_pem(&read(name)).unwrap();
+    let ca = rcgen::Issuer::from_ca_cert_pem(&read("certs/ca.crt"), key_of("certs/ca.key"));
+    let mut params = rcgen::CertificateParams::new([host.clone()]).unwrap();
+    params.not_after = (SystemTime::now() + Duration::from_secs(8)).into();
+    let signed = params.signed_by(&key_of(&format!("certs/{host}/node.key")), &ca.unwrap());
+    fs::write(at(&format!("certs/{host}/node.crt")), signed.unwrap().pem()).unwrap();
+
+    let (mut replies, deadline) = (String::new(), Instant::now() + BOUND);
+    while !replies.contains("certificate has expired") {
+        assert!(Instant::now() < deadline, "{replies}");
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        stream
+            .write_all(b"GET /readyz HTTP/1.1\r\nhost: a\r\n\r\n")
+            .await
+            .unwrap();
+        let mut bytes = Vec::with_capacity(4_096);
+        stream.read_buf(&mut bytes).await.unwrap();
+        replies += &String::from_utf8_lossy(&bytes);
+    }
+    assert!(replies.contains("503 Service Unavailable"), "{replies}");
+}

@@ -1,0 +1,209 @@
+//! Records this node's events in the ledger, through the leader.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use candor_ledger::canonical::Value;
+use candor_ledger::fold::RULES_V2;
+use candor_ledger::ids::RequestId;
+use candor_proto::audit_v1::Acknowledgement;
+use candor_proto::cluster_v1::{RevokeTokenRequest, RevokeTokenResponse};
+use candor_proto::record_v1::{BatchAddRequest, BatchAddResponse, RecordItem};
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::Api;
+use super::call::Call;
+use crate::api::cut::raised;
+use crate::api::principal::{Principal, Right};
+use crate::api::token_changes;
+use crate::api::tokens::token_id;
+use crate::cluster::events::{self, Event};
+use crate::env::Env;
+use crate::error::{ApiError, ErrorCode};
+
+const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+/// A retry keeps its request id this long, which is well within what the ledger remembers.
+const REQUEST_ID_LIFE: Duration = Duration::from_secs(30);
+
+impl<E: Env> Api<E> {
+    /// Records token changes and summaries of requests until the node stops. With `is_on` false,
+    /// the log lines are all that remains of them.
+    pub(crate) async fn keep_trail(&self, is_on: bool) {
+        tokio::select! {
+            () = self.record_trail(is_on) => {}
+            () = raised(self.readiness.stopping.clone()) => {}
+        }
+    }
+
+    async fn record_trail(&self, is_on: bool) {
+        let (env, node) = (&self.cluster.env, self.cluster.own.node);
+        let mut recorded = token_changes::recorded(env.disk(), &self.tokens.granted());
+        let mut digest = None;
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let mut due = self.trail.take_due(node, env.monotonic(), false);
+            // Under version 1 of the rules there are no records.
+            let has_records = self.ledger.applying.borrow().rules >= RULES_V2;
+            if !is_on || !has_records {
+                continue;
+            }
+            let now = Some(self.tokens.digest());
+            let is_changed = std::mem::replace(&mut digest, now) != now;
+            let granted = is_changed.then(|| self.tokens.granted());
+            let granted = granted.filter(|granted| *granted != recorded);
+            if let Some(granted) = &granted {
+                due.extend(token_changes::changes(node, &recorded, granted));
+            }
+            while let Some(event) = due.first() {
+                let pending = u64::try_from(due.len()).unwrap_or(u64::MAX);
+                self.cluster.metrics.trail_pending.set(pending);
+                self.record_with_retries(event).await;
+                due.remove(0);
+            }
+            self.cluster.metrics.trail_pending.set(0);
+            if let Some(granted) = granted {
+                token_changes::save(env.disk(), &granted);
+                recorded = granted;
+            }
+        }
+    }
+
+    /// Records the summaries that are not due yet, with one attempt. For a node that stops.
+    pub(crate) async fn flush_trail(&self, deadline: Instant) {
+        let (env, node) = (&self.cluster.env, self.cluster.own.node);
+        for event in self.trail.take_due(node, env.monotonic(), true) {
+            let id = events::request_id(env);
+            if let Err(problem) = self
+                .record_event(&self.own_actor(), &event, id, deadline)
+                .await
+            {
+                let event = Value::Object(event.record).to_text();
+                tracing::warn!(%problem, event, "an event was not recorded");
+            }
+        }
+    }
+
+    async fn record_with_retries(&self, event: &Event) {
+        let env = &self.cluster.env;
+        loop {
+            let (id, since) = (events::request_id(env), env.monotonic());
+            while env.monotonic() < since + REQUEST_ID_LIFE {
+                let deadline = env.monotonic() + RECORD_TIMEOUT;
+                match self
+                    .record_event(&self.own_actor(), event, id, deadline)
+                    .await
+                {
+                    Ok(()) => return,
+                    Err(problem) => tracing::debug!(%problem, "an event is not recorded yet"),
+                }
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        }
+    }
+
+    fn own_actor(&self) -> String {
+        format!("node-{}", self.cluster.own.node)
+    }
+
+    /// Records an event and waits until it is sealed.
+    async fn record_event(
+        &self,
+        actor: &str,
+        event: &Event,
+        id: RequestId,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        let (tenant, actor) = (events::TENANT.to_owned(), actor.to_owned());
+        let call = Call {
+            principal: Principal::forwarded(tenant, actor, vec![Right::Write]),
+            deadline,
+            forwarded: false,
+            known_writes: Vec::new(),
+        };
+        let request = BatchAddRequest {
+            items: vec![RecordItem {
+                request_id: id.to_string(),
+                subject: event.subject.to_string(),
+                kind: events::KIND.to_owned(),
+                schema: events::SCHEMA.to_owned(),
+                record: Value::Object(event.record.clone()).to_text(),
+                contents: Vec::new(),
+            }],
+            wait_for: Acknowledgement::Sealed.into(),
+            known_size: 0,
+        };
+        let failed = |problem: &str| ApiError::new(ErrorCode::OutcomeUnknown, problem);
+        let reply = match self.cluster.consensus.status().leader {
+            Some(leader) if leader != self.cluster.own.node.0 => {
+                let message = Bytes::from(request.encode_to_vec());
+                let reply = self.send_on(leader, &call, BATCH_ADD, message).await;
+                let (reply, _) = reply.map_err(|status| failed(status.message()))?;
+                BatchAddResponse::decode(reply).map_err(|problem| failed(&problem.to_string()))?
+            }
+            _ => self.batch_add(&call, request).await?,
+        };
+        match reply.results.into_iter().find_map(|result| result.error) {
+            Some(error) => Err(failed(&error.message)),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn revoke_token(
+        &self,
+        call: &Call,
+        m: RevokeTokenRequest,
+    ) -> Result<RevokeTokenResponse, ApiError> {
+        if self.log()?.rules < RULES_V2 {
+            let problem = "needs version 2 of the ledger's rules: run `candor cluster upgrade`";
+            return Err(ApiError::field("operation", problem));
+        }
+        let (node, granted) = (self.cluster.own.node, self.tokens.granted());
+        let token_ids = self.token_ids(&m)?;
+        for id in &token_ids {
+            if self.is_revoked(id)? {
+                continue;
+            }
+            let event = Event {
+                subject: events::revocation_of(id),
+                ..token_changes::event(events::TOKEN_REVOKED, node, id, granted.get(id))
+            };
+            let request_id = events::request_id(&self.cluster.env);
+            let actor = &call.principal.actor;
+            self.record_event(actor, &event, request_id, call.deadline)
+                .await?;
+        }
+        let confirmed = self.cluster.peers.reports().tokens_digests();
+        let members = self.cluster.addresses().into_keys();
+        let others = members.filter(|member| *member != node.0 && !confirmed.contains_key(member));
+        Ok(RevokeTokenResponse {
+            token_ids,
+            unconfirmed_nodes: others.collect(),
+        })
+    }
+
+    /// The ids that a request names. What the token file lacks is refused, because a mistyped
+    /// token must not look revoked.
+    fn token_ids(&self, m: &RevokeTokenRequest) -> Result<Vec<String>, ApiError> {
+        if m.token.is_empty() == m.actor.is_empty() {
+            return Err(ApiError::field("actor", "give either a token or an actor"));
+        }
+        let given = token_id(&m.token);
+        let named = self.tokens.granted().into_iter().filter(|(id, granted)| {
+            let is_tenant = m.tenant.is_empty() || granted.tenant == m.tenant;
+            *id == given || (granted.actor == m.actor && is_tenant)
+        });
+        let ids: Vec<String> = named.map(|(id, _)| id).collect();
+        if ids.is_empty() {
+            let field = if m.token.is_empty() { "actor" } else { "token" };
+            let node = self.cluster.own.node;
+            return Err(ApiError::field(
+                field,
+                format!("is not in the token file of node {node}"),
+            ));
+        }
+        Ok(ids)
+    }
+}

@@ -1,0 +1,60 @@
+//! Finds what has changed in the token file since the access trail last heard of it.
+//!
+//! The recorded state is kept in `tokens-recorded.json`, so that changes made while the node was
+//! down are found too.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::ids::NodeId;
+
+use super::tokens::Granted;
+use crate::cluster::events::Event;
+use crate::env::{Disk, MODE_SECRET};
+
+const PATH: &str = "tokens-recorded.json";
+
+/// What tokens grant, by id.
+pub(super) type Grants = BTreeMap<String, Granted>;
+
+/// The recorded state. At a node's first start that is the present one. A damaged file counts as
+/// empty, so that every token is recorded.
+pub(super) fn recorded(disk: &impl Disk, present: &Grants) -> Grants {
+    match disk.read(PATH) {
+        Ok(None) => {
+            save(disk, present);
+            present.clone()
+        }
+        Ok(Some(bytes)) => serde_json::from_slice(&bytes).unwrap_or_default(),
+        Err(_) => Grants::new(),
+    }
+}
+
+/// After a failure the next start records the same changes again.
+pub(super) fn save(disk: &impl Disk, grants: &Grants) {
+    let bytes = serde_json::to_vec(grants).map_err(std::io::Error::other);
+    if let Err(problem) = bytes.and_then(|bytes| disk.write_durable(PATH, &bytes, MODE_SECRET)) {
+        tracing::warn!(%problem, "`{PATH}` was not written");
+    }
+}
+
+/// One event for each token that was added, changed or removed.
+pub(super) fn changes(node: NodeId, before: &Grants, now: &Grants) -> Vec<Event> {
+    let removed = before.iter().filter(|(id, _)| !now.contains_key(*id));
+    let removed = removed.map(|(id, granted)| event("token_removed", node, id, Some(granted)));
+    let others = now.iter().filter_map(|(id, granted)| match before.get(id) {
+        None => Some(event("token_added", node, id, Some(granted))),
+        Some(old) if old != granted => Some(event("token_changed", node, id, Some(granted))),
+        Some(_) => None,
+    });
+    removed.chain(others).collect()
+}
+
+/// An event about one token.
+pub(super) fn event(name: &str, node: NodeId, id: &str, granted: Option<&Granted>) -> Event {
+    Event::new(name, node)
+        .with("token_id", Some(id))
+        .with("tenant", granted.map(|it| it.tenant.as_str()))
+        .with("actor", granted.map(|it| it.actor.as_str()))
+        .with("rights", granted.map(|it| it.rights.as_str()))
+        .with("until", granted.and_then(|it| it.until.as_deref()))
+}

@@ -1,0 +1,146 @@
+//! Removes expired outputs from the disk, by mark and sweep.
+//!
+//! Values are stored by hash, so one may belong to many results and records. It goes only when
+//! none of them needs it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use candor_ledger::entry::{Body, Entry};
+use candor_ledger::fold::{Held, Key, Prefix, Record, ResultRecord, Standing, StateView as _};
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+
+use crate::cluster::members::Cluster;
+use crate::config::ValuesSection;
+use crate::data::store::Repairer;
+use crate::env::Env;
+use crate::error::ApiError;
+
+/// A pass reads the whole ledger, so passes are rare.
+const PAUSE_MAX: Duration = Duration::from_hours(1);
+/// Bytes of entries that are read before other tasks get their turn.
+const PAGE_BYTES: u64 = 1 << 20;
+/// Entries, or records of the state, that are read at once.
+const PAGE_LEN: u64 = 1_024;
+
+/// Outputs that expired before this time are not kept; `None` if all are.
+pub fn cutoff(config: &ValuesSection, ledger_time: Micros) -> Option<Micros> {
+    let after_us = config.remove_expired_after_s.saturating_mul(1_000_000);
+    (after_us > 0).then(|| Micros(ledger_time.0.saturating_sub(after_us)))
+}
+
+/// The versions of a result whose outputs are kept.
+pub fn kept(result: &ResultRecord, cutoff: Option<Micros>) -> impl Iterator<Item = &Held> {
+    let is_gone = move |held: &Held| {
+        matches!(&result.standing, Standing::Expired(expired) if expired == held)
+            && cutoff.is_some_and(|cutoff| held.deadline < cutoff)
+    };
+    result.results().filter(move |held| !is_gone(held))
+}
+
+/// Removes what the configuration says.
+pub struct Retention<E: Env> {
+    /// The node.
+    pub cluster: Arc<Cluster<E>>,
+    /// Marks and removes values.
+    pub repairer: Repairer<E::Disk>,
+    /// How long expired outputs are kept.
+    pub config: ValuesSection,
+}
+
+impl<E: Env> Retention<E> {
+    /// Runs for ever if anything is to be removed. May be dropped at any await.
+    pub async fn run(self) {
+        let after = Duration::from_secs(self.config.remove_expired_after_s);
+        if after.is_zero() {
+            return;
+        }
+        loop {
+            match self.pass().await {
+                Ok(0) => {}
+                Ok(removed) => tracing::info!(removed, "expired outputs were removed"),
+                Err(problem) => tracing::error!(%problem, "expired outputs were not removed"),
+            }
+            tokio::time::sleep(after.min(PAUSE_MAX)).await;
+        }
+    }
+
+    async fn pass(&self) -> Result<u64, ApiError> {
+        self.repairer.mark_values();
+        // A command that is being applied has stored its values, and not yet its entries.
+        let mut applying = self.cluster.ledger.applying.clone();
+        let index = applying.borrow().index;
+        let Ok(now) = applying
+            .wait_for(|now| now.index > index)
+            .await
+            .map(|now| *now)
+        else {
+            return Ok(0);
+        };
+        let cutoff = cutoff(&self.config, now.time);
+        self.keep_recent_writes(now.size.0, cutoff).await?;
+        for within in [Prefix::all_results(), Prefix::contents()] {
+            let mut after = None;
+            while let Some(last) = self.keep_from_state(&within, after, cutoff)? {
+                after = Some(last);
+                tokio::task::yield_now().await;
+            }
+        }
+        let mut removed = 0;
+        while self.repairer.remove_marked_value()? {
+            removed += 1;
+            self.cluster.metrics.values_removed.inc();
+            tokio::task::yield_now().await;
+        }
+        Ok(removed)
+    }
+
+    /// The state forgets a version when the next is written, so earlier ones are found in the ledger.
+    async fn keep_recent_writes(&self, size: u64, cutoff: Option<Micros>) -> Result<(), ApiError> {
+        let is_write = memchr::memmem::Finder::new(br#""op":"cache.write""#);
+        let mut next = 0;
+        while next < size {
+            let page = Seq(next)..Seq(size.min(next + PAGE_LEN));
+            for line in self.cluster.ledger.reader.entries(page, PAGE_BYTES)? {
+                next += 1;
+                if is_write.find(&line).is_some()
+                    && let Ok(entry) = Entry::parse(&line)
+                    && let Body::Write(write) = &entry.body
+                    && Some(entry.time.plus_millis(write.ttl_ms)) >= cutoff
+                {
+                    self.repairer
+                        .unmark_value(&entry.tenant, &write.output_hash);
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Goes through one page of the state; returns its last key, or `None` at the end.
+    fn keep_from_state(
+        &self,
+        within: &Prefix,
+        mut after: Option<Key>,
+        cutoff: Option<Micros>,
+    ) -> Result<Option<Key>, ApiError> {
+        let state = self.cluster.ledger.state.read();
+        for _ in 0..PAGE_LEN {
+            let Some((key, record)) = state.next(within, after.as_ref())? else {
+                return Ok(None);
+            };
+            match (&key, &record) {
+                (Key::Result { tenant, .. }, Record::Result(result)) => {
+                    for held in kept(result, cutoff) {
+                        self.repairer.unmark_value(tenant, &held.output_hash);
+                    }
+                }
+                (Key::Content { tenant, digest }, _) => self.repairer.unmark_value(tenant, digest),
+                _ => {}
+            }
+            after = Some(key);
+        }
+        Ok(after)
+    }
+}

@@ -1,0 +1,70 @@
+//! What a node records about its own cluster. Events are ordinary records of a reserved tenant, so
+//! every release that knows records can store, prove and audit them.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::canonical::{Object, Value};
+use candor_ledger::entry::Subject;
+use candor_ledger::fold::{AddRecord, Operation};
+use candor_ledger::ids::{NodeId, RequestId};
+
+use crate::env::Env;
+
+/// The tenant of all events. Its tokens may only read.
+pub const TENANT: &str = "_cluster";
+/// The kind of their records.
+pub const KIND: &str = "cluster_event";
+/// Their schema, in `proto/records`.
+pub const SCHEMA: &str = "candor.cluster_event/1";
+/// The event that revokes a token on all nodes.
+pub const TOKEN_REVOKED: &str = "token_revoked";
+
+/// One event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    /// What it is filed under.
+    pub subject: Subject,
+    /// What it says.
+    pub record: Object,
+}
+
+impl Event {
+    /// An event that is filed under its name.
+    pub fn new(name: &str, node: NodeId) -> Self {
+        Self {
+            subject: Subject::Decision(name.to_owned()),
+            record: Object::from([("event", name.into()), ("node", Value::number(node.0))]),
+        }
+    }
+
+    /// Adds a field, if it has a value.
+    #[must_use]
+    pub fn with(mut self, field: &'static str, value: Option<impl Into<Value>>) -> Self {
+        self.record = self.record.with(field, value.map(Into::into));
+        self
+    }
+
+    /// The operation that records it.
+    pub fn into_operation(self) -> Operation {
+        Operation::AddRecord(Box::new(AddRecord {
+            subject: self.subject,
+            kind: KIND.to_owned(),
+            schema: SCHEMA.to_owned(),
+            record: self.record,
+            content: BTreeMap::new(),
+        }))
+    }
+}
+
+/// A token is revoked as soon as the reserved tenant has this subject.
+pub fn revocation_of(token_id: &str) -> Subject {
+    Subject::Decision(format!("revoked-{token_id}"))
+}
+
+/// A new id for a request that the node makes itself.
+pub fn request_id(env: &impl Env) -> RequestId {
+    let mut random = [0; 10];
+    env.fill_random(&mut random);
+    let id = uuid::Builder::from_unix_timestamp_millis(env.wall().as_millis(), &random);
+    RequestId::from_bytes(id.into_uuid().into_bytes()).expect("invariant: it is a UUIDv7")
+}

@@ -1,0 +1,179 @@
+//! `redo.json`: what a restored node must do before it serves.
+//!
+//! A backup does not know what was erased or revoked after it. The restore takes such entries from
+//! later sources, and the node requests each of them again.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use candor_ledger::canonical::Value;
+use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy};
+use candor_ledger::fold::{
+    AddRecord, Answer, EraseValue, Item, ModelSupersede, Operation, Outcome, RULES_V2, Request,
+    Revoke, Supersede,
+};
+use serde::{Deserialize, Serialize};
+
+use super::events::{self, Event};
+use super::members::Cluster;
+use crate::commit::outcome;
+use crate::env::{Disk, Env, MODE_PUBLIC};
+use crate::error::{ApiError, ErrorCode};
+
+const PATH: &str = "redo.json";
+/// Under this name the ledger has everything that a recovery does.
+pub(super) const ACTOR: &str = "recovery";
+
+/// What a restore leaves for the node's first start.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Redo {
+    /// How many entries the backup has.
+    pub backup_size: u64,
+    /// How many entries the longest later source has; `None` without such a source.
+    pub later_size: Option<u64>,
+    /// The entries to repeat, in ledger order.
+    pub entries: Vec<String>,
+}
+
+impl Redo {
+    /// Whether losing this entry would bring something back, or lift a protection.
+    pub fn repeats(entry: &Entry) -> bool {
+        operation_of(entry).is_some()
+    }
+
+    pub(super) fn store(&self, disk: &impl Disk) -> io::Result<()> {
+        disk.write_durable(PATH, &serde_json::to_vec(self)?, MODE_PUBLIC)
+    }
+
+    pub(crate) fn load(disk: &impl Disk) -> io::Result<Option<Self>> {
+        let damaged = |problem| io::Error::other(format!("`{PATH}` is damaged: {problem}"));
+        let bytes = disk.read(PATH)?;
+        let redo = bytes.map(|bytes| serde_json::from_slice(&bytes).map_err(damaged));
+        redo.transpose()
+    }
+
+    pub(super) fn remove(disk: &impl Disk) -> io::Result<()> {
+        disk.remove_file(PATH).and_then(|()| disk.sync_dir(""))
+    }
+
+    /// Repeats the entries and records the restore. After an error it can start over: the order
+    /// is kept, so the end state is the same.
+    pub(super) async fn apply<E: Env>(&self, cluster: &Cluster<E>) -> Result<(), ApiError> {
+        let rules = || cluster.ledger.applying.borrow().rules;
+        let mut refused = 0;
+        for line in &self.entries {
+            let entry = Entry::parse(line.as_bytes())
+                .map_err(|problem| ApiError::new(ErrorCode::StorageDamaged, problem.to_string()))?;
+            let Some(operation) = operation_of(&entry) else {
+                continue;
+            };
+            // The lost entries had newer rules than the backup.
+            if operation.rules() > rules() {
+                cluster.upgrade_rules(ACTOR).await?;
+            }
+            if !submit(cluster, &entry.tenant, operation).await? {
+                refused += 1;
+                let (seq, op) = (entry.seq.0, entry.op().as_str());
+                tracing::warn!(
+                    seq,
+                    op,
+                    "a later entry does not apply to the restored ledger"
+                );
+            }
+        }
+        if rules() < RULES_V2 {
+            tracing::warn!("the restore is not recorded: version 1 of the rules has no records");
+            return Ok(());
+        }
+        let taken = u64::try_from(self.entries.len()).unwrap_or(u64::MAX);
+        let event = Event::new("restore", cluster.own.node)
+            .with("backup_size", Some(Value::number(self.backup_size)))
+            .with("later_size", self.later_size.map(Value::number))
+            .with("repeated", Some(Value::number(taken - refused)))
+            .with("not_applicable", Some(Value::number(refused)));
+        let recorded = submit(cluster, events::TENANT, event.into_operation());
+        recorded.await.map(drop)
+    }
+}
+
+/// `false` if the rules refuse it, for example because its result was written after the backup.
+async fn submit<E: Env>(
+    cluster: &Cluster<E>,
+    tenant: &str,
+    operation: Operation,
+) -> Result<bool, ApiError> {
+    let request = Request {
+        tenant: tenant.to_owned(),
+        actor: ACTOR.to_owned(),
+        request_id: events::request_id(&cluster.env),
+        operation,
+    };
+    let applied = cluster.proposer.submit(Item::Client(request), None).await?;
+    if let Outcome::Malformed(_) = applied.outcome {
+        return Ok(false);
+    }
+    if outcome::entry_of(&applied.outcome).is_none() {
+        let problem = format!("the ledger answers `{}`", outcome::name(&applied.outcome));
+        return Err(ApiError::new(ErrorCode::Internal, problem));
+    }
+    let is_refused = |answer: &Answer| matches!(answer, Answer::Refused { .. });
+    Ok(!matches!(&applied.outcome, Outcome::Answered(it) if is_refused(&it.answer)))
+}
+
+/// The request that repeats an entry.
+fn operation_of(entry: &Entry) -> Option<Operation> {
+    let fingerprint = match entry.subject {
+        Subject::Fingerprint(fingerprint) => Some(fingerprint),
+        _ => None,
+    };
+    let revoke = |revocation: &Revocation| {
+        Some(Revoke {
+            fingerprint: fingerprint?,
+            output_hash: revocation.output_hash,
+            reason: revocation.reason.clone(),
+        })
+    };
+    Some(match &entry.body {
+        Body::Erase(erase) => Operation::Erase(Box::new(EraseValue {
+            subject: entry.subject.clone(),
+            digest: erase.digest,
+            reason: erase.reason.clone(),
+            approver: erase.approver.clone(),
+        })),
+        Body::Revoke(revocation) => Operation::Revoke(revoke(revocation)?),
+        Body::Reinstate(revocation) => Operation::Reinstate(revoke(revocation)?),
+        Body::Supersede(supersede) => {
+            let SupersedeBy::Client {
+                successor, reason, ..
+            } = &supersede.by
+            else {
+                return None;
+            };
+            Operation::Supersede(Supersede {
+                fingerprint: fingerprint?,
+                successor: *successor,
+                reason: reason.clone(),
+            })
+        }
+        Body::ModelSupersede(supersede) => Operation::ModelSupersede(Box::new(ModelSupersede {
+            from: supersede.from.clone(),
+            to: supersede.to.clone(),
+            reason: supersede.reason.clone(),
+        })),
+        Body::RecordAdd(add) if add.kind == "hold" || revokes_a_token(entry, add) => {
+            Operation::AddRecord(Box::new(AddRecord {
+                subject: entry.subject.clone(),
+                kind: add.kind.clone(),
+                schema: add.schema.clone(),
+                record: add.record.clone(),
+                content: BTreeMap::new(),
+            }))
+        }
+        _ => return None,
+    })
+}
+
+fn revokes_a_token(entry: &Entry, add: &RecordAdd) -> bool {
+    let event = add.record.get("event").and_then(Value::as_str);
+    entry.tenant == events::TENANT && event == Some(events::TOKEN_REVOKED)
+}
