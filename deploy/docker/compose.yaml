@@ -35,6 +35,7 @@ services:
       CANDOR_TLS_CERTIFICATE: /cluster/certs/node-1/node.crt
       CANDOR_TLS_KEY: /cluster/certs/node-1/node.key
       CANDOR_TLS_CA: /cluster/certs/node-1/ca.crt
+      CANDOR_TLS_CLIENT_CA: /cluster/certs/client-ca.crt
     ports: ["127.0.0.1:7401:7401"]
     volumes: ["node-1:/data", "cluster:/cluster:ro", "./node.toml:/etc/candor/node.toml:ro"]
   node-2:
@@ -46,6 +47,7 @@ services:
       CANDOR_TLS_CERTIFICATE: /cluster/certs/node-2/node.crt
       CANDOR_TLS_KEY: /cluster/certs/node-2/node.key
       CANDOR_TLS_CA: /cluster/certs/node-2/ca.crt
+      CANDOR_TLS_CLIENT_CA: /cluster/certs/client-ca.crt
     ports: ["127.0.0.1:7411:7401"]
     volumes: ["node-2:/data", "cluster:/cluster:ro", "./node.toml:/etc/candor/node.toml:ro"]
   node-3:
@@ -57,6 +59,7 @@ services:
       CANDOR_TLS_CERTIFICATE: /cluster/certs/node-3/node.crt
       CANDOR_TLS_KEY: /cluster/certs/node-3/node.key
       CANDOR_TLS_CA: /cluster/certs/node-3/ca.crt
+      CANDOR_TLS_CLIENT_CA: /cluster/certs/client-ca.crt
     ports: ["127.0.0.1:7421:7401"]
     volumes: ["node-3:/data", "cluster:/cluster:ro", "./node.toml:/etc/candor/node.toml:ro"]
 

@@ -114,6 +114,38 @@ groups:
           summary: Requests are refused with {{ $labels.code }}
           description: docs/errors.md says what the code means.
 
+      - alert: CandorClockStepped
+        expr: candor_clock_step_seconds > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} made a large step"
+          description: "Correct the clock, or accept it: docs/operating.md, Clocks."
+
+      - alert: CandorLedgerTimeAhead
+        expr: candor_ledger_time_ahead_seconds > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Ledger time is ahead of the clock of {{ $labels.instance }}"
+          description: "Check that clock first: docs/operating.md, Clocks."
+
+      - alert: CandorPeerRefused
+        expr: candor_peers_refused > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} and a member refuse each other"
+          description: "`candor cluster status` says why."
+
+      - alert: CandorTokenFilesDiffer
+        expr: candor_token_files_differ > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The token file of {{ $labels.instance }} differs from a member's"
+          description: "Give every node the same file. If nobody changed one, read the access trail: docs/access.md."
+
       - alert: CandorInternalError
         expr: increase(candor_errors_total{code="INTERNAL"}[1h]) > 0
         labels: {severity: warning}

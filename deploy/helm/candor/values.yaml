@@ -23,6 +23,8 @@ secrets:
   tokens: candor-tokens
   # tls.crt, tls.key and ca.crt, as cert-manager writes them.
   tls: candor-tls
+  # ca.crt: a separate CA for client certificates, from `candor certs client-ca`. Default: the nodes' CA.
+  clientCa: ""
 
 certificate:
   # Have cert-manager make the Secret `secrets.tls`.
@@ -47,6 +49,12 @@ resources:
 service:
   type: ClusterIP
   annotations: {}
+
+# Closes the peer port to all pods but the nodes.
+networkPolicy:
+  enabled: true
+  # Who may reach the client and HTTP ports, as the `from` of a NetworkPolicy. Empty: everybody.
+  clients: []
 
 # For the Prometheus operator: what to scrape, the alerts, and the dashboard for Grafana's sidecar.
 monitoring:

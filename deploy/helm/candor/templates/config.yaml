@@ -31,6 +31,9 @@ data:
     certificate = "/run/candor/tls/tls.crt"
     key = "/run/candor/tls/tls.key"
     ca = "/run/candor/tls/ca.crt"
+    {{- if $.Values.secrets.clientCa }}
+    client_ca = "/run/candor/client-ca/ca.crt"
+    {{- end }}
 
     [keys]
     tokens = "/run/candor/tokens/tokens"

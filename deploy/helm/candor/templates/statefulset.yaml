@@ -88,6 +88,9 @@ spec:
             - {name: tls, mountPath: /run/candor/tls, readOnly: true}
             - {name: tokens, mountPath: /run/candor/tokens, readOnly: true}
             - {name: log-key, mountPath: /run/candor/log-key, readOnly: true}
+            {{- if .Values.secrets.clientCa }}
+            - {name: client-ca, mountPath: /run/candor/client-ca, readOnly: true}
+            {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -106,6 +109,10 @@ spec:
           secret: {secretName: {{ .Values.secrets.tokens }}, defaultMode: 0400}
         - name: log-key
           secret: {secretName: {{ .Values.secrets.logKey }}, defaultMode: 0400}
+        {{- with .Values.secrets.clientCa }}
+        - name: client-ca
+          secret: {secretName: {{ . }}, defaultMode: 0400}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
