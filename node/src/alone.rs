@@ -13,7 +13,7 @@ use crate::cluster::keys::{Keys, KeysError};
 use crate::cluster::peers::address_text;
 use crate::cluster::restore::NotBegun;
 use crate::commit::consensus::{LogPos, Peer, end_log_alone, last_on_disk};
-use crate::config::Config;
+use crate::config::{Config, KeysInMemory};
 use crate::data::fold::Fold;
 use crate::data::state::{self, StateError};
 use crate::data::store::{Ledger, StoreError};
@@ -72,6 +72,7 @@ pub struct Survivor<E: Env> {
     env: E,
     node: NodeId,
     peer: Peer,
+    keys: Option<KeysInMemory>,
     log: LogState,
     size: TreeSize,
     applied: Option<LogPos>,
@@ -103,6 +104,7 @@ impl<E: Env> Survivor<E> {
             peer: Peer {
                 address: address_text(&peer, &client),
             },
+            keys: config.keys.in_memory.clone(),
             log,
             size: opened.marker.size,
             applied: opened.marker.last_applied,
@@ -148,7 +150,7 @@ impl<E: Env> Survivor<E> {
         }
         // A folder of a backup has neither yet. A member's own key is the one that the ledger names.
         Identity::start(&self.env, self.node.0)?;
-        let keys = Keys::load(&self.env, self.node)?;
+        let keys = Keys::load_with(&self.env, self.node, self.keys.as_ref())?;
         let held = keys.log.as_ref().map(|keys| keys.key_set().id());
         if held != Some(self.log.keyset.id) {
             return Err(AloneError::NoLogKeys);

@@ -1,6 +1,7 @@
 //! The node's configuration: one TOML file, unknown keys refused, every key in the example.
 
 mod given;
+mod keys;
 mod network;
 
 use std::net::SocketAddr;
@@ -8,6 +9,7 @@ use std::net::SocketAddr;
 use serde::Deserialize;
 use tracing_subscriber::filter::LevelFilter;
 
+pub use keys::{KeysInMemory, KeysSection};
 pub use network::{AdvertiseSection, ListenSection, PeersSection, TlsSection};
 
 /// The commented example that `candor config example` prints; a test reads it back.
@@ -65,18 +67,6 @@ pub struct NodeSection {
     pub id: u64,
     /// The node's folder; relative paths count from the configuration file's folder.
     pub folder: String,
-}
-
-/// `[keys]`
-#[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct KeysSection {
-    /// Bearer tokens, hashed; see `candor keys token`.
-    pub tokens: String,
-    /// The log's secret keys, for a node whose folder has none yet.
-    pub log: Option<String>,
-    /// The passphrase of `log`, if that file is encrypted.
-    pub passphrase_file: Option<String>,
 }
 
 /// `[access]`
@@ -639,7 +629,7 @@ mod tests {
             .collect();
         assert_eq!(
             keys.len(),
-            35,
+            36,
             "a key was added without its line in the example: {keys:?}"
         );
     }

@@ -237,7 +237,7 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<Contents<E>, NodeEr
         return Err(NodeError::NotBegun(restored));
     }
     Identity::check(env, config.node.id)?;
-    let keys = Keys::load(env, NodeId(config.node.id))?;
+    let keys = Keys::load_with(env, NodeId(config.node.id), config.keys.in_memory.as_ref())?;
 
     let opened = Ledger::open(env.disk().clone())?;
     let (opened, received) = snapshot::install::grow(env.disk(), opened)?;

@@ -3,8 +3,10 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use candor_ledger::signature::SigningKeys;
 use candor_proto::tls::{Tls, TlsFiles};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -12,11 +14,11 @@ use tracing_subscriber::{EnvFilter, reload};
 
 use crate::alone::{AloneError, Survivor};
 use crate::api::tokens::{Tokens, TokensError};
-use crate::cluster::keys;
-use crate::config::{Config, ConfigError, LogFormat};
+use crate::cluster::keys::{self, KeysError, encrypted};
+use crate::config::{Config, ConfigError, KeysInMemory, KeysSection, LogFormat};
 use crate::env::ask::{ask, from_here};
 use crate::env::process::{
-    at_each_change, at_each_hangup, secret_text_of, stopped, text_of, variable,
+    at_each_change, at_each_hangup, secret_bytes_of, secret_text_of, stopped, text_of, variable,
 };
 use crate::env::real::RealEnv;
 use crate::node::NodeError;
@@ -100,7 +102,7 @@ pub struct Settings {
     pub tokens: Tokens,
     /// Its folder, from the configuration file's.
     pub folder: PathBuf,
-    /// What `keys.log` names.
+    /// What `keys.log` names, if it is to be copied into the folder.
     log_keys: Option<String>,
     filter: EnvFilter,
     tokens_file: PathBuf,
@@ -113,21 +115,31 @@ impl Settings {
     /// # Errors
     /// [`ProcessError`] for whatever would keep the node from starting with them.
     pub fn read(config_file: &Path) -> Result<Self, ProcessError> {
-        let config = read_config(config_file)?;
+        let mut config = read_config(config_file)?;
         let beside = config_file.parent().unwrap_or(Path::new("."));
+        let log_keys = read_log_keys(&mut config.keys, beside)?;
+        Ok(Self {
+            log_keys,
+            ..Self::without_log_keys(config, beside)?
+        })
+    }
+
+    /// What a running node reads again. The passphrase may be gone by then.
+    fn read_again(config_file: &Path) -> Result<Self, ProcessError> {
+        let beside = config_file.parent().unwrap_or(Path::new("."));
+        Self::without_log_keys(read_config(config_file)?, beside)
+    }
+
+    fn without_log_keys(config: Config, beside: &Path) -> Result<Self, ProcessError> {
         let tokens_file = beside.join(&config.keys.tokens);
         let tokens =
             Tokens::parse(&read(&tokens_file)?).map_err(|source| ProcessError::Tokens {
                 path: tokens_file.clone(),
                 source,
             })?;
-        let log_keys = config.keys.log.as_deref().map(|file| {
-            let path = beside.join(file);
-            secret_text_of(&path).map_err(|source| ProcessError::Unreadable { path, source })
-        });
         Ok(Self {
             folder: beside.join(&config.node.folder),
-            log_keys: log_keys.transpose()?,
+            log_keys: None,
             filter: EnvFilter::try_new(&config.log.filter)?,
             config,
             tokens,
@@ -177,7 +189,7 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
         }
     });
     let held = tokens.clone();
-    let read_again = at_each_hangup(move || match Settings::read(config_file) {
+    let read_again = at_each_hangup(move || match Settings::read_again(config_file) {
         Ok(newer) => {
             held.replace(&newer.tokens);
             set_filter(newer.filter);
@@ -251,6 +263,41 @@ pub async fn ask_ready(config_file: &Path) -> Result<Option<String>, ProcessErro
         Ok((false, reasons)) => Ok(Some(reasons)),
         Err(source) => Err(ProcessError::Silent { address, source }),
     }
+}
+
+/// Returns the text to copy into the node's folder, or puts the keys into `keys.in_memory`.
+fn read_log_keys(keys: &mut KeysSection, beside: &Path) -> Result<Option<String>, ProcessError> {
+    let Some(path) = keys.log.as_deref().map(|file| beside.join(file)) else {
+        return Ok(None);
+    };
+    let unreadable = |path: &Path| {
+        let path = path.to_owned();
+        move |source| ProcessError::Unreadable { path, source }
+    };
+    let bytes = secret_bytes_of(&path).map_err(unreadable(&path))?;
+    let text = match (encrypted::is_encrypted(&bytes), &keys.passphrase_file) {
+        (false, None) => secret_text_of(&path),
+        (false, Some(_)) => Err(io::Error::other(
+            "it is not encrypted, though `keys.passphrase_file` is set",
+        )),
+        (true, None) => Err(io::Error::other(
+            "it is encrypted: set `keys.passphrase_file`",
+        )),
+        (true, Some(file)) => {
+            let file = beside.join(file);
+            let text = secret_text_of(&file).map_err(unreadable(&file))?;
+            let passphrase = encrypted::passphrase_in(&text).map_err(unreadable(&file))?;
+            encrypted::decrypt(&bytes, passphrase)
+        }
+    };
+    let text = text.map_err(unreadable(&path))?;
+    if keys.copy && keys.passphrase_file.is_none() {
+        return Ok(Some(text));
+    }
+    let parsed = SigningKeys::parse_secret_text(&text);
+    let parsed = parsed.map_err(|problem| NodeError::from(KeysError::Given { problem }))?;
+    keys.in_memory = Some(KeysInMemory(Arc::new(parsed)));
+    Ok(None)
 }
 
 fn read_config(file: &Path) -> Result<Config, ProcessError> {

@@ -44,6 +44,20 @@ pub(crate) enum Command {
         #[arg(long)]
         out: PathBuf,
     },
+    /// Write a copy of the log's key file that is encrypted with a passphrase, in the format of `age`.
+    ///
+    /// Nodes read it with `keys.log` and `keys.passphrase_file`.
+    #[cfg(feature = "server")]
+    Encrypt {
+        /// The log's key file, mode 0600.
+        file: PathBuf,
+        /// Its first line is the passphrase; mode 0600.
+        #[arg(long, value_name = "FILE")]
+        passphrase_file: PathBuf,
+        /// Where to write the copy; must not exist.
+        #[arg(long)]
+        out: PathBuf,
+    },
     /// Copy the log's key file into a node's folder, mode 0600. Do this on every node.
     #[cfg(feature = "server")]
     Install {
@@ -89,6 +103,12 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
             let origin = install(&log_key, &folder)?;
             eprintln!("installed the keys of `{origin}`");
         }
+        #[cfg(feature = "server")]
+        Command::Encrypt {
+            file,
+            passphrase_file,
+            out,
+        } => nodes::encrypt(&file, &passphrase_file, &out)?,
         Command::ExportPublic { file } => export_public(&file)?,
         #[cfg(feature = "server")]
         Command::Revoke(args) => tokens::revoke(&args)?,

@@ -3,6 +3,8 @@
 //! Neither leaves this module but as an object that signs (INV-8): no type here is printed,
 //! compared or serialised.
 
+pub mod encrypted;
+
 use std::sync::Arc;
 
 use candor_ledger::ids::NodeId;
@@ -10,6 +12,7 @@ use candor_ledger::signature::{CosignerKey, KeyFileError, KeySetError, SigningKe
 use candor_ledger::text::{self, TextError};
 
 use super::copies;
+use crate::config::KeysInMemory;
 use crate::env::{Disk, Env, MODE_SECRET};
 
 /// Where the log's keys lie: put there by [`install`], or by `candor keys install`.
@@ -111,7 +114,26 @@ impl Keys {
     /// # Errors
     /// [`KeysError`]; a node must not start with keys it cannot trust to be secret.
     pub fn load<E: Env>(env: &E, node: NodeId) -> Result<Self, KeysError> {
-        let Some(log) = log_keys(env)? else {
+        Self::load_with(env, node, None)
+    }
+
+    /// As [`Keys::load`]. With `in_memory`, the log's keys are those and the folder needs none.
+    ///
+    /// # Errors
+    /// [`KeysError`]
+    pub fn load_with<E: Env>(
+        env: &E,
+        node: NodeId,
+        in_memory: Option<&KeysInMemory>,
+    ) -> Result<Self, KeysError> {
+        let log = match in_memory {
+            Some(KeysInMemory(keys)) => {
+                prepare_without_copy(env)?;
+                Some(Arc::clone(keys))
+            }
+            None => log_keys(env)?.map(Arc::new),
+        };
+        let Some(log) = log else {
             return Ok(Self::default());
         };
         let origin = log.key_set().origin().to_owned();
@@ -122,7 +144,7 @@ impl Keys {
             return Err(KeysError::Foreign { found, expected });
         }
         Ok(Self {
-            log: Some(Arc::new(log)),
+            log: Some(log),
             cosigner: Some(Arc::new(cosigner)),
         })
     }
@@ -155,6 +177,18 @@ pub fn install<E: Env>(env: &E, text: &str) -> Result<(), KeysError> {
     }
     let [given, held] = [given, held].map(|keys| keys.key_set().origin().to_owned());
     Err(KeysError::OtherLog { given, held })
+}
+
+/// Makes the directory for the node's own key, and points out a plain copy of the log's keys.
+fn prepare_without_copy<E: Env>(env: &E) -> Result<(), KeysError> {
+    if matches!(log_keys(env), Ok(Some(_))) {
+        tracing::warn!(
+            "`{LOG_KEY_PATH}` in the node's folder is not encrypted and not used: delete it"
+        );
+    }
+    let (disk, path) = (env.disk(), COSIGNER_KEY_PATH);
+    let made = disk.create_dir_all("keys").and_then(|()| disk.sync_dir(""));
+    made.map_err(|source| KeysError::Disk { path, source })
 }
 
 fn log_keys<E: Env>(env: &E) -> Result<Option<SigningKeys>, KeysError> {

@@ -28,6 +28,11 @@ pub(crate) fn text_of(path: &Path) -> io::Result<String> {
 /// What root hands to a service may be read by the service's group: so are the credentials of systemd
 /// and the Secrets of Kubernetes.
 pub(crate) fn secret_text_of(path: &Path) -> io::Result<String> {
+    candor_ledger::text::read(&secret_bytes_of(path)?).map_err(io::Error::other)
+}
+
+/// As [`secret_text_of`], of a file that need not be text.
+pub(crate) fn secret_bytes_of(path: &Path) -> io::Result<Vec<u8>> {
     let found = fs::metadata(path)?;
     let forbidden = if found.uid() == 0 { 0o037 } else { 0o077 };
     if found.mode() & forbidden != 0 {
@@ -35,7 +40,7 @@ pub(crate) fn secret_text_of(path: &Path) -> io::Result<String> {
         let problem = format!("others may read it: its mode is {mode:o}, and must be 600");
         return Err(io::Error::other(problem));
     }
-    text_of(path)
+    fs::read(path)
 }
 
 /// An environment variable that holds text.

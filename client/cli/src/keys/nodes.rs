@@ -1,17 +1,24 @@
-//! The log's keys in a node's folder.
+//! The log's keys as nodes take them.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use candor_ledger::signature::SigningKeys;
+use candor_node::cluster::keys::encrypted;
 use candor_node::keys::LOG_KEY_PATH;
 
 use super::{read_secret, write_secret};
 
 /// Copies the log's key file into a node's folder; returns the log's name.
 pub(crate) fn install(log_key: &Path, folder: &Path) -> anyhow::Result<String> {
+    let is_encrypted = fs::read(log_key).is_ok_and(|bytes| encrypted::is_encrypted(&bytes));
+    ensure!(
+        !is_encrypted,
+        "`{}` is encrypted: name it as `keys.log` in the node's configuration instead",
+        log_key.display()
+    );
     let text = read_secret(log_key)?;
     let keys = SigningKeys::parse_secret_text(&text)
         .with_context(|| format!("`{}`", log_key.display()))?;
@@ -22,4 +29,19 @@ pub(crate) fn install(log_key: &Path, folder: &Path) -> anyhow::Result<String> {
     }
     write_secret(&target, &text)?;
     Ok(keys.key_set().origin().to_owned())
+}
+
+/// Writes an encrypted copy of the log's key file.
+pub(super) fn encrypt(file: &Path, passphrase_file: &Path, out: &Path) -> anyhow::Result<()> {
+    let (text, passphrase) = (read_secret(file)?, read_secret(passphrase_file)?);
+    SigningKeys::parse_secret_text(&text).with_context(|| format!("`{}`", file.display()))?;
+    let passphrase = encrypted::passphrase_in(&passphrase)
+        .with_context(|| format!("`{}`", passphrase_file.display()))?;
+    write_secret(out, &encrypted::encrypt(&text, passphrase)?)?;
+    eprintln!(
+        "wrote {}; `{}` is still not encrypted",
+        out.display(),
+        file.display()
+    );
+    Ok(())
 }

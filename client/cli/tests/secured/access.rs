@@ -1,6 +1,7 @@
-//! Client certificates, revocation, and the access trail.
+//! Client certificates, revocation, the access trail, and encrypted keys.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant, SystemTime};
 
 use candor_proto::tls::{Tls, TlsFiles};
@@ -150,4 +151,31 @@ async fn a_node_whose_certificate_has_expired_is_not_ready() {
         replies += &String::from_utf8_lossy(&bytes);
     }
     assert!(replies.contains("503 Service Unavailable"), "{replies}");
+}
+
+#[test]
+fn a_node_signs_with_encrypted_keys_and_leaves_no_plain_copy() {
+    let mut cluster = founded(5);
+    for (name, text) in [("passphrase", "correct horse\r\n"), ("wrong", "horse\n")] {
+        let path = cluster.folder().join(name);
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+    }
+    cluster.run("keys encrypt log.key --passphrase-file passphrase --out log.age");
+    let plain = cluster.folder().join("node-1/keys/log.key");
+    fs::remove_file(&plain).unwrap();
+    let keys = "[keys]\nlog = \"log.age\"\npassphrase_file = \"passphrase\"\n";
+    restart_with(&mut cluster, 1, "[keys]\n", keys);
+    cluster.until("cluster --config client.toml transfer 1", "node 1 leads");
+    cluster.run("record add loan-1 --say model=m --say prediction=no --config client.toml");
+    assert!(!plain.exists());
+
+    let config = fs::read_to_string(cluster.config(1)).unwrap();
+    fs::write(
+        cluster.config(1),
+        config.replace("\"passphrase\"", "\"wrong\""),
+    )
+    .unwrap();
+    let refused = cluster.refused("config check node-1.toml");
+    assert!(refused.contains("the passphrase is wrong"), "{refused}");
 }
