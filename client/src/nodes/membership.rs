@@ -45,10 +45,10 @@ pub(crate) async fn fetch(line: &Line, mut from: u64) -> Option<Vec<Receipt>> {
 
 /// The receipts that this client has seen.
 #[derive(Default)]
-pub(crate) struct Changes(Mutex<Known>);
+pub(crate) struct Changes(Mutex<Cached>);
 
 #[derive(Default)]
-struct Known {
+struct Cached {
     receipts: Vec<Receipt>,
     /// When a node was last asked, and who had signed the checkpoint then.
     asked: Option<(Instant, Vec<NodeId>)>,
@@ -99,7 +99,7 @@ impl Changes {
         covered.cloned().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, Cached> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -115,7 +115,7 @@ impl<E: Env> Api<E> {
             checkpoints_applied: applying.checkpoints,
             uptime_s: self.started.elapsed().as_secs(),
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
-            trouble: self.status_trouble(),
+            trouble: self.status_alarms(),
             damages: self.damages(),
             catch_up: self.catch_up(),
             rules: applying.rules,

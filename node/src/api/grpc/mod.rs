@@ -12,13 +12,13 @@ pub mod call;
 mod cluster;
 mod convert;
 mod events;
+mod health;
 mod lag;
 mod pages;
 mod past;
 mod proofs;
 mod records;
 mod submission;
-mod trouble;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -41,9 +41,9 @@ pub use crate::error as status;
 
 pub(crate) use self::admission::NewSubjects;
 use self::call::Call;
+pub(crate) use self::health::TokenFiles;
 use self::proofs::Anchor;
 use self::submission::Submitted;
-pub(crate) use self::trouble::TokenFiles;
 use crate::api::access::rights_for;
 use crate::api::principal::{Principal, Quota, Right};
 use crate::api::rates::Rates;

@@ -18,10 +18,10 @@ const ANY_PEER: u64 = 0;
 
 /// The boot ids that peers may remember, by node number.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-pub struct SeenBoots(BTreeMap<u64, Seen>);
+pub struct SeenBoots(BTreeMap<u64, PeerBootIds>);
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-struct Seen {
+struct PeerBootIds {
     /// The peer answered a handshake that carried this id.
     confirmed: Option<String>,
     /// This id was in a reply to the peer, which may not have arrived.
@@ -36,7 +36,7 @@ impl SeenBoots {
 
     /// Without a file, peers most likely remember the last start.
     pub(super) fn assume(last: Option<&String>) -> Self {
-        let seen = Seen {
+        let seen = PeerBootIds {
             confirmed: last.cloned(),
             sent: None,
         };

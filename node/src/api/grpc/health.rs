@@ -83,7 +83,7 @@ impl<E: Env> Api<E> {
         } else if matches!(self.cluster.env.disk().stat(alone::FILE), Ok(Some(_))) {
             trouble.push("no checkpoint yet since this node went on alone".to_owned());
         }
-        trouble.extend(self.clock_trouble());
+        trouble.extend(self.clock_alarms());
         if self.certificate_life().is_some_and(|(_, left)| left < 0) {
             trouble.push("this node's certificate has expired".to_owned());
         }
@@ -115,14 +115,14 @@ impl<E: Env> Api<E> {
     }
 
     /// Not ready, or ready and yet something an operator must see to.
-    pub(super) fn status_trouble(&self) -> Vec<String> {
+    pub(super) fn status_alarms(&self) -> Vec<String> {
         let mut trouble = self.trouble();
         let clock = self.readiness.clock.borrow().clone();
         let is_member = !self.cluster.own.introductions.is_removed();
         if is_member && !clock.lacks_majority && !clock.silent.is_empty() {
             trouble.push(self.absence_of(&clock.silent));
         }
-        trouble.extend(self.certificate_trouble());
+        trouble.extend(self.certificate_alarm());
         let differing = self.token_files.differing();
         trouble.extend(differing.iter().map(|node| {
             format!("the token file of node {node} grants something else than this node's")
@@ -146,7 +146,7 @@ impl<E: Env> Api<E> {
         trouble
     }
 
-    fn certificate_trouble(&self) -> Option<String> {
+    fn certificate_alarm(&self) -> Option<String> {
         let tls = self.cluster.own.tls.as_ref()?;
         if let Some(problem) = tls.problem() {
             return Some(format!(
@@ -170,7 +170,7 @@ impl<E: Env> Api<E> {
         ))
     }
 
-    fn clock_trouble(&self) -> Vec<String> {
+    fn clock_alarms(&self) -> Vec<String> {
         let mut trouble = Vec::new();
         let clock = self.readiness.clock.borrow().clone();
         let is_member = !self.cluster.own.introductions.is_removed();
