@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::fold::{Held, Key, Prefix, Record, ResultRecord, Standing, StateView as _};
+use candor_ledger::fold::{Key, Prefix, StateView as _};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
@@ -28,15 +28,6 @@ const PAGE_LEN: u64 = 1_024;
 pub fn cutoff(config: &ValuesSection, ledger_time: Micros) -> Option<Micros> {
     let after_us = config.remove_expired_after_s.saturating_mul(1_000_000);
     (after_us > 0).then(|| Micros(ledger_time.0.saturating_sub(after_us)))
-}
-
-/// The versions of a result whose outputs are kept.
-pub fn kept(result: &ResultRecord, cutoff: Option<Micros>) -> impl Iterator<Item = &Held> {
-    let is_gone = move |held: &Held| {
-        matches!(&result.standing, Standing::Expired(expired) if expired == held)
-            && cutoff.is_some_and(|cutoff| held.deadline < cutoff)
-    };
-    result.results().filter(move |held| !is_gone(held))
 }
 
 /// Removes what the configuration says.
@@ -80,12 +71,10 @@ impl<E: Env> Retention<E> {
         };
         let cutoff = cutoff(&self.config, now.time);
         self.keep_recent_writes(now.size.0, cutoff).await?;
-        for within in [Prefix::all_results(), Prefix::contents()] {
-            let mut after = None;
-            while let Some(last) = self.keep_from_state(&within, after, cutoff)? {
-                after = Some(last);
-                tokio::task::yield_now().await;
-            }
+        let mut after = None;
+        while let Some(last) = self.keep_contents(after)? {
+            after = Some(last);
+            tokio::task::yield_now().await;
         }
         let mut removed = 0;
         while self.repairer.remove_marked_value()? {
@@ -96,7 +85,7 @@ impl<E: Env> Retention<E> {
         Ok(removed)
     }
 
-    /// The state forgets a version when the next is written, so earlier ones are found in the ledger.
+    /// The state forgets a version when the next is written, so writes are found in the ledger.
     async fn keep_recent_writes(&self, size: u64, cutoff: Option<Micros>) -> Result<(), ApiError> {
         let is_write = memchr::memmem::Finder::new(br#""op":"cache.write""#);
         let mut next = 0;
@@ -118,26 +107,15 @@ impl<E: Env> Retention<E> {
         Ok(())
     }
 
-    /// Goes through one page of the state; returns its last key, or `None` at the end.
-    fn keep_from_state(
-        &self,
-        within: &Prefix,
-        mut after: Option<Key>,
-        cutoff: Option<Micros>,
-    ) -> Result<Option<Key>, ApiError> {
+    /// Goes through one page of the contents of records; returns its last key, or `None` at the end.
+    fn keep_contents(&self, mut after: Option<Key>) -> Result<Option<Key>, ApiError> {
         let state = self.cluster.ledger.state.read();
         for _ in 0..PAGE_LEN {
-            let Some((key, record)) = state.next(within, after.as_ref())? else {
+            let Some((key, _)) = state.next(&Prefix::contents(), after.as_ref())? else {
                 return Ok(None);
             };
-            match (&key, &record) {
-                (Key::Result { tenant, .. }, Record::Result(result)) => {
-                    for held in kept(result, cutoff) {
-                        self.repairer.unmark_value(tenant, &held.output_hash);
-                    }
-                }
-                (Key::Content { tenant, digest }, _) => self.repairer.unmark_value(tenant, digest),
-                _ => {}
+            if let Key::Content { tenant, digest } = &key {
+                self.repairer.unmark_value(tenant, digest);
             }
             after = Some(key);
         }

@@ -61,7 +61,7 @@ impl<E: Env> Verifier<E> {
             };
             match (&key, &record) {
                 (Key::Result { tenant, .. }, Record::Result(result)) => {
-                    for held in retention::kept(result, cutoff) {
+                    for held in result.results().filter(|it| Some(it.deadline) >= cutoff) {
                         if !state.is_erased(tenant, &held.output_hash)? {
                             names.push((tenant.clone(), held.output_hash));
                         }
