@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use candor_proto::cluster_v1::AcceptClockRequest;
 
-use crate::nodes::{TestNode, founded, refusal, set_request, timed};
+use crate::nodes::{TestNode, founded, refusal, set, set_request, timed};
 use crate::shifted::Ahead;
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
@@ -24,7 +24,7 @@ async fn until_all_say(nodes: &[TestNode], words: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_of_all_clocks_reaches_the_ledger_only_when_an_operator_accepts_it() {
     let (dir, ahead) = (tempfile::tempdir().unwrap(), Ahead::default());
-    let nodes = founded(dir.path(), &ahead).await;
+    let mut nodes = founded(dir.path(), &ahead).await;
     until_all_say(&nodes, "200 OK").await;
     ahead.set_wrong(YEAR);
     until_all_say(&nodes, "the clock stepped by +315").await;
@@ -46,7 +46,10 @@ async fn a_step_of_all_clocks_reaches_the_ledger_only_when_an_operator_accepts_i
     let in_a_year = uuid::Timestamp::now(uuid::NoContext).to_unix().0 + YEAR.as_secs();
     let id = uuid::Builder::from_unix_timestamp_millis(in_a_year * 1_000, &[0; 10]);
     request.item.as_mut().unwrap().request_id = id.into_uuid().to_string();
-    nodes[0].cache().set(timed(request)).await.unwrap();
+    set(&nodes[0], &request).await;
     ahead.set_wrong(Duration::ZERO);
     until_all_say(&nodes, "ledger time is ahead of the clock").await;
+    for node in &mut nodes {
+        node.stop().await;
+    }
 }

@@ -183,6 +183,16 @@ impl TestNode {
     }
 }
 
+/// A running node would go on writing to a directory that the test is about to delete.
+impl Drop for TestNode {
+    fn drop(&mut self) {
+        assert!(
+            !self.runs() || std::thread::panicking(),
+            "the test must stop its nodes"
+        );
+    }
+}
+
 /// The stable code of a refusal.
 pub(crate) fn refusal_of(refused: &Status) -> String {
     let details = refused.get_error_details();

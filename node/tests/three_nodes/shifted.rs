@@ -168,8 +168,9 @@ impl Env for ShiftedEnv {
         self.real.lane(name, make)
     }
 
+    /// Panics instead: all tests share this process, and an exit would hide which one failed.
     fn exit(&self, code: i32, why: &str) -> ! {
-        self.real.exit(code, why)
+        panic!("the node exits with status {code}: {why}")
     }
 }
 
