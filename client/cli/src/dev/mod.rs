@@ -67,6 +67,9 @@ pub(crate) struct Arguments {
     /// End after the acts instead of serving.
     #[arg(long)]
     exit: bool,
+    /// Skip the demo and serve at once. A new cluster then has an empty cache.
+    #[arg(long, conflicts_with_all = ["exit", "price_in"])]
+    no_demo: bool,
     /// Also run a gateway, as `candor gateway` does, with a model that repeats recorded answers behind it.
     #[arg(long, conflicts_with = "exit")]
     gateway: bool,
@@ -206,6 +209,9 @@ async fn show(
     }
     // A reopened cluster has to elect first.
     cluster.leader().await?;
+    if arguments.no_demo {
+        return Ok(());
+    }
     let prices = arguments.price_in.zip(arguments.price_out);
     let mut stage = acts::Stage {
         folder,
