@@ -2,8 +2,8 @@
 
 use candor_ledger::entry::{Body, Model, Subject};
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
-use candor_ledger::fold::{self, Past};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
+use candor_ledger::rules::{self, Past};
 use candor_ledger::time::Micros;
 use candor_proto::cache_v1::get_as_of_request::AsOf;
 use candor_proto::{ErrorCode, cache_v1 as wire, timestamp};
@@ -126,7 +126,7 @@ impl Client {
         let next = next.map(|event| event.entry.seq);
         // All writes of a fingerprint name the same model.
         let model = trail.newest_write();
-        let model = model.and_then(|(_, write)| fold::model_of(&write.fields));
+        let model = model.and_then(|(_, write)| rules::model_of(&write.fields));
         let gave_way = match &model {
             Some(model) => self.gave_way(model, is_past).await?,
             None => None,
@@ -207,7 +207,7 @@ fn past_of(
     let events = trail.entries.iter().map(|event| event.entry.clone());
     let events: Vec<_> = events.collect();
     let gave_way = gave_way.map(|event| &event.entry);
-    fold::past(size, time, &events, gave_way).map_err(|problem| Error::Unproven {
+    rules::past(size, time, &events, gave_way).map_err(|problem| Error::Unproven {
         endpoint: "the lifecycle".to_owned(),
         problem: Unproven::differs("the past", "one that the rules allow", problem),
     })

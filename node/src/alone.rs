@@ -4,8 +4,8 @@
 //! leads, the ledger says the same: that it joined, if it is new, and that the others left
 //! (`cluster/duties/alone.rs`).
 
-use candor_ledger::fold::{self, LogState, ViewError};
 use candor_ledger::ids::{NodeId, TreeSize};
+use candor_ledger::rules::{self, LogState, ViewError};
 
 use crate::cluster::duties::alone::Left;
 use crate::cluster::identity::{Identity, IdentityError};
@@ -96,7 +96,7 @@ impl<E: Env> Survivor<E> {
         let (engine, limits) = state::engine_in(env.disk(), &config.state);
         let reader = opened.ledger.reader();
         let (state, _) = state::open(engine.as_ref(), limits, &reader, &opened.marker)?;
-        let log = fold::log(&*Fold::new(state, engine).read())?.ok_or(AloneError::Empty)?;
+        let log = rules::log(&*Fold::new(state, engine).read())?.ok_or(AloneError::Empty)?;
         let (wal, recovered) = Wal::open(&env, "raft", wal::Limits::default())?;
         let (peer, client) = config.advertised();
         Ok(Self {

@@ -1,10 +1,10 @@
 //! The only map from errors to gRPC statuses. Codes and their statuses are `candor_proto`'s; each
-//! is explained in `docs/errors.md`.
+//! is explained in `docs/reference/errors.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use candor_ledger::fold::ViewError;
+use candor_ledger::rules::ViewError;
 pub use candor_proto::ErrorCode;
 use candor_proto::{error_domain, error_metadata};
 use tonic::Status;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use candor_client::{Moment, PastLookup, PastOutcome, PastTrail, finish_reason};
-use candor_ledger::fold::{Effective, Held};
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::{Effective, Held};
 use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use serde_json::{Value, json};

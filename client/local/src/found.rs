@@ -5,8 +5,8 @@ use candor_client::Operator;
 use candor_client::operator::messages::{GetIdentityResponse, InitializeRequest, Node};
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{ClusterId, Former, Genesis, LogKeys, Member, Params};
-use candor_ledger::fold::RULES_V2;
 use candor_ledger::ids::NodeId;
+use candor_ledger::rules::RULES_V2;
 use candor_ledger::signature::KeySet;
 
 /// Has every node store one genesis body, then starts consensus on the first.

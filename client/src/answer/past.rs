@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use candor_ledger::entry::{MissReason, Model};
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::fold::{Held, Past};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::{Held, Past};
 use candor_ledger::time::Micros;
 
 use crate::answer::recorded::Recorded;

@@ -84,7 +84,7 @@ impl Counts {
     }
 }
 
-/// The state after an event of a valid log. The rules themselves are `candor_ledger::fold`; a whole
+/// The state after an event of a valid log. The rules themselves are `candor_ledger::rules`; a whole
 /// replay holds the log to them.
 fn next_state(state: State, entry: &Entry, deadline: Micros) -> State {
     match &entry.body {

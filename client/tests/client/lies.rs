@@ -5,9 +5,9 @@ use std::time::Duration;
 use candor_client::{Client, Error, FingerprintFields, GetOptions, ResultOnlyFields, Unproven};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::fingerprint::FingerprintFields as LedgerFields;
-use candor_ledger::fold::{self, Operation};
 use candor_ledger::ids::RequestId;
 use candor_ledger::note::Note;
+use candor_ledger::rules::{self, Operation};
 use candor_proto::audit_v1::{Acknowledgement, Proof};
 use candor_proto::cache_v1 as wire;
 use candor_proto::cache_v1::get_result::Outcome;
@@ -275,7 +275,7 @@ impl World {
 }
 
 fn set_of(fields: LedgerFields, output: &[u8]) -> Operation {
-    Operation::Set(Box::new(fold::Set {
+    Operation::Set(Box::new(rules::Set {
         fields,
         output_hash: candor_ledger::digest::sha3_256(output),
         output_len: u64::try_from(output.len()).unwrap(),

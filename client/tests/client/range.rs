@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use candor_client::{Client, Error, Located, RangeItem};
 use candor_ledger::digest::sha3_256;
-use candor_ledger::fold::{Get, Operation};
 use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::rules::{Get, Operation};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::leaf_hash;
 use candor_proto::ErrorCode;

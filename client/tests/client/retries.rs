@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use candor_client::{ChangeOptions, Error, SetItem, SetOptions};
-use candor_ledger::fold::Request;
 use candor_ledger::ids::RequestId;
+use candor_ledger::rules::Request;
 use candor_proto::ErrorCode;
 use hyper_util::rt::TokioIo;
 use tonic::Status;

@@ -18,8 +18,8 @@ use candor_jepsen::workload::fields;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member};
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::fold::{self, Get, Item, Operation, Params, RULES_V1, Request, Stamp, decide};
 use candor_ledger::ids::{NodeId, RequestId, TreeSize};
+use candor_ledger::rules::{self, Get, Item, Operation, Params, RULES_V1, Request, Stamp, decide};
 use candor_ledger::time::Micros;
 use candor_node::config::{StateEngine, StateSection};
 use candor_node::env::real::RealDisk;
@@ -171,7 +171,7 @@ pub(crate) fn grow_by(
         let membership = newest.membership.clone();
         ledger.draft_marker(newest.last_applied, membership, newest.sealed)
     };
-    let log = fold::log(&*fold.read())?;
+    let log = rules::log(&*fold.read())?;
     let (from, rules) = log.map_or((START, RULES_V1), |log| (log.time, log.rules));
     let (sender, lane) = marker_lane(markers, fold.clone());
     let (mut next, mut command) = (subjects.start, 0_u64);

@@ -6,10 +6,10 @@ use std::fs;
 use anyhow::{Context as _, bail, ensure};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Entry, Op};
-use candor_ledger::fold::{MemoryState, StateDigest, evolve};
 use candor_ledger::ids::RequestId;
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::Replay;
+use candor_ledger::rules::{MemoryState, StateDigest, evolve};
 use candor_ledger::verify::Outcome;
 
 use crate::real::{Cluster, Same, folders};

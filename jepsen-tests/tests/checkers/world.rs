@@ -12,11 +12,11 @@ use candor_jepsen::workload;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Subject, Told};
 use candor_ledger::fingerprint::{Fingerprint, FingerprintFields};
-use candor_ledger::fold::{
+use candor_ledger::ids::{NodeId, RequestId};
+use candor_ledger::rules::{
     self, Get, Item, MemoryState, Operation, Outcome, Params, RULES_V1, Request, Revoke, Set,
     Stamp, Supersede,
 };
-use candor_ledger::ids::{NodeId, RequestId};
 use candor_ledger::signature::{CosignerKey, SigningKeys};
 use candor_ledger::time::Micros;
 
@@ -132,7 +132,7 @@ impl World {
             rules: RULES_V1,
         };
         self.commands += 1;
-        let mut decision = fold::decide(&self.state, &stamp, items, closes).unwrap();
+        let mut decision = rules::decide(&self.state, &stamp, items, closes).unwrap();
         self.state.apply(&decision.changes);
         let lines = decision.entries.into_iter().map(|(_, line)| line);
         self.lines
@@ -228,19 +228,19 @@ fn answer(outcome: Option<Outcome>, id: RequestId) -> Answer {
     }
 }
 
-fn found(answer: fold::Answer) -> Found {
+fn found(answer: rules::Answer) -> Found {
     match answer {
-        fold::Answer::Conflict { held, .. } => Found::Conflict {
+        rules::Answer::Conflict { held, .. } => Found::Conflict {
             held: hex::encode(held),
         },
-        fold::Answer::Refused { refusal, .. } => Found::Refused {
+        rules::Answer::Refused { refusal, .. } => Found::Refused {
             reason: refusal.code().to_owned(),
             successor: refusal.successor().map(|by| key_of(&by)),
         },
-        fold::Answer::Reinstated { version, .. } => Found::Reinstated { version },
-        fold::Answer::Revoked { version } => Found::Revoked { version },
-        fold::Answer::Superseded { .. } => Found::Superseded,
-        fold::Answer::Written {
+        rules::Answer::Reinstated { version, .. } => Found::Reinstated { version },
+        rules::Answer::Revoked { version } => Found::Revoked { version },
+        rules::Answer::Superseded { .. } => Found::Superseded,
+        rules::Answer::Written {
             version,
             renewed,
             deadline,
@@ -249,10 +249,10 @@ fn found(answer: fold::Answer) -> Found {
             renewed,
             expires_us: deadline.0,
         },
-        fold::Answer::Attested
-        | fold::Answer::Erased
-        | fold::Answer::ModelSuperseded
-        | fold::Answer::Recorded => unreachable!("not asked here"),
+        rules::Answer::Attested
+        | rules::Answer::Erased
+        | rules::Answer::ModelSuperseded
+        | rules::Answer::Recorded => unreachable!("not asked here"),
     }
 }
 

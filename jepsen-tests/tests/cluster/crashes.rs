@@ -11,8 +11,8 @@ use candor_jepsen::real::{Cluster, PATIENCE, folders};
 use candor_jepsen::workload::{self, Acknowledged, Asked, get_all, seed};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Entry, Op};
-use candor_ledger::fold::{MemoryState, evolve};
 use candor_ledger::ids::RequestId;
+use candor_ledger::rules::{MemoryState, evolve};
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
 

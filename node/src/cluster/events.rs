@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::Subject;
-use candor_ledger::fold::{AddRecord, Operation};
 use candor_ledger::ids::{NodeId, RequestId};
+use candor_ledger::rules::{AddRecord, Operation};
 
 use crate::env::Env;
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Genesis, Member, MemberChange, RulesChange};
-use candor_ledger::fold::{
+use candor_ledger::ids::{NodeId, Seq};
+use candor_ledger::rules::{
     self, Admin, Change, Item, LogState, Outcome, RULES_NEWEST, RULES_V1, Stamp, ViewError,
 };
-use candor_ledger::ids::{NodeId, Seq};
 use candor_proto::error_metadata;
 use candor_proto::tls::Tls;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -116,7 +116,7 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// When the state cannot be read.
     pub fn has_removed(&self, node: NodeId) -> Result<bool, ViewError> {
-        let log = fold::log(&*self.ledger.state.read())?;
+        let log = rules::log(&*self.ledger.state.read())?;
         Ok(log.is_some_and(|log| node <= log.node_max && !names(&log, node)))
     }
 
@@ -124,7 +124,7 @@ impl<E: Env> Cluster<E> {
     /// this node. Before there is a ledger, or where its state cannot be read, nothing speaks
     /// against its keys.
     pub fn foreign_key(&self) -> Option<&'static str> {
-        let log = fold::log(&*self.ledger.state.read()).ok()??;
+        let log = rules::log(&*self.ledger.state.read()).ok()??;
         let held = self.own.keys.log.as_ref().map(|keys| keys.key_set().id());
         if held != Some(log.keyset.id) {
             return Some(LOG_KEY_PATH);
@@ -245,7 +245,7 @@ impl<E: Env> Cluster<E> {
             node: member.node,
             cosigner: member.cosigner,
         };
-        if let Some(log) = fold::log(&*self.ledger.state.read())?
+        if let Some(log) = rules::log(&*self.ledger.state.read())?
             && joining.node <= log.node_max
             && !log.members.contains(&joining)
         {
@@ -270,7 +270,7 @@ impl<E: Env> Cluster<E> {
         if !self.consensus.status().peers.contains_key(&id) {
             return Err(no_node(id));
         }
-        let log = fold::log(&*self.ledger.state.read())?;
+        let log = rules::log(&*self.ledger.state.read())?;
         let is_same = log.is_none_or(|log| {
             let known = log.members.iter().find(|known| known.node == member.node);
             known.is_none_or(|known| known.cosigner == member.cosigner)
@@ -556,7 +556,7 @@ impl<E: Env> Cluster<E> {
 
     /// Whether this number was ever given out.
     fn has_named(&self, node: NodeId) -> Result<bool, ViewError> {
-        let log = fold::log(&*self.ledger.state.read())?;
+        let log = rules::log(&*self.ledger.state.read())?;
         Ok(log.is_none_or(|log| node <= log.node_max))
     }
 

@@ -8,7 +8,7 @@ use std::io;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy};
-use candor_ledger::fold::{
+use candor_ledger::rules::{
     AddRecord, Answer, EraseValue, Item, ModelSupersede, Operation, Outcome, RULES_V2, Request,
     Revoke, Supersede,
 };

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic};
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry, Member};
-use candor_ledger::fold::{LogState, Outcome};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::{LogState, Outcome};
 use candor_ledger::time::Micros;
 use tokio::sync::watch;
 

@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use candor_ledger::checkpoint::{self, Checkpoint, majority};
 use candor_ledger::entry::{Body, Entry, Genesis};
-use candor_ledger::fold::{self, Decision, Item, LogState, Operation, Outcome, Request};
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::note::Note;
+use candor_ledger::rules::{self, Item, LogState, Operation, Outcome, Request, Ruling};
 use candor_ledger::signature::KeySet;
 use candor_ledger::time::Micros;
 use tokio::sync::watch;
@@ -78,13 +78,13 @@ pub enum ApplyError {
     Store(#[from] StoreError),
     /// The state.
     #[error(transparent)]
-    View(#[from] fold::ViewError),
+    View(#[from] rules::ViewError),
     /// The state's store failed, and the state could not be folded again.
     #[error("the state could not be folded again: {0}")]
     Refold(#[from] StateError),
     /// The rules.
     #[error(transparent)]
-    Decide(#[from] fold::DecideError),
+    Decide(#[from] rules::DecideError),
 }
 
 /// The state machine: owns the writing half of ledger and state.
@@ -148,7 +148,7 @@ impl<E: Env> LedgerMachine<E> {
     async fn step(&mut self, at: LogPos, payload: Payload) -> Result<Applied, ApplyError> {
         let failed = self.state.read().failed();
         if let Some(problem) = failed {
-            self.refold(fold::ViewError(problem.0).into()).await?;
+            self.refold(rules::ViewError(problem.0).into()).await?;
         }
         let full = self.state.read().wants_cut();
         let mut boundary = full;
@@ -200,7 +200,7 @@ impl<E: Env> LedgerMachine<E> {
 
     /// What a snapshot at the closing command just applied says, but for the note, which comes later.
     fn closed_at(&self, at: LogPos, size: TreeSize) -> Option<Closed> {
-        let log = fold::log(&*self.state.read()).ok()??;
+        let log = rules::log(&*self.state.read()).ok()??;
         let manifest = Manifest {
             at,
             membership: self.membership.clone()?,
@@ -222,7 +222,7 @@ impl<E: Env> LedgerMachine<E> {
             .unzip();
         let decide = |state: &Fold| {
             let view = state.read();
-            fold::decide(&*view, &batch.stamp, &items, batch.closes).map_err(ApplyError::from)
+            rules::decide(&*view, &batch.stamp, &items, batch.closes).map_err(ApplyError::from)
         };
         let decision = match decide(&self.state) {
             Ok(decision) => decision,
@@ -235,7 +235,7 @@ impl<E: Env> LedgerMachine<E> {
         for (tenant, digest) in &decision.erased {
             self.ledger.erase_value(tenant, digest)?;
         }
-        let Decision {
+        let Ruling {
             entries,
             outcomes,
             changes,
@@ -254,7 +254,8 @@ impl<E: Env> LedgerMachine<E> {
             // The entries are in the ledger, so the new fold takes them in.
             self.refold(problem.into()).await?;
         }
-        let ledger_time = fold::log(&*self.state.read())?.map_or(Micros::default(), |log| log.time);
+        let ledger_time =
+            rules::log(&*self.state.read())?.map_or(Micros::default(), |log| log.time);
         let items = outcomes
             .into_iter()
             .map(|outcome| ItemApplied {
@@ -301,7 +302,7 @@ impl<E: Env> LedgerMachine<E> {
     /// it applies; a lookup withholds what is not here.
     fn keep_values(
         &mut self,
-        decision: &Decision,
+        decision: &Ruling,
         items: &[Item],
         values: &[Option<Bytes>],
     ) -> Result<(), ApplyError> {
@@ -339,7 +340,7 @@ impl<E: Env> LedgerMachine<E> {
             tracing::warn!("a proposed checkpoint is no note; ignored");
             return Ok(());
         };
-        let Some(log) = fold::log(&*self.state.read())? else {
+        let Some(log) = rules::log(&*self.state.read())? else {
             return Ok(());
         };
         let cosigners = cosigners(&log);
@@ -426,7 +427,7 @@ impl<E: Env> LedgerMachine<E> {
         {
             return Ok(Some(Arc::clone(keys)));
         }
-        let Some(log) = fold::log(&*self.state.read())? else {
+        let Some(log) = rules::log(&*self.state.read())? else {
             return Ok(None);
         };
         let mut named = [Some(log.keyset), log.keyset_next].into_iter().flatten();
@@ -451,7 +452,7 @@ impl<E: Env> LedgerMachine<E> {
 
     fn publish(&self) -> Result<(), ApplyError> {
         let view = self.state.read();
-        let log = fold::log(&*view)?;
+        let log = rules::log(&*view)?;
         let now = Applying {
             size: self.ledger.size(),
             sealed: self.sealed,

@@ -1,7 +1,7 @@
 //! Reading outcomes: which entry, which name.
 
-use candor_ledger::fold::{Answer, Outcome};
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::{Answer, Outcome};
 
 /// The entry that an outcome is about, whether it was made now or by an earlier try.
 pub fn entry_of(outcome: &Outcome) -> Option<Seq> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::entry::Genesis;
-use candor_ledger::fold::{Item, Operation, RULES_V1, Stamp};
 use candor_ledger::ids::TreeSize;
+use candor_ledger::rules::{Item, Operation, RULES_V1, Stamp};
 use candor_ledger::time::Micros;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};

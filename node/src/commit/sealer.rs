@@ -273,7 +273,7 @@ impl<E: Env, P: Propose, A: AskCosign> Sealer<E, P, A> {
     /// are members still, for only members can cosign: two of whom one left.
     fn former_members(&self) -> Result<Vec<BTreeSet<NodeId>>, SealError> {
         let log =
-            candor_ledger::fold::log(&*self.ledger.state.read())?.ok_or(SealError::NoGenesis)?;
+            candor_ledger::rules::log(&*self.ledger.state.read())?.ok_or(SealError::NoGenesis)?;
         let sealed = Seq(self.ledger.applying.borrow().sealed.0);
         let present: BTreeSet<_> = log.members.iter().map(|member| member.node).collect();
         let (mut members, mut former) = (present.clone(), Vec::new());
@@ -333,7 +333,7 @@ impl<E: Env, P: Propose, A: AskCosign> Sealer<E, P, A> {
 
     fn members(&self) -> Result<Vec<CosignerPublic>, SealError> {
         let log =
-            candor_ledger::fold::log(&*self.ledger.state.read())?.ok_or(SealError::NoGenesis)?;
+            candor_ledger::rules::log(&*self.ledger.state.read())?.ok_or(SealError::NoGenesis)?;
         Ok(cosigners(&log))
     }
 }
@@ -358,7 +358,7 @@ enum SealError {
     #[error("{have} of {need} cosignatures, and every other member answered")]
     TooFew { have: usize, need: usize },
     #[error(transparent)]
-    View(#[from] candor_ledger::fold::ViewError),
+    View(#[from] candor_ledger::rules::ViewError),
 }
 
 type Signing = (String, oneshot::Sender<[NoteSignature; 3]>);

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use candor_ledger::fold::{Changes, ViewError};
 use candor_ledger::ids::TreeSize;
+use candor_ledger::rules::{Changes, ViewError};
 use tokio::sync::Notify;
 
 use crate::data::state::{Cut, Engine, KeepError, LiveState, Rebuild, StateError};

@@ -1,8 +1,8 @@
 //! Questions the node itself asks of the fold, beside those of the rules.
 
 use candor_ledger::entry::Model;
-use candor_ledger::fold::{Key, Prefix, Record, StateView, ViewError};
 use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::rules::{Key, Prefix, Record, StateView, ViewError};
 use candor_ledger::time::Micros;
 
 /// The entry of a state-changing request that is still remembered.

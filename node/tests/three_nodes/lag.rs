@@ -1,7 +1,7 @@
 //! A node that lags is asked about what another node has shown.
 
 use candor_ledger::entry::Params;
-use candor_ledger::fold::RULES_V2;
+use candor_ledger::rules::RULES_V2;
 use candor_proto::audit_v1::{
     GetConsistencyRequest, GetEntryRequest, ListLifecycleRequest, ListRangeRequest,
 };

@@ -9,11 +9,11 @@ use candor_client::{Client, ClientBuilder, Surroundings};
 use candor_ledger::checkpoint::{Checkpoint, assemble_note};
 use candor_ledger::digest::{ChainHash, sha3_256, sha3_256_parts};
 use candor_ledger::entry::{Body, ClusterId, Entry, Genesis, LogKeys, Member, Params};
-use candor_ledger::fold::{
-    Decision, Item, MemoryState, Operation, Outcome, RULES_V1, Request, Stamp, decide,
-};
 use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
 use candor_ledger::policy::Policy;
+use candor_ledger::rules::{
+    Item, MemoryState, Operation, Outcome, RULES_V1, Request, Ruling, Stamp, decide,
+};
 use candor_ledger::signature::{CosignerKey, SUITE_1, SigningKeys};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{
@@ -218,7 +218,7 @@ impl World {
     }
 
     /// Decides items by the real rules.
-    pub fn apply(&mut self, items: &[Item], closes: bool) -> Decision {
+    pub fn apply(&mut self, items: &[Item], closes: bool) -> Ruling {
         let stamp = Stamp {
             time: self.now,
             seed: sha3_256(&self.size().to_be_bytes()),

@@ -2,8 +2,8 @@
 
 use candor_ledger::entry::{Body, Entry, ReadAsOf, Subject};
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::fold::{self, Effective, Operation, Outcome, Request};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
+use candor_ledger::rules::{self, Effective, Operation, Outcome, Request};
 use candor_ledger::time::Micros;
 use candor_proto::cache_v1::get_as_of_request::AsOf;
 use candor_proto::cache_v1::{self as cache, get_as_of_response};
@@ -37,7 +37,7 @@ impl World {
             tenant: TENANT.to_owned(),
             actor: ACTOR.to_owned(),
             request_id: RequestId::parse(&asked.request_id).unwrap(),
-            operation: Operation::ReadAsOf(fold::ReadAsOf {
+            operation: Operation::ReadAsOf(rules::ReadAsOf {
                 fingerprint,
                 moment,
             }),
@@ -87,7 +87,7 @@ fn state_of(before: &[Entry], time: Micros, subject: &Subject) -> Effective {
     let own = |entry: &&Entry| entry.tenant == TENANT && entry.subject == *subject;
     let events: Vec<_> = before.iter().filter(own).cloned().collect();
     let model = events.iter().find_map(|entry| match &entry.body {
-        Body::Write(write) => fold::model_of(&write.fields),
+        Body::Write(write) => rules::model_of(&write.fields),
         _ => None,
     });
     let gave_way = before.iter().find(|entry| match &entry.body {
@@ -95,5 +95,5 @@ fn state_of(before: &[Entry], time: Micros, subject: &Subject) -> Effective {
         _ => false,
     });
     let size = Seq(before.last().unwrap().seq.0).size_including().unwrap();
-    fold::past(size, time, &events, gave_way).unwrap().state
+    rules::past(size, time, &events, gave_way).unwrap().state
 }

@@ -7,8 +7,8 @@ use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{MissReason, Model, SemanticMatch, State, Subject, Told, Verdict};
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
-use candor_ledger::fold::{self, Answer, Answered, Operation, Outcome, Request};
 use candor_ledger::ids::{RequestId, TreeSize};
+use candor_ledger::rules::{self, Answer, Answered, Operation, Outcome, Request};
 use candor_proto::audit_v1 as audit;
 use candor_proto::audit_v1::audit_service_server::{AuditService, AuditServiceServer};
 use candor_proto::audit_v1::{Acknowledgement, CheckpointProof, Recorded};
@@ -135,7 +135,7 @@ impl World {
             tenant: TENANT.to_owned(),
             actor: ACTOR.to_owned(),
             request_id: RequestId::parse(&item.request_id).unwrap(),
-            operation: Operation::Get(fold::Get {
+            operation: Operation::Get(rules::Get {
                 fingerprint,
                 semantic: item.semantic_match.as_ref().map(semantic_of),
             }),
@@ -205,7 +205,7 @@ impl World {
         let output_hash = sha3_256(&item.output);
         assert_eq!(item.output_hash, tagged(&output_hash));
         self.values.insert(output_hash, item.output.to_vec());
-        let operation = Operation::Set(Box::new(fold::Set {
+        let operation = Operation::Set(Box::new(rules::Set {
             fields,
             output_hash,
             output_len: u64::try_from(item.output.len()).unwrap(),
@@ -307,7 +307,7 @@ impl World {
             Subject::Ledger => "",
             _ => TENANT,
         };
-        let newest = fold::lifecycle(&self.state, tenant, &subject).unwrap();
+        let newest = rules::lifecycle(&self.state, tenant, &subject).unwrap();
         let (mut next, size) = match list.page_token.split_once(' ') {
             Some((next, size)) => (Some(next.parse().unwrap()), size.parse().unwrap()),
             None => (newest.map(|newest| newest.last.0), self.sealed_size()),
@@ -512,7 +512,7 @@ impl CacheService for Node {
         let waits = (rpc.wait_for(), rpc.known_size);
         let fingerprint = Fingerprint::parse(&rpc.fingerprint).unwrap();
         let subject = Subject::Fingerprint(fingerprint);
-        let operation = Operation::Supersede(fold::Supersede {
+        let operation = Operation::Supersede(rules::Supersede {
             fingerprint,
             successor: Fingerprint::parse(&rpc.successor).unwrap(),
             reason: rpc.reason,
@@ -604,7 +604,7 @@ impl CacheService for Node {
             version: model.version,
         };
         let (from, to) = (rpc.from.unwrap(), rpc.to.unwrap());
-        let supersede = fold::ModelSupersede {
+        let supersede = rules::ModelSupersede {
             from: model(from.clone()),
             to: model(to.clone()),
             reason: rpc.reason,
@@ -636,8 +636,8 @@ impl CacheService for Node {
     }
 }
 
-fn revoke_of(fingerprint: &str, output_hash: &str, reason: String) -> fold::Revoke {
-    fold::Revoke {
+fn revoke_of(fingerprint: &str, output_hash: &str, reason: String) -> rules::Revoke {
+    rules::Revoke {
         fingerprint: Fingerprint::parse(fingerprint).unwrap(),
         output_hash: TaggedDigest::parse(output_hash).unwrap().bytes,
         reason,
@@ -663,7 +663,7 @@ impl AuditService for Node {
         let rpc = rpc.into_inner();
         let waits = (rpc.wait_for(), rpc.known_size);
         let subject = Subject::parse(&rpc.subject).unwrap();
-        let operation = Operation::Attest(Box::new(fold::Attest {
+        let operation = Operation::Attest(Box::new(rules::Attest {
             subject: subject.clone(),
             result: match rpc.finding() {
                 audit::Finding::Proved => Verdict::Proved,
@@ -741,7 +741,7 @@ impl AuditService for Node {
         rpc: Rpc<audit::ResolveFingerprintRequest>,
     ) -> Result<Response<audit::ResolveFingerprintResponse>, Status> {
         let world = lock(&self.0);
-        let found = fold::resolve_prefix(&world.state, TENANT, &rpc.get_ref().prefix, 17).unwrap();
+        let found = rules::resolve_prefix(&world.state, TENANT, &rpc.get_ref().prefix, 17).unwrap();
         Ok(Response::new(audit::ResolveFingerprintResponse {
             more: found.len() > 16,
             candidates: found.iter().take(16).map(ToString::to_string).collect(),

@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::fold::{self, Answer};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
+use candor_ledger::rules::{self, Answer};
 use candor_ledger::tree::leaf_hash;
 use candor_proto::audit_v1::audit_service_server::AuditService;
 use candor_proto::audit_v1::{
@@ -164,7 +164,7 @@ impl<E: Env> Api<E> {
             "" => {
                 self.cluster.need_newest().await?;
                 let newest =
-                    fold::lifecycle(&*self.ledger.state.read(), tenant, &subject)?.map(|l| l.last);
+                    rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?.map(|l| l.last);
                 let newest =
                     newest.ok_or_else(|| unknown(ErrorCode::UnknownFingerprint, "this subject"))?;
                 (self.anchor(known, &[newest], None)?, Some(newest))
@@ -226,7 +226,7 @@ impl<E: Env> Api<E> {
         self.cluster.need_newest().await?;
         let view = self.ledger.state.read();
         let tenant = &call.principal.tenant;
-        let mut found = fold::resolve_prefix(&*view, tenant, digits, CANDIDATES_MAX + 1)?;
+        let mut found = rules::resolve_prefix(&*view, tenant, digits, CANDIDATES_MAX + 1)?;
         let more = found.len() > CANDIDATES_MAX;
         found.truncate(CANDIDATES_MAX);
         let candidates = found

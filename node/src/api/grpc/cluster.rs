@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use candor_ledger::checkpoint::majority;
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::fold;
 use candor_ledger::ids::{NodeId, Seq};
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::proof::TlogProof;
 use candor_ledger::receipt::Receipt;
+use candor_ledger::rules;
 use candor_proto::cluster_v1::cluster_service_server::ClusterService;
 use candor_proto::cluster_v1::{
     self as wire, AcceptClockRequest, AcceptClockResponse, AddNodeRequest, AddNodeResponse,
@@ -57,7 +57,7 @@ impl<E: Env> Api<E> {
         let clock = self.readiness.clock.borrow().clone();
         let applying = *self.ledger.applying.borrow();
         let identity = self.cluster.own.introductions.identity();
-        let log = fold::log(&*self.ledger.state.read())?;
+        let log = rules::log(&*self.ledger.state.read())?;
         let cosigners = log.as_ref().map(cosigners).unwrap_or_default();
         let members = status.peers.iter().map(|(id, peer)| {
             let (peer_address, client_address) = addresses(&peer.address);

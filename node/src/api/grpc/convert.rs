@@ -8,8 +8,8 @@ use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::{Model, SemanticMatch, State, Subject, Told, Verdict};
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
-use candor_ledger::fold::{Attest, Get, ModelSupersede, Operation, Revoke, Set, Supersede};
 use candor_ledger::ids::TreeSize;
+use candor_ledger::rules::{Attest, Get, ModelSupersede, Operation, Revoke, Set, Supersede};
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::{AttestRequest, Finding, ResultState};
 use candor_proto::cache_v1::{

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::canonical::Value;
-use candor_ledger::fold::RULES_V2;
 use candor_ledger::ids::RequestId;
+use candor_ledger::rules::RULES_V2;
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::cluster_v1::{RevokeTokenRequest, RevokeTokenResponse};
 use candor_proto::record_v1::{BatchAddRequest, BatchAddResponse, RecordItem};

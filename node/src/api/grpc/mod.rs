@@ -25,7 +25,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use candor_ledger::fold::{self, LogState, Outcome};
+use candor_ledger::rules::{self, LogState, Outcome};
 use candor_proto::audit_v1::{Acknowledgement, Recorded};
 use candor_proto::raft_v1::ForwardRequest;
 use candor_proto::{error_domain, error_metadata, header};
@@ -145,7 +145,7 @@ impl<E: Env> Api<E> {
     }
 
     fn log(&self) -> Result<LogState, ApiError> {
-        fold::log(&*self.ledger.state.read())?.ok_or_else(|| {
+        rules::log(&*self.ledger.state.read())?.ok_or_else(|| {
             ApiError::new(ErrorCode::NotInitialized, "the cluster has no genesis yet")
         })
     }

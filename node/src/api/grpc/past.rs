@@ -8,8 +8,8 @@ use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Entry, ReadAsOf, Subject};
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::fold::{self, Effective, HistoryError, Operation, Past, PastTeller};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::{self, Effective, Operation, Past, PastError, PastTeller};
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::cache_v1::get_as_of_request::AsOf;
@@ -55,7 +55,7 @@ impl<E: Env> Api<E> {
             None => return Err(ApiError::field("as_of", "want `size` or `time`")),
         };
         let past = self.past(call, fingerprint, &found).await?;
-        let operation = Operation::ReadAsOf(fold::ReadAsOf {
+        let operation = Operation::ReadAsOf(rules::ReadAsOf {
             fingerprint,
             moment: found.asked,
         });
@@ -159,7 +159,7 @@ impl<E: Env> Api<E> {
     ) -> Result<Past, ApiError> {
         let (tenant, size) = (call.principal.tenant.as_str(), found.asked.as_of);
         let subject = Subject::Fingerprint(fingerprint);
-        let newest = fold::lifecycle(&*self.ledger.state.read(), tenant, &subject)?;
+        let newest = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?;
         let (mut next, mut before, mut read) = (newest.map(|newest| newest.last), Vec::new(), 0);
         while let Some(seq) = next {
             if size.covers(seq) {
@@ -267,7 +267,7 @@ fn parsed(line: &[u8]) -> Result<Entry, ApiError> {
 
 /// Entries that were applied here tell a past, or this program has a fault.
 #[expect(clippy::needless_pass_by_value, reason = "as `map_err` gives it")]
-fn untold(problem: HistoryError) -> ApiError {
+fn untold(problem: PastError) -> ApiError {
     tracing::error!(%problem, "the past cannot be told from applied entries");
     ApiError::new(ErrorCode::Internal, problem.to_string())
 }

@@ -6,10 +6,10 @@ use bytes::{Bytes, BytesMut};
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body, Entry};
-use candor_ledger::fold::{
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::{
     AddRecord, EraseValue, Index, Key, Operation, Prefix, ReadContent, model_name, names,
 };
-use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::error_metadata;

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
-use candor_ledger::fold::{Item, LogState, Operation, Outcome, Request};
 use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::rules::{Item, LogState, Operation, Outcome, Request};
 use candor_ledger::time::Micros;
 use candor_proto::error_metadata;
 use tokio::time::Instant;

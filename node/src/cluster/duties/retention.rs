@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::fold::{Key, Prefix, StateView as _};
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::{Key, Prefix, StateView as _};
 use candor_ledger::time::Micros;
 
 use crate::cluster::members::Cluster;

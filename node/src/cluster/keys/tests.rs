@@ -4,7 +4,7 @@
 use candor_ledger::canonical::Value;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Params};
-use candor_ledger::fold::RULES_V1;
+use candor_ledger::rules::RULES_V1;
 
 use super::*;
 use crate::cluster::genesis::StoredGenesis;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use candor_ledger::fold::RULES_NEWEST;
 use candor_ledger::ids::TreeSize;
+use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::tree::NodeHash;
 use candor_proto::raft_v1::peer_service_server::PeerService;
 use candor_proto::raft_v1::{

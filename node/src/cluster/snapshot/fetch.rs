@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::Genesis;
-use candor_ledger::fold;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules;
 use candor_ledger::tree::verify_consistency;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -105,7 +105,7 @@ pub fn known<D: Disk>(genesis: watch::Receiver<Option<Arc<Genesis>>>, ledger: Re
     Box::new(move || {
         let genesis = genesis.borrow().clone()?;
         let roster = Roster::of_genesis(&genesis);
-        let Ok(Some(log)) = fold::log(&*ledger.state.read()) else {
+        let Ok(Some(log)) = rules::log(&*ledger.state.read()) else {
             return Some(roster);
         };
         let named = [Some(log.keyset), log.keyset_next];

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::fold::{Key, Prefix, Standing, StateView, ViewError};
+use candor_ledger::rules::{Key, Prefix, Standing, StateView, ViewError};
 
 use crate::cluster::members::Cluster;
 use crate::cluster::peers::ValueKey;

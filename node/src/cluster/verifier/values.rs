@@ -1,6 +1,6 @@
 //! Values: every result's and content's bytes are here and hash to their name, or are fetched.
 
-use candor_ledger::fold::{Key, Prefix, Record, StateView as _, ViewError};
+use candor_ledger::rules::{Key, Prefix, Record, StateView as _, ViewError};
 
 use super::{Pass, Verifier};
 use crate::cluster::duties::retention;

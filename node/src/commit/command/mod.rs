@@ -15,7 +15,7 @@ use bytes::Bytes;
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::entry::Genesis;
-use candor_ledger::fold::{Item, Stamp};
+use candor_ledger::rules::{Item, Stamp};
 use candor_ledger::time::Micros;
 
 const VERSION: u8 = 1;

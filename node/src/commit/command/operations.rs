@@ -9,11 +9,11 @@ use candor_ledger::entry::{
     RulesChange, SemanticMatch, Subject, Told, Verdict,
 };
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
-use candor_ledger::fold::{
+use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
+use candor_ledger::rules::{
     AddRecord, Admin, Attest, Change, EraseValue, Get, ModelSupersede, Operation, ReadAsOf,
     ReadContent, Request, Revoke, Set, Supersede,
 };
-use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
 use candor_ledger::time::Micros;
 
 /// What a request takes beside its value: names, digests, parameters; an estimate for packing.

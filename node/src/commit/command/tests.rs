@@ -7,11 +7,11 @@ use candor_ledger::entry::{
     RulesChange, SemanticMatch, Subject, Told, Verdict,
 };
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
-use candor_ledger::fold::{
+use candor_ledger::ids::{NodeId, RequestId, TreeSize};
+use candor_ledger::rules::{
     Admin, Attest, Change, Get, ModelSupersede, Operation, ReadAsOf, Request, Revoke, Set,
     Supersede,
 };
-use candor_ledger::ids::{NodeId, RequestId, TreeSize};
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Params};
-use candor_ledger::fold::{Item, MemoryState, RULES_V1, Stamp, decide};
+use candor_ledger::rules::{Item, MemoryState, RULES_V1, Stamp, decide};
 use candor_ledger::time::Micros;
 
 use super::*;

@@ -5,7 +5,7 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-use candor_ledger::fold::{StateDigest, StateHasher};
+use candor_ledger::rules::{StateDigest, StateHasher};
 
 use super::filter::Place;
 use super::kept::Kept;

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use candor_ledger::digest::ChainHash;
-use candor_ledger::fold::{RECORD_VERSION, StateDigest};
 use candor_ledger::ids::TreeSize;
+use candor_ledger::rules::{RECORD_VERSION, StateDigest};
 
 /// Version of the byte form.
 const VERSION: u8 = 2;

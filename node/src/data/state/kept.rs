@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use candor_ledger::fold::{Key, ViewError};
+use candor_ledger::rules::{Key, ViewError};
 
 use super::cache::Cache;
 use super::filter::{Filter, Place};

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Subject;
-use candor_ledger::fold::{Changes, Key, Prefix, Record, StateDigest, StateView, ViewError};
 use candor_ledger::ids::TreeSize;
+use candor_ledger::rules::{Changes, Key, Prefix, Record, StateDigest, StateView, ViewError};
 
 use super::check::read_all;
 use super::kept::Kept;

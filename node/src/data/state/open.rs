@@ -1,8 +1,8 @@
 //! How a node comes to its state: from the store if the ledger bears it out, else by folding.
 
 use candor_ledger::entry::{Entry, EntryError};
-use candor_ledger::fold::{FoldError, ViewError, evolve_all};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::{EvolveError, ViewError, evolve_all};
 
 use super::check::PROGRESS;
 use super::store::unreadable;
@@ -20,7 +20,7 @@ const FOLD_ENTRIES: usize = 1_000;
 pub enum StateError {
     /// An entry breaks the rules, or this program does not know the rules it follows.
     #[error(transparent)]
-    Fold(#[from] FoldError),
+    Fold(#[from] EvolveError),
     /// An entry is none of this format.
     #[error("entry `{seq}` of the ledger is none: {error}")]
     Entry {

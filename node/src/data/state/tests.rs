@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use candor_ledger::digest::{ChainHash, TaggedDigest, sha3_256};
 use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Told};
 use candor_ledger::fingerprint::{ExactFields, FingerprintFields};
-use candor_ledger::fold::{
+use candor_ledger::ids::{NodeId, RequestId, TreeSize};
+use candor_ledger::rules::{
     Changes, Get, Item, Key, Operation, Params, Prefix, RULES_V1, Record, Request, Set, Stamp,
     StateDigest, StateView, decide,
 };
-use candor_ledger::ids::{NodeId, RequestId, TreeSize};
 use candor_ledger::time::Micros;
 
 mod check;

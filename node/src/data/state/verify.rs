@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use candor_ledger::fold::ViewError;
+use candor_ledger::rules::ViewError;
 
 use super::kept::Kept;
 use super::store::{CHECK_RECORDS, Octets};

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use candor_ledger::entry::Model;
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::fold::{Lifecycle, MemoryState};
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::{Lifecycle, MemoryState};
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
