@@ -19,7 +19,7 @@ tests:
           - exp_labels: {severity: warning, job: candor, instance: node-3}
             exp_annotations:
               summary: node-3 does not answer
-              description: "Start the node. If its folder is lost, replace it: docs/operating.md, Members."
+              description: "Start the node. If its folder is lost, replace it: docs/operate/deploy.md, Members."
       - {alertname: CandorNoLeader, eval_time: 9m, exp_alerts: []}
       - alertname: CandorNoLeader
         eval_time: 12m
@@ -86,7 +86,7 @@ tests:
           - exp_labels: {severity: warning, job: candor, instance: node-1, kind: ledger}
             exp_annotations:
               summary: node-1 found damage in its files
-              description: "Find out why the disk fails: docs/operating.md, Damaged files."
+              description: "Find out why the disk fails: docs/operate/deploy.md, Damaged files."
 
   - name: a certificate is told two weeks before its end, and none where there is no TLS
     interval: 1m

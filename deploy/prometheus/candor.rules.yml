@@ -21,7 +21,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: "Start the node. If its folder is lost, replace it: docs/operating.md, Members."
+          description: "Start the node. If its folder is lost, replace it: docs/operate/deploy.md, Members."
 
       - alert: CandorNotSealing
         expr: |
@@ -52,7 +52,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left"
-          description: "Make room: docs/operating.md, Disks."
+          description: "Make room: docs/operate/deploy.md, Disks."
 
       - alert: CandorDiskFilling
         expr: predict_linear(candor_disk_free_bytes[6h], 3 * 86400) < 536870912
@@ -60,7 +60,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fills its disk within three days"
-          description: "Make room: docs/operating.md, Disks."
+          description: "Make room: docs/operate/deploy.md, Disks."
 
       - alert: CandorDiskSlow
         # The default of `limits.slow_write_ms`.
@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} found damage in its files"
-          description: "Find out why the disk fails: docs/operating.md, Damaged files."
+          description: "Find out why the disk fails: docs/operate/deploy.md, Damaged files."
 
       - alert: CandorWrongData
         expr: increase(candor_catch_up_refusals_total[1h]) > 0
@@ -112,7 +112,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Requests are refused with {{ $labels.code }}
-          description: docs/errors.md says what the code means.
+          description: docs/reference/errors.md says what the code means.
 
       - alert: CandorClockStepped
         expr: candor_clock_step_seconds > 0
@@ -120,7 +120,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The clock of {{ $labels.instance }} made a large step"
-          description: "Correct the clock, or accept it: docs/operating.md, Clocks."
+          description: "Correct the clock, or accept it: docs/operate/deploy.md, Clocks."
 
       - alert: CandorLedgerTimeAhead
         expr: candor_ledger_time_ahead_seconds > 0
@@ -128,7 +128,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Ledger time is ahead of the clock of {{ $labels.instance }}"
-          description: "Check that clock first: docs/operating.md, Clocks."
+          description: "Check that clock first: docs/operate/deploy.md, Clocks."
 
       - alert: CandorPeerRefused
         expr: candor_peers_refused > 0
@@ -144,7 +144,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The token file of {{ $labels.instance }} differs from a member's"
-          description: "Give every node the same file. If nobody changed one, read the access trail: docs/access.md."
+          description: "Give every node the same file. If nobody changed one, read the access trail: docs/operate/access.md."
 
       - alert: CandorInternalError
         expr: increase(candor_errors_total{code="INTERNAL"}[1h]) > 0

@@ -100,7 +100,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// As `docs/operating.md` says: stop, replace, start, wait until it is ready.
+    /// As `docs/operate/deploy.md` says: stop, replace, start, wait until it is ready.
     async fn replace(&mut self, node: u64) -> anyhow::Result<()> {
         self.cluster.stop(node).await?;
         self.cluster.replace_program(node, &self.plan.to);

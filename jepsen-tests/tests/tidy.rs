@@ -279,7 +279,7 @@ fn every_invariant_stands_in_the_register_the_code_and_a_test() {
 
 #[test]
 fn every_error_code_is_documented() {
-    let register = read("docs/errors.md");
+    let register = read("docs/reference/errors.md");
     let codes = read("proto/src/code.rs");
     let mut seen = 0;
     for line in codes.lines() {

@@ -1,4 +1,4 @@
-//! Machines of their own, as network namespaces with an address and a name each: `docs/operating.md`, followed as
+//! Machines of their own, as network namespaces with an address and a name each: `docs/operate/deploy.md`, followed as
 //! it stands there.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
@@ -229,12 +229,12 @@ fn key(number: u32) -> String {
 
 #[test]
 fn three_machines_are_founded_used_lose_one_and_grow_to_five_and_back_as_documented() {
-    let page = include_str!("../../../docs/operating.md");
+    let page = include_str!("../../../docs/operate/deploy.md");
     let documented = |line: &str| {
         let stands = page
             .lines()
             .any(|it| it.split("  #").next().unwrap().trim() == line);
-        assert!(stands, "`{line}` is not in docs/operating.md");
+        assert!(stands, "`{line}` is not in docs/operate/deploy.md");
         line.to_owned()
     };
     let three = blocks(page, "Three machines");

@@ -15,7 +15,7 @@ COUNT = 1_000
 
 DEFAULT = "127.0.0.1:7480"
 
-SETTINGS = Path(__file__).parents[3] / "docs" / "gateway"
+SETTINGS = Path(__file__).parents[3] / "docs" / "guides" / "ingestion"
 """What users copy."""
 
 

@@ -31,7 +31,7 @@ certificate:
   create: false
   issuerRef: {kind: Issuer, name: candor-ca}
 
-# More of node.toml, the same for all nodes; docs/operating.md lists the keys.
+# More of node.toml, the same for all nodes; docs/operate/deploy.md lists the keys.
 config: |
   [log]
   format = "json"

@@ -207,7 +207,7 @@ impl Folder<'_> {
     fn history(&self) -> Result<History, RunError> {
         let edn = self.text("history.edn")?;
         let jsonl = self.text("history.jsonl")?;
-        let read = |error: crate::history::HistoryError| error.to_string();
+        let read = |error: crate::history::PastError| error.to_string();
         let parsed = match (edn, jsonl) {
             (None, None) => Err("there is no history".to_owned()),
             (Some(edn), None) => History::parse_edn(&edn).map_err(read),

@@ -1,4 +1,4 @@
-//! `candor-jepsen long`: the figures of one run, as `docs/performance.md` has them.
+//! `candor-jepsen long`: the figures of one run, as `docs/internals/benchmarks.md` has them.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! One command each: its arguments, and the figures of a run as `docs/performance.md` has them.
+//! One command each: its arguments, and the figures of a run as `docs/internals/benchmarks.md` has them.
 
 pub(crate) mod bench;
 pub(crate) mod check;

@@ -6,7 +6,7 @@ use super::{Answer, Asked, Event, F, Fault, Found, History, Miss, Process, Step,
 /// Text that is no history.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} of the history: {problem}")]
-pub struct HistoryError {
+pub struct PastError {
     /// From 1.
     pub line: usize,
     /// What is wrong with it.
@@ -31,16 +31,16 @@ impl History {
     /// Reads Jepsen's form.
     ///
     /// # Errors
-    /// [`HistoryError`] for the first line that is no event of this product.
-    pub fn parse_edn(text: &str) -> Result<Self, HistoryError> {
+    /// [`PastError`] for the first line that is no event of this product.
+    pub fn parse_edn(text: &str) -> Result<Self, PastError> {
         parse(text, Term::parse_edn)
     }
 
     /// Reads the JSON form.
     ///
     /// # Errors
-    /// [`HistoryError`] for the first line that is no event of this product.
-    pub fn parse_jsonl(text: &str) -> Result<Self, HistoryError> {
+    /// [`PastError`] for the first line that is no event of this product.
+    pub fn parse_jsonl(text: &str) -> Result<Self, PastError> {
         parse(text, |line| {
             let value = serde_json::from_str(line).map_err(|error| TermError {
                 at: error.column(),
@@ -51,15 +51,12 @@ impl History {
     }
 }
 
-fn parse(
-    text: &str,
-    term: impl Fn(&str) -> Result<Term, TermError>,
-) -> Result<History, HistoryError> {
+fn parse(text: &str, term: impl Fn(&str) -> Result<Term, TermError>) -> Result<History, PastError> {
     let mut events = Vec::new();
     for (at, line) in text.lines().enumerate() {
         let event = term(line).map_err(|error| error.to_string());
         let event = event.and_then(|term| Event::only(&term).map_err(|Wrong(what)| what));
-        events.push(event.map_err(|problem| HistoryError {
+        events.push(event.map_err(|problem| PastError {
             line: at + 1,
             problem,
         })?);

@@ -18,7 +18,7 @@ mod term;
 use candor_ledger::entry::MissReason;
 
 pub use classify::{Class, Tries, class_of, class_of_code, is_alarm};
-pub use codec::HistoryError;
+pub use codec::PastError;
 pub use operations::{Malformed, Operation, Outcome, once_each};
 pub use sdk::Completion;
 pub use term::{Term, TermError};

@@ -27,7 +27,7 @@ pub struct Operation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// `:fail`. No entry was or will be made: `Ambiguous`, `Config`, `Field`, and `Rejected` with a code that says so
-    /// in `docs/errors.md`.
+    /// in `docs/reference/errors.md`.
     Failed(Trouble),
     /// `:ok`. The SDK verified the answer. A refusal by the ledger counts too: `Conflict`, `Refused`.
     Ok(Answer),

@@ -310,7 +310,7 @@ fn only_what_is_proved_to_have_made_no_entry_fails() {
 #[test]
 fn every_error_and_code_is_classified_in_the_code_and_in_the_document() {
     let document = include_str!("operations.rs");
-    let (none, in_doubt) = include_str!("../../../docs/errors.md")
+    let (none, in_doubt) = include_str!("../../../docs/reference/errors.md")
         .split_once("## It may have been recorded")
         .unwrap();
     let (in_doubt, _) = in_doubt.split_once("\n## ").unwrap();
@@ -350,6 +350,9 @@ fn every_error_and_code_is_classified_in_the_code_and_in_the_document() {
         );
         let section = if is_in_doubt { in_doubt } else { none };
         let row = format!("`{known}`");
-        assert!(section.contains(&row), "docs/errors.md lacks {row} there");
+        assert!(
+            section.contains(&row),
+            "docs/reference/errors.md lacks {row} there"
+        );
     }
 }

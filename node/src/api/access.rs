@@ -1,4 +1,4 @@
-//! Which call takes which right: the one table that servers go by, and that `docs/access.md` shows.
+//! Which call takes which right: the one table that servers go by, and that `docs/operate/access.md` shows.
 
 use super::principal::Right::{self, Audit, AuditAll, Backup, Metrics, Operate, Read, Write};
 
@@ -144,10 +144,10 @@ mod tests {
 
     #[test]
     fn the_page_shows_the_table_that_servers_go_by() {
-        let page = include_str!("../../../docs/access.md");
+        let page = include_str!("../../../docs/operate/access.md");
         assert!(
             page.contains(&table()),
-            "docs/access.md needs:\n{}",
+            "docs/operate/access.md needs:\n{}",
             table()
         );
     }
