@@ -9,7 +9,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     cargo build --profile dist --locked --package candor \
     && deploy/docker/collect /tree target/dist/candor
 
-# For compose.yaml alone: with a shell, so that a script can found the cluster.
+# For compose.yaml alone: with a shell, so that a script can initialize the cluster.
 FROM debian:bookworm-slim AS setup
 COPY --from=build /tree /
 COPY deploy/docker/setup /usr/bin/

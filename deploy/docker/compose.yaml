@@ -67,7 +67,7 @@ services:
   secrets:
     <<: *setup
     command: [secrets]
-  # The cluster out of the nodes, once they run.
+  # Initializes the cluster once the nodes run.
   found:
     <<: *setup
     command: [found]
@@ -94,7 +94,7 @@ services:
   grafana:
     image: grafana/grafana:12.1.0
     ports: ["127.0.0.1:3000:3000"]
-    # Whoever reaches this machine's loopback may look; to change something, sign in.
+    # Anonymous read-only access on loopback; changes need a sign-in.
     environment: {GF_AUTH_ANONYMOUS_ENABLED: "true"}
     volumes:
       - ./grafana/datasource.yaml:/etc/grafana/provisioning/datasources/candor.yaml:ro

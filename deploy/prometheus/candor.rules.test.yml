@@ -1,4 +1,4 @@
-# What the alerts say of clusters that lose nodes, stop sealing or damage files:
+# Tests of the alerts for lost nodes, missing checkpoints and damaged files:
 # promtool test rules candor.rules.test.yml
 rule_files: [candor.rules.yml]
 evaluation_interval: 1m
@@ -18,16 +18,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: candor, instance: node-3}
             exp_annotations:
-              summary: node-3 does not answer
-              description: "Start the node. If its folder is lost, replace it: docs/operate/deploy.md, Members."
+              summary: node-3 is unreachable
+              description: "Start the node. If its data directory is lost, replace the node: docs/operate/members.md."
       - {alertname: CandorNoLeader, eval_time: 9m, exp_alerts: []}
       - alertname: CandorNoLeader
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: critical, job: candor}
             exp_annotations:
-              summary: No node leads, so nothing can be recorded or looked up
-              description: "Start the missing nodes, or mend their network: `candor cluster status` names them."
+              summary: The cluster has no leader, so nothing can be recorded or looked up
+              description: "Start the missing nodes, or repair their network: `candor cluster status` names them."
 
   - name: a cluster of which no node answers has no leader either
     interval: 1m
@@ -39,8 +39,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: candor}
             exp_annotations:
-              summary: No node leads, so nothing can be recorded or looked up
-              description: "Start the missing nodes, or mend their network: `candor cluster status` names them."
+              summary: The cluster has no leader, so nothing can be recorded or looked up
+              description: "Start the missing nodes, or repair their network: `candor cluster status` names them."
 
   - name: entries without checkpoints are critical, an idle cluster is not
     interval: 1m
@@ -55,7 +55,7 @@ tests:
           - exp_labels: {severity: critical, job: candor}
             exp_annotations:
               summary: There are new entries, but no checkpoint for five minutes
-              description: "See `trouble` in `candor cluster status`: log keys may be missing, or a majority may not compute the same."
+              description: "Check the alarms in `candor cluster status`. The log keys may be missing, or no majority agrees on the ledger."
 
   - name: a node that stands still is behind, one that follows a scrape late is not
     interval: 1m
@@ -70,7 +70,7 @@ tests:
           - exp_labels: {severity: warning, job: candor, instance: node-3}
             exp_annotations:
               summary: node-3 is more than five minutes behind
-              description: "See its `trouble` in `candor cluster status`, and compare its disk and network with the others'."
+              description: "Check its alarms in `candor cluster status`, and compare its disk and network with those of the other nodes."
 
   - name: the first damaged place is told
     interval: 1m
@@ -86,7 +86,7 @@ tests:
           - exp_labels: {severity: warning, job: candor, instance: node-1, kind: ledger}
             exp_annotations:
               summary: node-1 found damage in its files
-              description: "Find out why the disk fails: docs/operate/deploy.md, Damaged files."
+              description: "Find out why the disk is failing: docs/operate/troubleshooting.md, Damaged files."
 
   - name: a certificate is told two weeks before its end, and none where there is no TLS
     interval: 1m
@@ -101,4 +101,4 @@ tests:
           - exp_labels: {severity: warning, job: candor, instance: node-1}
             exp_annotations:
               summary: The certificate of node-1 expires within two weeks
-              description: "Replace the certificate's files. The node takes them up by itself."
+              description: "Replace the certificate's files. The node reloads them automatically."

@@ -1,10 +1,10 @@
 # Alerts for Candor. Name this file under `rule_files` in prometheus.yml, and scrape the nodes as job "candor", as
-# deploy/docker/prometheus.yml does. each alert says what to do.
+# deploy/docker/prometheus.yml does. Each alert says what to do.
 groups:
   - name: candor
     rules:
       - alert: CandorNoLeader
-        # Also when no node answers at all: then there is nothing to add up.
+        # Also fires when no node is reachable and the sum is empty.
         expr: |
           count by (job, cluster, namespace) (up{job="candor"})
             unless on (job, cluster, namespace)
@@ -12,16 +12,16 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: No node leads, so nothing can be recorded or looked up
-          description: "Start the missing nodes, or mend their network: `candor cluster status` names them."
+          summary: The cluster has no leader, so nothing can be recorded or looked up
+          description: "Start the missing nodes, or repair their network: `candor cluster status` names them."
 
       - alert: CandorNodeDown
         expr: up{job="candor"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "Start the node. If its folder is lost, replace it: docs/operate/deploy.md, Members."
+          summary: "{{ $labels.instance }} is unreachable"
+          description: "Start the node. If its data directory is lost, replace the node: docs/operate/members.md."
 
       - alert: CandorNotSealing
         expr: |
@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: There are new entries, but no checkpoint for five minutes
-          description: "See `trouble` in `candor cluster status`: log keys may be missing, or a majority may not compute the same."
+          description: "Check the alarms in `candor cluster status`. The log keys may be missing, or no majority agrees on the ledger."
 
       - alert: CandorNodeBehind
         # Fewer entries than another node had five minutes ago.
@@ -44,7 +44,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is more than five minutes behind"
-          description: "See its `trouble` in `candor cluster status`, and compare its disk and network with the others'."
+          description: "Check its alarms in `candor cluster status`, and compare its disk and network with those of the other nodes."
 
       - alert: CandorDiskNearlyFull
         # Twice the default of `limits.disk_reserve_bytes`, below which a node stops leading.
@@ -52,15 +52,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left"
-          description: "Make room: docs/operate/deploy.md, Disks."
+          description: "Free disk space: docs/operate/troubleshooting.md, Disks."
 
       - alert: CandorDiskFilling
         expr: predict_linear(candor_disk_free_bytes[6h], 3 * 86400) < 536870912
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} fills its disk within three days"
-          description: "Make room: docs/operate/deploy.md, Disks."
+          summary: "{{ $labels.instance }} will fill its disk within three days"
+          description: "Free disk space: docs/operate/troubleshooting.md, Disks."
 
       - alert: CandorDiskSlow
         # The default of `limits.slow_write_ms`.
@@ -69,7 +69,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} needs {{ $value | humanize }} µs for a write to its Raft log"
-          description: Look for other programs that use the disk, and for signs that it fails.
+          description: Look for other programs that use the disk, and for signs of disk failure.
 
       - alert: CandorDamage
         expr: |
@@ -78,13 +78,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} found damage in its files"
-          description: "Find out why the disk fails: docs/operate/deploy.md, Damaged files."
+          description: "Find out why the disk is failing: docs/operate/troubleshooting.md, Damaged files."
 
       - alert: CandorWrongData
         expr: increase(candor_catch_up_refusals_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} was sent data that is not the ledger's"
+          summary: "{{ $labels.instance }} received data that does not match the ledger"
           description: Another node sent wrong data; the log names it. Check its disk, and who has access to it.
 
       - alert: CandorCertificateExpires
@@ -93,14 +93,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within two weeks"
-          description: "Replace the certificate's files. The node takes them up by itself."
+          description: "Replace the certificate's files. The node reloads them automatically."
 
       - alert: CandorCertificateRefused
         expr: candor_tls_certificate_refused == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its new certificate, and goes on with the former one"
+          summary: "{{ $labels.instance }} cannot use its new certificate, and still uses the previous one"
           description: "The node's log says what is wrong with the new files."
 
       - alert: CandorRefusing
@@ -120,7 +120,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The clock of {{ $labels.instance }} made a large step"
-          description: "Correct the clock, or accept it: docs/operate/deploy.md, Clocks."
+          description: "Correct the clock, or accept it: docs/operate/troubleshooting.md, Clocks."
 
       - alert: CandorLedgerTimeAhead
         expr: candor_ledger_time_ahead_seconds > 0
@@ -128,7 +128,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Ledger time is ahead of the clock of {{ $labels.instance }}"
-          description: "Check that clock first: docs/operate/deploy.md, Clocks."
+          description: "Check that clock first: docs/operate/troubleshooting.md, Clocks."
 
       - alert: CandorPeerRefused
         expr: candor_peers_refused > 0
@@ -150,5 +150,5 @@ groups:
         expr: increase(candor_errors_total{code="INTERNAL"}[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} met a fault in its software"
+          summary: "{{ $labels.instance }} hit an internal error"
           description: "Report it with the node's log."

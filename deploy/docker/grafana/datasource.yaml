@@ -1,4 +1,4 @@
-# Grafana's source of the dashboard's figures.
+# The dashboard's data source.
 apiVersion: 1
 datasources:
   - {name: Prometheus, type: prometheus, url: "http://prometheus:9090", isDefault: true}

@@ -1,4 +1,4 @@
-# Candor on Kubernetes. README.md beside this file leads through the installation.
+# Candor on Kubernetes. README.md beside this file describes the installation.
 apiVersion: v2
 name: candor
 description: A replicated, tamper-evident audit ledger with a verified result cache for AI inference

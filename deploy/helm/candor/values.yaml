@@ -1,10 +1,10 @@
-# Settings of the chart. Secrets are made outside of it: README.md beside this file shows how.
+# Settings of the chart. Secrets are created separately: README.md beside this file shows how.
 
 # How many nodes. An odd number: three survive the loss of one, five that of two.
 replicas: 3
 
 # Pods that must start as a new node, because their volume was lost or their old node was removed:
-# pod number to node number. A node number is never used twice, so take one from 101 on.
+# pod number to node number. Node numbers are never reused, so start at 101.
 #   nodeNumbers: {"2": 101}
 nodeNumbers: {}
 
@@ -27,11 +27,11 @@ secrets:
   clientCa: ""
 
 certificate:
-  # Have cert-manager make the Secret `secrets.tls`.
+  # Let cert-manager create the Secret `secrets.tls`.
   create: false
   issuerRef: {kind: Issuer, name: candor-ca}
 
-# More of node.toml, the same for all nodes; docs/operate/deploy.md lists the keys.
+# Additional node.toml settings for all nodes: see docs/reference/node-configuration.md.
 config: |
   [log]
   format = "json"
@@ -39,13 +39,13 @@ config: |
 storage:
   # At its defaults a busy ledger needs up to 18 GB a day until old checkpoints are thinned out.
   size: 100Gi
-  # The cluster's default when left out. Take local or network SSDs.
+  # The cluster's default when left out. Use local or network SSDs.
   className: ""
 
 resources:
   requests: {cpu: 500m, memory: 1Gi}
 
-# For clients: leads to nodes that are ready. Any of them forwards to the leader.
+# The clients' service. It routes to ready nodes, which forward to the leader.
 service:
   type: ClusterIP
   annotations: {}

@@ -1,5 +1,5 @@
 {{- if .Values.certificate.create }}
-# One certificate that names every pod and the service. cert-manager renews it, and nodes take the
+# One certificate that names every pod and the service. cert-manager renews it, and nodes load the
 # new one without a restart.
 apiVersion: cert-manager.io/v1
 kind: Certificate

@@ -1,4 +1,4 @@
-# For the nodes among themselves: each has a host name from its start on, not only once it is ready.
+# Headless service for peers: each node has a host name from its start, not only once it is ready.
 # Without that, nodes that wait for each other would never find each other.
 apiVersion: v1
 kind: Service

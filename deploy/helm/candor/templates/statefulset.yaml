@@ -8,14 +8,14 @@ spec:
   # The first pod is node 1.
   ordinals: {start: 1}
   serviceName: {{ include "candor.name" . }}-nodes
-  # Nodes get ready together or not at all: after a power cut none may wait for the one before it.
+  # Nodes become ready only together, so after a power failure none may wait for the previous one.
   # An update still goes from node to node, and waits until each is ready.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "candor.selector" . | nindent 6 }}
   template:
     metadata:
-      # No version among them: it would restart all pods with every new chart.
+      # No version label: it would restart all pods with every new chart.
       labels: {{- include "candor.selector" . | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
@@ -35,7 +35,7 @@ spec:
         # Only a new volume: later the node's own modes stay, which keep its keys secret.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # A node hands leadership over and finishes its requests first.
+      # A node transfers leadership and finishes its requests first.
       terminationGracePeriodSeconds: 60
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -124,7 +124,7 @@ spec:
         resources:
           requests: {storage: {{ .Values.storage.size }}}
 ---
-# One node at a time may be taken away for maintenance.
+# One node at a time may be evicted for maintenance.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
