@@ -1,5 +1,5 @@
-//! Machines of their own, as network namespaces with an address and a name each: `docs/operate/deploy.md`, followed as
-//! it stands there.
+//! Follows `docs/operate/deploy.md` and `members.md` verbatim, with one network namespace for each
+//! host.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -16,15 +16,15 @@ use common::{log, said, shell};
 #[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
 mod common;
 
-/// A hang becomes a failure.
-const BOUND: Duration = Duration::from_mins(2);
-/// The machine of whoever operates the cluster; the others are the nodes of these numbers.
-const OWN: usize = 0;
+/// Turns a hang into a failure.
+const TIMEOUT: Duration = Duration::from_mins(2);
+/// The operator's machine. Every other machine runs the node with its number.
+const OPERATOR: usize = 0;
 const MACHINES: usize = 7;
 
-/// Machines on one network; what runs on them ends with them.
+/// Machines on one bridge. Dropping it stops their processes.
 struct Network {
-    /// Of this process alone.
+    /// Unique to this process.
     name: String,
     folder: tempfile::TempDir,
     nodes: Vec<Option<Child>>,
@@ -51,8 +51,8 @@ impl Network {
             fs::create_dir_all(&etc).unwrap();
             fs::write(format!("{etc}/hosts"), &hosts).unwrap();
             fs::create_dir_all(network.home(machine)).unwrap();
-            // The bridge is on nobody's machine: its side of each cable has the namespace's name.
-            let address = if machine == OWN { 100 } else { machine };
+            // The bridge is in the root namespace. Its end of each veth pair is named after the machine.
+            let address = if machine == OPERATOR { 100 } else { machine };
             lines.push(format!(
                 "ip netns add {at}; ip link add {at} type veth peer name eth0 netns {at}\n\
                  ip link set {at} master {name} up; ip -n {at} link set lo up\n\
@@ -61,10 +61,7 @@ impl Network {
         }
         let made = shell(
             Path::new("/"),
-            &lines.join(
-                "
-",
-            ),
+            &lines.join("\n"),
         );
         assert!(made.status.success(), "{}", said(&made));
         network
@@ -78,7 +75,7 @@ impl Network {
         self.folder.path().join(format!("machine-{machine}"))
     }
 
-    /// A shell on a machine.
+    /// Builds a shell command that runs on a machine.
     fn at(&self, machine: usize, script: &str) -> Command {
         let program = Path::new(env!("CARGO_BIN_EXE_candor"));
         let path = std::env::var("PATH").unwrap();
@@ -113,11 +110,11 @@ impl Network {
         said(&output)
     }
 
-    /// Until a command of the operator prints this.
+    /// Repeats an operator's command until it prints `wanted`.
     fn until(&self, command: &str, wanted: &str) {
-        let deadline = Instant::now() + BOUND;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let now = said(&self.at(OWN, command).output().unwrap());
+            let now = said(&self.at(OPERATOR, command).output().unwrap());
             if now.contains(wanted) {
                 return;
             }
@@ -130,10 +127,10 @@ impl Network {
         }
     }
 
-    /// The documented start, with the files that the machine was given.
+    /// Copies a node's files to its machine, and runs the documented start script.
     fn start(&mut self, id: usize, documented: &str) {
         let host = format!("node-{id}.example.net");
-        let (own, home) = (self.home(OWN), self.home(id));
+        let (own, home) = (self.home(OPERATOR), self.home(id));
         for file in ["log.key", "tokens", "certs/client-ca.crt"]
             .map(ToOwned::to_owned)
             .into_iter()
@@ -145,7 +142,7 @@ impl Network {
         let first = "id=1 host=node-1.example.net";
         assert!(documented.contains(first), "{documented}");
         let script = documented.replace(first, &format!("id={id} host={host}"));
-        // The shell becomes the node: what ends one ends both.
+        // With `exec`, killing the shell kills the node.
         let script = script.replace("\ncandor node", "\nexec candor node");
         let mut command = self.at(id, &script);
         command.stderr(log(&home, "log")).process_group(0);
@@ -153,7 +150,7 @@ impl Network {
         self.nodes[id] = Some(command.spawn().unwrap());
     }
 
-    /// The machine goes dark, and never comes back.
+    /// Kills a node permanently.
     fn lose(&mut self, id: usize) {
         if let Some(mut node) = self.nodes[id].take() {
             let _ = node.kill();
@@ -161,19 +158,18 @@ impl Network {
         }
     }
 
-    /// Has the operator's machine store one result after another until told to stop; returns those that were
-    /// acknowledged.
+    /// Stores results until `end` is set, and returns the acknowledged ones.
     fn store(&self, end: &Arc<AtomicBool>) -> thread::JoinHandle<Vec<u32>> {
         let end = Arc::clone(end);
-        // A command cannot be copied; its first words and what surrounds it can.
-        let model = self.at(OWN, "");
-        let home = self.home(OWN);
-        let kept = |text: &std::ffi::OsStr| text.to_owned();
-        let mut words: Vec<_> = model.get_args().map(kept).collect();
+        // `Command` is not `Clone`, so copy its arguments and environment.
+        let model = self.at(OPERATOR, "");
+        let home = self.home(OPERATOR);
+        let owned = |text: &std::ffi::OsStr| text.to_owned();
+        let mut words: Vec<_> = model.get_args().map(owned).collect();
         words.pop();
         let variables: Vec<_> = model
             .get_envs()
-            .map(|(name, value)| (kept(name), kept(value.unwrap())))
+            .map(|(name, value)| (owned(name), owned(value.unwrap())))
             .collect();
         thread::spawn(move || {
             let stored = |number: &u32| {
@@ -213,7 +209,7 @@ impl Drop for Network {
     }
 }
 
-/// The blocks of commands under a heading.
+/// Returns the shell blocks under a heading.
 fn blocks(page: &str, heading: &str) -> Vec<String> {
     let (_, section) = page.split_once(&format!("\n## {heading}\n")).unwrap();
     let section = section.split("\n## ").next().unwrap();
@@ -228,31 +224,31 @@ fn key(number: u32) -> String {
 }
 
 #[test]
-fn three_machines_are_founded_used_lose_one_and_grow_to_five_and_back_as_documented() {
+fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back() {
     let page = include_str!("../../../docs/operate/deploy.md");
     let documented = |line: &str| {
-        let stands = page
+        let is_documented = include_str!("../../../docs/operate/members.md")
             .lines()
             .any(|it| it.split("  #").next().unwrap().trim() == line);
-        assert!(stands, "`{line}` is not in docs/operate/deploy.md");
+        assert!(is_documented, "`{line}` is not in members.md");
         line.to_owned()
     };
     let three = blocks(page, "Three machines");
-    let [prepare, start, found] = &three[..] else {
+    let [prepare, start, initialize] = &three[..] else {
         panic!("{} blocks", three.len())
     };
     let mut network = Network::new();
-    network.run(OWN, prepare);
+    network.run(OPERATOR, prepare);
     for id in 1..=3 {
         network.start(id, start);
     }
-    let status = network.run(OWN, found);
+    let status = network.run(OPERATOR, initialize);
     assert!(status.contains("node-2.example.net:7401"), "{status}");
 
     let end = Arc::new(AtomicBool::new(false));
     let storing = network.store(&end);
 
-    // One is lost for good, and another takes its place.
+    // Replace a lost node.
     let (issue, add, remove) = (
         documented("candor certs issue node-4.example.net"),
         documented("candor cluster add node-4.example.net:7401"),
@@ -265,7 +261,7 @@ fn three_machines_are_founded_used_lose_one_and_grow_to_five_and_back_as_documen
     network.lose(2);
     let mut join = |id: usize| {
         let this = format!("node-{id}");
-        network.run(OWN, &issue.replace("node-4", &this));
+        network.run(OPERATOR, &issue.replace("node-4", &this));
         network.start(id, start);
         sleep(Duration::from_secs(1));
         network.until(&add.replace("node-4", &this), &format!("node {id} votes"));
@@ -286,7 +282,7 @@ fn three_machines_are_founded_used_lose_one_and_grow_to_five_and_back_as_documen
     let acknowledged = storing.join().unwrap();
     assert!(acknowledged.len() > 10, "{acknowledged:?}");
     for number in &acknowledged {
-        let got = network.run(OWN, &format!("candor get {}", key(*number)));
+        let got = network.run(OPERATOR, &format!("candor get {}", key(*number)));
         assert!(got.contains(&number.to_string()), "{number}: {got}");
     }
     eprintln!("{} acknowledged, all found", acknowledged.len());
