@@ -1,0 +1,199 @@
+"""Runs the shell and Python examples of the manual, and compares what they print with the page.
+
+Each page gets an empty directory with a new `candor dev --no-demo --gateway` cluster in it.
+docs/CONTRIBUTING.md describes the markup. The Python that runs this file also runs the examples.
+"""
+
+import argparse
+import contextlib
+import difflib
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+PAGES = [ROOT / "README.md", *ROOT.glob("docs/start/*.md"), *ROOT.glob("docs/guides/*.md")]
+TIMEOUT_SECONDS = 300
+BLOCK = re.compile(
+    r"^(?:<!-- (?P<key>file|exit|not run): (?P<value>[^\n]*) -->\n)?"
+    r"```(?P<language>\w*)\n(?P<code>.*?)^```\n"
+    r"(?:\n*```text\n(?P<output>.*?)^```\n)?",
+    re.MULTILINE | re.DOTALL,
+)
+# What differs from run to run.
+VOLATILE = re.compile(
+    r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|\+00:00)?)?"  # dates and times
+    r"|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b"  # UUIDs
+    r"|\b[0-9a-f]{8,}\b"  # digests and ids
+    r"|[A-Za-z0-9+/]{40,}=*"  # base64
+    r"|\b\d[\d,.]* ?(µs|ms|s|min|bytes|B|kB|KiB|MiB)\b"  # durations and sizes
+)
+# The cluster adds seals and access events at its own pace, which shifts entry numbers.
+# So whole numbers may vary; decimals, and digits in names such as `loan-17`, are compared.
+COUNTERS = re.compile(r"(?<![\w.-])\d+(,\d{3})*(?!\w|\.\d)")
+
+
+class ExampleError(Exception):
+    """An example failed, or printed something other than what its page shows."""
+
+
+@dataclass
+class Example:
+    """A fenced block that is run, or written to a file."""
+
+    line: int
+    block: re.Match[str]
+
+    @property
+    def status(self) -> int:
+        return int(self.block["value"]) if self.block["key"] == "exit" else 0
+
+    def script(self, stem: Path) -> str:
+        """Returns shell commands that leave the output and the exit status beside `stem`."""
+        source = stem.with_suffix(".source")
+        source.write_text(self.block["code"])
+        if self.block["key"] == "file":
+            command = f"install -D -m 644 {source} {shlex.quote(self.block['value'])}"
+        elif self.block["language"] == "python":
+            command = f"python -u {source}"
+        else:
+            command = f". {source}"
+        if self.status:
+            command = f"set +e; (set -e; {command})"
+        return (
+            f"trap 'echo $? >{stem}.status' EXIT\n"
+            f"{{ {command}; }} >{stem}.out 2>&1\n"
+            f"echo $? >{stem}.status; set -e; trap - EXIT\n"
+        )
+
+
+def examples_of(page: Path, text: str) -> Iterator[Example]:
+    for block in BLOCK.finditer(text):
+        line = text.count("\n", 0, block.start()) + 1
+        if block["key"] == "not run":
+            print(f"  NOT RUN {page.name}:{line}: {block['value']}")
+        elif block["key"] == "file" or block["language"] in ("sh", "python"):
+            yield Example(line, block)
+
+
+def normalize(text: str) -> str:
+    text = COUNTERS.sub("N", VOLATILE.sub("N", text))
+    text = re.sub("N(, N)+", "N", text)  # Two nodes may have cosigned, or three.
+    # Tables are as wide as their values.
+    lines = (re.sub(r"([ ─═-])\1+", r"\1", line).strip() for line in text.splitlines())
+    return "".join(f"{line}\n" for line in lines if line)
+
+
+def matches(expected: str, actual: str) -> bool:
+    """Compares outputs. A line `...` in the page stands for any number of lines."""
+    lines = normalize(expected).splitlines(keepends=True)
+    pattern = "".join("(?:.*\n)*" if line == "...\n" else re.escape(line) for line in lines)
+    return re.fullmatch(pattern, normalize(actual)) is not None
+
+
+@contextlib.contextmanager
+def process_group(command: list[str], **options: object) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a command, and at the end stops it with everything that it started."""
+    process: subprocess.Popen[bytes] = subprocess.Popen(  # type: ignore[call-overload]
+        command, stdin=subprocess.DEVNULL, start_new_session=True, **options
+    )
+    try:
+        yield process
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGTERM)
+        process.wait()
+
+
+@contextlib.contextmanager
+def cluster(directory: Path, log: Path, environment: dict[str, str]) -> Iterator[None]:
+    command = ["candor", "dev", "--no-demo", "--gateway"]
+    with (
+        log.open("w") as file,
+        process_group(command, cwd=directory, env=environment, stdout=file, stderr=file) as dev,
+    ):
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while "127.0.0.1:7480" not in log.read_text():
+            if dev.poll() is not None or time.monotonic() > deadline:
+                raise ExampleError(f"the cluster did not start:\n{log.read_text()}")
+            time.sleep(0.1)
+        yield
+
+
+def run(examples: list[Example], programs: Path) -> list[str]:
+    """Runs the examples of one page in one shell, and returns the output of each."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
+        scratch = Path(name)
+        directory = scratch / "work"
+        directory.mkdir()
+        environment = {key: value for key, value in os.environ.items() if "CANDOR" not in key}
+        environment["CANDOR_CONFIG"] = ".candor-dev/client.toml"
+        environment["PATH"] = f"{programs}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+        stems = [scratch / str(example.line) for example in examples]
+        script = "".join(map(Example.script, examples, stems))
+        shell = ["bash", "-e", "-o", "pipefail", "-c", script]
+        with (
+            cluster(directory, scratch / "cluster.log", environment),
+            process_group(shell, cwd=directory, env=environment) as process,
+        ):
+            process.wait(TIMEOUT_SECONDS)
+        outputs = map(output_of, examples, stems)
+        return [output.replace(f"{directory}/", "") for output in outputs]
+
+
+def output_of(example: Example, stem: Path) -> str:
+    output = stem.with_suffix(".out").read_text()
+    status = int(stem.with_suffix(".status").read_text())
+    if status != example.status:
+        raise ExampleError(f"line {example.line}: exit status {status}\n{output}")
+    return output
+
+
+def check(page: Path, programs: Path, update: bool) -> None:
+    text = page.read_text()
+    examples = list(examples_of(page, text))
+    if not any(example.block["output"] is not None for example in examples):
+        raise ExampleError("the page has no example with its output")
+    differences = []
+    for example, actual in reversed(list(zip(examples, run(examples, programs), strict=True))):
+        expected = example.block["output"]
+        if expected is None or matches(expected, actual):
+            continue
+        start, end = example.block.span("output")
+        text = text[:start] + actual.rstrip("\n") + "\n" + text[end:]
+        lines = difflib.ndiff(normalize(expected).splitlines(), normalize(actual).splitlines())
+        differences.append(f"line {example.line}: the output differs\n" + "\n".join(lines))
+    if update:
+        page.write_text(text)
+    elif differences:
+        raise ExampleError("\n".join(reversed(differences)))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--update", action="store_true", help="rewrite outputs that differ")
+    parser.add_argument("programs", type=Path, help="the directory with `candor` and the others")
+    parser.add_argument("pages", type=Path, nargs="*", help="default: all pages with examples")
+    arguments = parser.parse_intermixed_args()
+    failed = False
+    for page in arguments.pages or sorted(PAGES):
+        started = time.monotonic()
+        try:
+            check(page, arguments.programs.resolve(), arguments.update)
+            print(f"ok {page.name} ({time.monotonic() - started:.0f} s)", flush=True)
+        except (ExampleError, subprocess.TimeoutExpired) as error:
+            print(f"FAILED {page}: {error}", flush=True)
+            failed = True
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
