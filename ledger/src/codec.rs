@@ -9,7 +9,7 @@ use super::time::Micros;
 
 /// Bytes that are not what they were read as.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the bytes are no {what}: {problem} at byte `{at}`")]
+#[error("invalid {what}: {problem} at byte `{at}`")]
 pub struct Malformed {
     /// What they were read as.
     pub what: &'static str,
@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() {
             Ok(())
         } else {
-            Err(self.refused("there is more than fits"))
+            Err(self.refused("trailing bytes"))
         }
     }
 
@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
     /// So many bytes.
     pub fn raw(&mut self, len: usize) -> Result<&'a [u8], Malformed> {
         let split = self.rest.split_at_checked(len);
-        let (taken, rest) = split.ok_or_else(|| self.refused("the end is missing"))?;
+        let (taken, rest) = split.ok_or_else(|| self.refused("unexpected end of input"))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -238,7 +238,7 @@ impl<'a> Reader<'a> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(self.refused("a flag is neither 0 nor 1")),
+            _ => Err(self.refused("invalid boolean")),
         }
     }
 
@@ -257,7 +257,7 @@ impl<'a> Reader<'a> {
     /// A name in a key, which ends with a zero byte.
     pub fn name(&mut self) -> Result<String, Malformed> {
         let end = self.rest.iter().position(|byte| *byte == 0);
-        let bytes = self.raw(end.ok_or_else(|| self.refused("a name has no end"))?)?;
+        let bytes = self.raw(end.ok_or_else(|| self.refused("unterminated name"))?)?;
         self.raw(1)?;
         self.utf8(bytes)
     }
@@ -337,7 +337,7 @@ impl<'a> Reader<'a> {
                 return Ok(number);
             }
         }
-        Err(self.refused("a varint is too long"))
+        Err(self.refused("invalid varint"))
     }
 
     /// A varint length and that many bytes.
@@ -356,7 +356,7 @@ impl<'a> Reader<'a> {
     pub fn utf8(&self, bytes: &[u8]) -> Result<String, Malformed> {
         let text = core::str::from_utf8(bytes);
         text.map(str::to_owned)
-            .map_err(|_| self.refused("a text is not UTF-8"))
+            .map_err(|_| self.refused("invalid UTF-8"))
     }
 
     fn sized(&mut self, len: u64) -> Result<&'a [u8], Malformed> {

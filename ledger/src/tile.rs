@@ -46,12 +46,12 @@ pub struct TileId {
 
 /// A text that names no tile.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` names no tile: want `tile/<L>/<N>[.p/<W>]` or `tile/entries/<N>[.p/<W>]`")]
+#[error("invalid tile path `{0}`: expected `tile/<L>/<N>[.p/<W>]` or `tile/entries/<N>[.p/<W>]`")]
 pub struct TileIdError(pub String);
 
 /// A bundle that is not as long as its entries say, or has not as many as its name says.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a bundle of {wanted} entries cannot be read after entry {whole} of it")]
+#[error("a bundle of {wanted} entries is malformed after entry {whole}")]
 pub struct BundleError {
     /// How many entries its name promises.
     pub wanted: u16,

@@ -53,7 +53,8 @@ impl Replay<'_> {
         };
         let (size, seq) = (self.size(), Seq(self.size().0));
         let problem = format!(
-            "{place} covers {} entries, but there are {size}: those from {seq} on are missing",
+            "{place} covers {} entries, but the ledger has {size}: the entries from {seq} \
+                 on are missing",
             checkpoint.size
         );
         let finding = Finding::tampered("entries-missing", seq, problem);
@@ -71,7 +72,7 @@ impl Replay<'_> {
             self.check_kept();
         }
         if self.size() == TreeSize(0) && self.stopped.is_none() {
-            let (code, problem) = ("ledger-empty", "there is no entry");
+            let (code, problem) = ("ledger-empty", "the ledger has no entries");
             self.findings.push(Finding::new(
                 Fault::NotUnderstood,
                 code,
@@ -79,7 +80,7 @@ impl Replay<'_> {
                 problem,
             ));
         } else if self.newest.is_none() && self.stopped.is_none() {
-            let problem = "there is no checkpoint: nothing that is here was signed";
+            let problem = "there is no checkpoint, so none of the entries is signed";
             let (fault, place) = (Fault::NotUnderstood, "the ledger");
             self.findings
                 .push(Finding::new(fault, "checkpoint-missing", place, problem));
@@ -112,8 +113,8 @@ impl Replay<'_> {
             return;
         };
         let problem = format!(
-            "an older ledger was put in place: {} is of size {}, the ledger has {size} entries and \
-             its newest checkpoint covers {sealed}",
+            "the ledger was rolled back: {} has size {}, but the ledger has {size} entries \
+                 and its newest checkpoint covers {sealed}",
             known.source, known.size
         );
         let finding = Finding::tampered("rolled-back", Seq(sealed.0), problem);
@@ -138,8 +139,8 @@ impl Replay<'_> {
             return;
         };
         if sealed < since {
-            let problem = "the newest checkpoint is older than you demand: the log stands still, or \
-                           what was read is an old state of it";
+            let problem = "the newest checkpoint is older than you allow: the log has stalled, or this is \
+                 an outdated copy";
             let (fault, place) = (Fault::PolicyNotMet, "the newest checkpoint");
             let finding = Finding::new(fault, "too-old", place, problem);
             let expected = format!("sealed at {since} or later");
@@ -161,16 +162,18 @@ impl Replay<'_> {
         };
         let more = match self.unkept.len() - 1 {
             0 => String::new(),
-            more => format!(", nor are {more} later ones"),
+            more => format!(", and neither are {more} later ones"),
         };
         if self.unkept_excused {
             self.caveats.push(format!(
-                "no checkpoint of size {size} was served{more}: thinned out meanwhile, or withheld"
+                "the checkpoint of size {size} is not available{more}: pruned in the \
+                     meantime, or withheld"
             ));
             return;
         }
         let problem = format!(
-            "the checkpoint of size {size} is not kept, though the log went on after its seal{more}"
+            "the log continued after this seal, but the checkpoint of size {size} is not \
+                 stored{more}"
         );
         let seq = Seq(size.0 - 1);
         self.findings
@@ -194,13 +197,13 @@ impl Replay<'_> {
         match self.accepted() {
             None => Judgement::new(
                 Verdict::NotProved,
-                "no checkpoint is accepted by the policy",
+                "the policy accepts no checkpoint",
             ),
             Some((size, sealed)) => Judgement::new(
                 Verdict::Proved,
                 format!(
-                    "every entry below {size} is the one committed to by the checkpoint sealed \
-                     {sealed}, chained, in order, and as the rules allow"
+                    "every entry below {size} matches the checkpoint sealed at {sealed}, is \
+                         correctly chained and ordered, and follows the rules"
                 ),
             ),
         }
@@ -210,7 +213,7 @@ impl Replay<'_> {
         let Some((_, report)) = &self.newest else {
             return Judgement::new(
                 Verdict::NotProved,
-                "there is no checkpoint that could be read",
+                "there is no readable checkpoint",
             );
         };
         let of_trust = |f: &&Finding| {
@@ -248,18 +251,18 @@ impl Replay<'_> {
         if tamper_evident.verdict != Verdict::Proved {
             return Judgement {
                 verdict: tamper_evident.verdict,
-                reasons: vec!["the entries are not all there as they were signed".to_owned()],
+                reasons: vec!["the entries could not all be verified against the signed checkpoint".to_owned()],
             };
         }
         let sealed = self.sealed();
         let mut reasons = vec![
             format!("every entry from 0 on was replayed, as of size {sealed}"),
-            "whether the log has grown since, what was read cannot show".to_owned(),
+            "this audit cannot tell whether the log has grown since".to_owned(),
         ];
         if !self.compared {
             reasons.push(
-                "no checkpoint or pin of yours was compared: an older copy of the whole ledger \
-                 would look the same"
+                "you supplied no earlier checkpoint or pin to compare with: an older copy \
+                     of the entire ledger would look the same"
                     .to_owned(),
             );
         }
@@ -277,10 +280,11 @@ impl Replay<'_> {
 
     fn caveats(&self) -> Vec<String> {
         let mut caveats = vec![
-            "a full replay rests on both hash families, SHA3-256 and SHA-256".to_owned(),
+            "a full replay relies on both hash functions, SHA3-256 and SHA-256".to_owned(),
             NOT_AUDITED.to_owned(),
-            "nothing here shows that an output was right, that callers told the truth about their \
-             models, that the named actors asked, or that nothing went unrecorded"
+            "this audit does not prove that outputs were correct, that callers reported \
+                 their models truthfully, that the named actors made the requests, or that every \
+                 event was recorded"
                 .to_owned(),
         ];
         let unsealed = self.size().0.saturating_sub(self.sealed().0);

@@ -38,7 +38,7 @@ impl Replay<'_> {
         let signed = self.newest.as_ref().map(|(checkpoint, _)| checkpoint);
         let agrees = signed.is_some_and(|signed| signed.size == size && signed.root == root);
         if let Some(signed) = signed.filter(|_| !agrees) {
-            let problem = "the leaf hashes do not give the root that was signed";
+            let problem = "the leaf hashes do not produce the signed root";
             let (code, seq) = (
                 "checkpoint-contradicts-ledger",
                 Seq(signed.size.0.saturating_sub(1)),
@@ -47,7 +47,7 @@ impl Replay<'_> {
             let finding = finding.but(signed.root, root);
             self.findings.push(finding);
         }
-        let problem = "entries were not looked at: neither chain nor rules were checked";
+        let problem = "entries were not read, so neither the hash chain nor the rules were checked";
         let (fault, code) = (Fault::NotUnderstood, "entries-not-shown");
         self.findings
             .push(Finding::new(fault, code, "the ledger", problem));
@@ -58,7 +58,7 @@ impl Replay<'_> {
             ));
         }
         if self.compared {
-            caveats.push("a root that you knew before is one of this tree's".to_owned());
+            caveats.push("the tree was compared with a root that you knew before".to_owned());
         }
         LedgerReport {
             outcome: Outcome::of(&self.findings),
@@ -95,7 +95,7 @@ impl Replay<'_> {
             tamper_evident: if agrees {
                 not_proved()
             } else {
-                let contradicted = "the leaf hashes do not give the root that was signed";
+                let contradicted = "the leaf hashes do not produce the signed root";
                 let verdict = match &self.newest {
                     Some(_) => Verdict::Refuted,
                     None => Verdict::NotProved,

@@ -161,7 +161,7 @@ impl<'p> Replay<'p> {
                 origin: pin.origin.clone(),
                 size: pin.size,
                 root: pin.root,
-                source: "a pin of the policy".to_owned(),
+                source: "a pin in the policy".to_owned(),
             });
         }
         replay
@@ -356,7 +356,7 @@ impl<'p> Replay<'p> {
         let read = read.map_err(|error| Box::new(unreadable(seq, error)))?;
         let (found, prev, _) = read.place();
         if found != seq {
-            let problem = format!("entry {seq} is missing or out of order: another stands here");
+            let problem = format!("entry {seq} is missing or out of order: a different entry is at this position");
             let finding = Finding::tampered("entry-out-of-order", seq, problem);
             return Err(Box::new(finding.but(seq, found)));
         }
@@ -412,7 +412,7 @@ impl<'p> Replay<'p> {
             Ok(keys) if named(keys.id()) => (),
             Ok(keys) => {
                 let problem = format!(
-                    "the policy does not name the key set that {} starts with",
+                    "the policy does not list the initial key set of {}",
                     quoted(&genesis.origin)
                 );
                 let (fault, code) = (Fault::PolicyNotMet, "keyset-not-named");
@@ -444,7 +444,7 @@ impl<'p> Replay<'p> {
             .filter(of_others)
             .filter(|known| !of_pin(known))
         {
-            let problem = format!("{} is of another log", known.source);
+            let problem = format!("{} belongs to a different log", known.source);
             let (fault, code) = (Fault::OtherQuestion, "other-origin");
             let finding = Finding::new(fault, code, known.source.clone(), problem);
             let [expected, found] = [origin, &known.origin].map(quoted);
@@ -473,7 +473,7 @@ impl<'p> Replay<'p> {
     fn agrees(&mut self, place: &str, checkpoint: &Checkpoint) -> bool {
         let size = self.size();
         let Some(seal) = self.seal.clone().filter(|_| checkpoint.size == size) else {
-            let problem = "there is no seal at the size that it states";
+            let problem = "there is no seal at the checkpoint's size";
             let code = "checkpoint-without-seal";
             let finding = Finding::new(Fault::Tampered, code, place, problem);
             self.findings
@@ -498,7 +498,7 @@ impl<'p> Replay<'p> {
         let mut agrees = true;
         for (line, expected, found) in lines {
             if expected != found {
-                let problem = format!("{place} states another {line} than the entries have");
+                let problem = format!("the `{line}` line of {place} does not match the entries");
                 let code = "checkpoint-contradicts-ledger";
                 let finding = Finding::tampered(code, seal.seq, problem);
                 self.findings.push(finding.but(expected, found));
@@ -576,7 +576,8 @@ impl<'p> Replay<'p> {
             }
             let size = checkpoint.size;
             let problem =
-                format!("no majority of the members that the ledger names vouched for size {size}");
+                format!("the checkpoint of size {size} was not cosigned by a majority of the \
+                     ledger's members");
             let code = "majority-not-met";
             self.findings
                 .push(Finding::new(Fault::Tampered, code, place, problem));
@@ -593,7 +594,7 @@ impl<'p> Replay<'p> {
             self.compared = true;
             if known.root != root {
                 let problem = format!(
-                    "the ledger is no continuation of {}: at size {size} it has another root",
+                    "the ledger is not consistent with {}: its root at size {size} differs",
                     known.source
                 );
                 let code = "history-rewritten";

@@ -59,15 +59,15 @@ impl Trust {
         if let (Some(_), Some(members)) = (&self.grown, &self.members) {
             let nodes: Vec<_> = members.iter().map(|m| m.node.to_string()).collect();
             caveats.push(format!(
-                "the members changed: your policy was followed to nodes {}, by entries that members \
-                 it trusts have signed",
+                "the membership changed: your policy was extended to nodes {} through \
+                     entries signed by members that it trusts",
                 nodes.join(", ")
             ));
         }
         if self.excused > 0 {
             caveats.push(format!(
-                "members that your policy does not name signed {}; a later one that it accepts covers \
-                 the same entries",
+                "members that are not in your policy signed {}; a later checkpoint that the \
+                     policy accepts covers the same entries",
                 count(self.excused, "checkpoint")
             ));
         }

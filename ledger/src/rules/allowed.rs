@@ -351,12 +351,12 @@ pub(super) fn check_genesis(genesis: &Genesis) -> Result<KeySet, String> {
 fn former_problem(genesis: &Genesis) -> Option<String> {
     let former = genesis.former.as_ref()?;
     if former.origin == genesis.origin {
-        return Some("the former origin is the same".to_owned());
+        return Some("the former origin is the same as the new origin".to_owned());
     }
     origin_problem(&former.origin)
         .or_else(|| number_problem(former.size.0))
         .or_else(|| text_problem(&former.cause, REASON_LEN_MAX))
-        .map(|problem| format!("what is said about the former origin {problem}"))
+        .map(|problem| format!("a field of `former` {problem}"))
 }
 
 /// The version of the model that the fields name.

@@ -127,6 +127,6 @@ fn get_floor<V: StateView>(view: &V, tenant: &str) -> Result<DedupFloor, ViewErr
     match view.get(&Key::DedupFloor { tenant })? {
         None => Ok(DedupFloor::default()),
         Some(Record::DedupFloor(floor)) => Ok(floor),
-        Some(other) => Err(wrong_kind("a floor", &other)),
+        Some(other) => Err(wrong_kind("a deduplication floor", &other)),
     }
 }

@@ -249,7 +249,7 @@ impl Request {
         check("tenant", name_problem(&self.tenant))?;
         check("actor", name_problem(&self.actor))?;
         if self.actor == LOG_ACTOR {
-            return refuse("actor", "is the name that the log itself has");
+            return refuse("actor", "is reserved for the log itself");
         }
         match &self.operation {
             Operation::AddRecord(add) => add.validate(params),
@@ -391,7 +391,7 @@ impl ReadAsOf {
     fn validate(&self) -> Result<(), RequestError> {
         let entry::ReadAsOf { as_of, time } = self.moment;
         if as_of == TreeSize(0) {
-            return refuse("as_of", "is `0`: nothing was there to be asked");
+            return refuse("as_of", "must be at least 1, not `0`");
         }
         check("as_of", number_problem(as_of.0))?;
         match time {
@@ -539,7 +539,7 @@ pub(super) fn check_semantic(
     match (pattern, semantic) {
         (Pattern::Semantic, None) => refuse(field, "is missing for pattern `semantic`"),
         (Pattern::Exact | Pattern::ResultOnly, Some(_)) => {
-            refuse(field, format!("has no place in pattern `{pattern}`"))
+            refuse(field, format!("is not allowed with pattern `{pattern}`"))
         }
         _ => Ok(()),
     }

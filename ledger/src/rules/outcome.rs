@@ -128,25 +128,26 @@ pub enum ChangeError {
     #[error("node `{0}` has the same cosigner key")]
     CosignerUsed(NodeId),
     /// The first entry of a ledger cannot say this.
-    #[error("the genesis is unusable: {0}")]
+    #[error("invalid genesis: {0}")]
     Genesis(String),
     /// A rotation is under way; the next seal ends it.
     #[error("the keys changed since the last seal: try again after the next one")]
     KeysPending,
     /// The bytes are no keys of the suite.
-    #[error("the keys are unusable: {0}")]
+    #[error("invalid keys: {0}")]
     KeysUnusable(String),
     /// A log has at least one member.
     #[error("node `{0}` is the last member")]
     LastMember(NodeId),
     /// The file layout is fixed at genesis.
-    #[error("parameter `entries_per_file` is `{0}` for ever")]
+    #[error("parameter `entries_per_file` is fixed at `{0}` and cannot change")]
     LayoutFixed(u64),
     /// A log has at most [`candor_verify::entry::MEMBERS_MAX`] members.
-    #[error("there are `{0}` members already")]
+    #[error("the cluster already has the maximum of `{0}` members")]
     MembersMax(usize),
     /// A node id is used once, and is at most 2^53 - 1; a machine that comes back gets a new one.
-    #[error("node id `{node}` is not above `{node_max}`, the greatest ever used, and below 2^53")]
+    #[error("node id `{node}` must be greater than `{node_max}`, the highest ever used, and less \
+         than 2^53")]
     NodeIdUnusable {
         /// The id.
         node: NodeId,
@@ -160,6 +161,6 @@ pub enum ChangeError {
     #[error("the reason {0}")]
     Reason(String),
     /// Rules that this version does not know, or that are older than those in force.
-    #[error("rules `{0}` cannot follow those in force")]
+    #[error("rules version `{0}` is unknown or older than the version in force")]
     Rules(u32),
 }

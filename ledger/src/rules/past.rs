@@ -35,7 +35,7 @@ pub struct Past {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PastError {
     /// An event is missing, or stands twice, or in another order.
-    #[error("event {n} does not stand where it should: entry {found} is another")]
+    #[error("event {n} is missing or out of order: found entry {found} instead")]
     Hole {
         /// Which event is wanted, from 1.
         n: u64,
@@ -43,10 +43,10 @@ pub enum PastError {
         found: Seq,
     },
     /// It is about something else.
-    #[error("entry {0} is not about the computation, or its model, that was asked about")]
+    #[error("entry {0} is not about the requested computation or its model")]
     Foreign(Seq),
     /// It stands after the moment that was asked about.
-    #[error("entry {seq} is no part of a ledger of {size} entries, or younger than its time")]
+    #[error("entry {seq} is after the requested point in time (ledger size {size})")]
     Late {
         /// The entry.
         seq: Seq,
@@ -54,7 +54,7 @@ pub enum PastError {
         size: TreeSize,
     },
     /// The rules do not allow it there: a full replay names the rule.
-    #[error("entry {0} cannot have stood there: the rules do not allow it")]
+    #[error("entry {0} is not allowed by the rules at its position")]
     Impossible(Seq),
 }
 

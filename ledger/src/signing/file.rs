@@ -11,10 +11,10 @@ use candor_verify::signature::KeySetError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFileError {
     /// The public half of the keys is refused.
-    #[error("the key file is refused: {0}")]
+    #[error("invalid key file: {0}")]
     Keys(#[from] KeySetError),
     /// A line is not what belongs there.
-    #[error("line {line} of the key file: want {want}")]
+    #[error("line {line} of the key file: expected {want}")]
     Line {
         /// From 1.
         line: usize,
@@ -22,10 +22,11 @@ pub enum KeyFileError {
         want: String,
     },
     /// The lines are readable, but spelt in another way than they are written.
-    #[error("the key file is not in its one spelling: single spaces, LF ends, canonical base64")]
+    #[error("the key file is not in canonical form: expected single spaces, LF line endings and \
+         canonical base64")]
     NotCanonical,
     /// The bytes are no secret key of this family, or its halves do not belong together.
-    #[error("line {line} of the key file holds no usable `{algorithm}` secret")]
+    #[error("line {line} of the key file is not a valid `{algorithm}` secret key")]
     Secret {
         /// From 1.
         line: usize,

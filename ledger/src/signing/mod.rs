@@ -28,20 +28,20 @@ use zeroize::Zeroizing;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignError {
     /// The algorithm found no signature within its bound; with fresh randomness it will.
-    #[error("`{0}` found no signature, try again")]
+    #[error("`{0}` signing reached its retry limit: try again")]
     Exhausted(Algorithm),
     /// The fresh signature does not verify: faulty hardware or corrupted memory. It is withheld,
     /// for it might give the key away.
-    #[error("a fresh `{0}` signature does not verify: this machine computes wrongly")]
+    #[error("a new `{0}` signature failed verification: this machine may have a hardware fault")]
     Faulty(Algorithm),
     /// The text is none that this key may sign.
-    #[error("a log key signs checkpoints only: {0}")]
+    #[error("a log key signs only checkpoints: {0}")]
     NotACheckpoint(#[from] CheckpointError),
     /// The bytes are no attestation.
-    #[error("an attest key signs statements that start with `{ATTEST_CONTEXT}` only")]
+    #[error("an attestation key signs only statements that start with `{ATTEST_CONTEXT}`")]
     NotAnAttestation,
     /// A checkpoint of another log, or of another key set of this log.
-    #[error("the checkpoint is of `{origin}` under key set `{keyset}`, not of this key")]
+    #[error("the checkpoint belongs to `{origin}` with key set `{keyset}`, not to this key")]
     NotOurs {
         /// The checkpoint's.
         origin: String,
@@ -355,7 +355,7 @@ fn public_ed25519(secret: &dyn Signer) -> Result<[u8; 32], KeyError> {
 fn parse_checkpoint(text: &[u8]) -> Result<Checkpoint, SignError> {
     let utf8 = core::str::from_utf8(text).map_err(|_| CheckpointError {
         line: 1,
-        want: "UTF-8 throughout",
+        want: "valid UTF-8",
     })?;
     Ok(Checkpoint::parse(utf8)?)
 }

@@ -337,7 +337,7 @@ fn evidence_that_omits_events_is_never_called_complete() {
     assert_eq!(verdicts(&report), [Verdict::NotProved]);
     assert_eq!(
         report.claims[0].judgement.reasons,
-        ["events are not shown: 3"]
+        ["events are missing from the file: 3"]
     );
     assert_eq!(
         verdicts(&shown(&holed, Claim::SubjectComplete)),
@@ -376,7 +376,7 @@ fn a_row_of_events_under_two_checkpoints_is_no_row() {
         .unwrap();
     let report = verify(&evidence, &sample.policy());
     assert_eq!(verdicts(&report), [Verdict::NotProved, Verdict::Proved]);
-    assert!(report.claims[0].judgement.reasons[0].contains("one history"));
+    assert!(report.claims[0].judgement.reasons[0].contains("the same history"));
 }
 
 #[test]
@@ -431,7 +431,7 @@ fn a_hit_on_a_later_write_is_found_without_the_events_before_it() {
     let report = verify(&evidence.finish().unwrap(), &sample.policy());
     assert_eq!(codes(&report), ["disclosure-forbidden"]);
     assert_eq!(report.findings[0].seq, Some(hit));
-    assert!(report.findings[0].problem.contains("comes after it"));
+    assert!(report.findings[0].problem.contains("before it was written"));
 }
 
 #[test]
@@ -619,7 +619,7 @@ fn a_range_of_the_log_is_proved_link_by_link() {
     let report = verify(&holed, &sample.policy());
     assert_eq!(
         report.claims[0].judgement.reasons,
-        ["entries are not shown: 4"]
+        ["entries are missing from the file: 4"]
     );
     assert_eq!(report.outcome, Outcome::CouldNotCheck);
     let about_subject = sample

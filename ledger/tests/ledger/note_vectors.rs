@@ -190,12 +190,12 @@ fn the_key_of_a_witness_is_refused_for_the_log_and_an_ml_dsa_44_key_for_a_node()
     };
     assert_eq!(
         problem(text(&vectors["vkeys"][1]), witness),
-        "line 2 of the policy: key 2 makes cosignatures (`subtree/v1`), as nodes and witnesses do: \
-         want the log's own `ml-dsa-65` key"
+        "line 2 of the policy: key 2 is a node's or witness's cosignature key (`subtree/v1`): \
+         expected the log's own `ml-dsa-65` key"
     );
     assert_eq!(
         problem(text(&vectors["nodes"][0]["vkey"]), witness),
-        "line 3 of the policy: want a cosignature key (type 0x04, or 0x06 for a witness), not \
+        "line 3 of the policy: expected a cosignature key (type 0x04, or 0x06 for a witness), not \
          `subtree/v1`"
     );
 }

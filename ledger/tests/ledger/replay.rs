@@ -123,7 +123,7 @@ fn an_untouched_ledger_is_proved_by_each_of_the_three_tests() {
         (3, 3, 0)
     );
     assert_eq!(report.root, sample.nodes.root());
-    assert!(report.tests.complete.reasons[1].contains("cannot show"));
+    assert!(report.tests.complete.reasons[1].contains("cannot tell"));
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn an_older_ledger_put_in_place_is_found_by_a_checkpoint_kept_from_before() {
     assert_eq!(report.outcome, Outcome::Proved);
     let said = report.tests.complete.reasons.last().unwrap();
     assert!(
-        said.contains("no checkpoint or pin of yours was compared"),
+        said.contains("you supplied no earlier checkpoint or pin to compare with"),
         "{said}"
     );
     let report = audit(&older, &policy, Some(&newest));
@@ -267,7 +267,7 @@ fn an_older_ledger_put_in_place_is_found_by_a_checkpoint_kept_from_before() {
     assert!(
         report.findings[0]
             .problem
-            .contains("an older ledger was put in place")
+            .contains("the ledger was rolled back")
     );
     // The same from a pin in the policy.
     let size = sample.sealed();

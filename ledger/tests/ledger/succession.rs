@@ -83,8 +83,8 @@ fn nodes(members: &[CosignerPublic]) -> Vec<u64> {
 fn an_auditor_follows_the_members_from_the_first_and_back_from_the_last() {
     let (sample, _) = replaced();
     for (known, says) in [
-        ([1, 2, 3], "your policy was followed to nodes 4, 5, 6"),
-        ([4, 5, 6], "members that your policy does not name"),
+        ([1, 2, 3], "your policy was extended to nodes 4, 5, 6"),
+        ([4, 5, 6], "members that are not in your policy"),
     ] {
         let report = audit(&files(&sample), &policy_of(&sample, &known), None);
         assert_eq!(report.findings, []);

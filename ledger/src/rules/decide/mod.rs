@@ -110,7 +110,7 @@ fn decide_genesis<V: StateView>(
     let (named, stamped) = (genesis.rules, stamp.rules);
     if named != stamped {
         return refused(format!(
-            "its rules are `{named}`, the command's `{stamped}`"
+            "it specifies rules version `{named}`, but the command uses `{stamped}`"
         ));
     }
     if let Err(problem) = check_genesis(genesis) {
@@ -128,7 +128,7 @@ fn decide_admin<V: StateView>(
     log: &LogState,
     admin: &Admin,
 ) -> Result<Outcome, DecideError> {
-    let reserved = || (admin.actor == LOG_ACTOR).then(|| "is the log's own name".to_owned());
+    let reserved = || (admin.actor == LOG_ACTOR).then(|| "is reserved for the log itself".to_owned());
     if let Some(problem) = name_problem(&admin.actor).or_else(reserved) {
         return Ok(Outcome::ChangeRefused(ChangeError::Actor(problem)));
     }
@@ -164,7 +164,7 @@ fn decide_request<V: StateView>(
     }
     let rules = request.operation.rules();
     if rules > log.rules {
-        let problem = format!("needs rules `{rules}`, and `{}` are in force", log.rules);
+        let problem = format!("requires rules version `{rules}`, but version `{}` is in force", log.rules);
         return Ok(Outcome::Malformed(RequestError::new("operation", problem)));
     }
     let mut case = Case::open(transaction, log, request)?;
@@ -270,7 +270,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
     fn read_content(&mut self, read: &ReadContent) -> Result<Outcome, DecideError> {
         let (view, tenant) = (self.transaction.view(), self.request.tenant.as_str());
         let problem = if !self.log.size.covers(read.seq) {
-            RequestError::new("seq", "names no entry")
+            RequestError::new("seq", "does not refer to an existing entry")
         } else if view.is_erased(tenant, &read.digest)? {
             RequestError::new("role", "was erased")
         } else {
@@ -304,7 +304,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
             let left = entries_max.saturating_sub(1);
             tick::follow_cause(self.transaction, appended.seq, left)?;
         }
-        let missing = || DecideError::Bug("an entry without an answer".to_owned());
+        let missing = || DecideError::Bug("an entry without a response".to_owned());
         Ok(Outcome::Answered(Answered {
             seq: appended.seq,
             time: appended.time,
@@ -370,7 +370,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
             }
             other => {
                 let op = other.op();
-                return Err(DecideError::Bug(format!("a client that asks for `{op}`")));
+                return Err(DecideError::Bug(format!("a client request for `{op}`")));
             }
         })
     }
@@ -387,7 +387,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
             },
         ) = (&self.subject, body.by)
         else {
-            return Err(DecideError::Bug("a supersession of no result".to_owned()));
+            return Err(DecideError::Bug("a supersession without a result".to_owned()));
         };
         let (view, tenant) = (self.transaction.view(), self.request.tenant.as_str());
         let version = judge_supersede(view, tenant, *fingerprint, &self.now, successor)?;
@@ -506,12 +506,12 @@ fn check_past(
 ) -> Result<(), RequestError> {
     check_pattern(pattern)?;
     if moment.as_of > size {
-        let problem = format!("is `{}`, more than the {size} entries", moment.as_of);
+        let problem = format!("is `{}`, but the ledger has only {size} entries", moment.as_of);
         return Err(RequestError::new("as_of", problem));
     }
     match moment.time {
         Some(time) if time > now => {
-            let problem = format!("is `{time}`, after `{now}`");
+            let problem = format!("is `{time}`, after the ledger time `{now}`");
             Err(RequestError::new("as_of_time", problem))
         }
         _ => Ok(()),

@@ -58,10 +58,10 @@ pub struct ValueName {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecideError {
     /// A rule was decided that its own check refuses: a fault of this program.
-    #[error("bug: what was decided breaks a rule: {0}")]
+    #[error("bug: a decided entry breaks a rule: {0}")]
     Bug(String),
     /// The command was stamped with rules that this version does not know: a newer one is needed.
-    #[error("rules `{0}` are unknown to this version")]
+    #[error("rules version `{0}` is not supported by this build")]
     UnknownRules(u32),
     /// The state could not be read.
     #[error(transparent)]

@@ -110,5 +110,5 @@ fn expire<V: StateView>(
 }
 
 fn missing(what: &str) -> DecideError {
-    DecideError::Bug(format!("{what} is in an index and nowhere else"))
+    DecideError::Bug(format!("{what} is indexed but has no record"))
 }

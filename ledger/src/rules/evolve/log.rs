@@ -48,7 +48,7 @@ pub(super) fn first(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveEr
     }
     check_rules(entry, genesis.rules)?;
     let keys = check_genesis(genesis);
-    let keys = keys.map_err(|error| broken(Seq(0), Rule::Genesis, "a usable genesis", error))?;
+    let keys = keys.map_err(|error| broken(Seq(0), Rule::Genesis, "a valid genesis", error))?;
     Ok(initial(entry, genesis, &keys, head))
 }
 
@@ -82,7 +82,7 @@ fn check_rules(entry: &Entry, rules: u32) -> Result<(), EvolveError> {
     if RULES_KNOWN.contains(&rules) {
         return Ok(());
     }
-    let (seq, what) = (entry.seq, format!("rules `{rules}` are unknown"));
+    let (seq, what) = (entry.seq, format!("rules version `{rules}` is unknown"));
     Err(EvolveError::NotUnderstood { seq, what })
 }
 
@@ -93,7 +93,7 @@ impl<V: StateView> Step<'_, V> {
             Body::Keys(change) => {
                 self.check_change(&Change::Keys((**change).clone()))?;
                 let keys = change.keys.key_set(&log.origin);
-                let unusable = |error| self.broken(Rule::Change, "keys of the suite", error);
+                let unusable = |error| self.broken(Rule::Change, "valid keys for the suite", error);
                 log.keyset_next = Some(KeysetName {
                     id: keys.map_err(unusable)?.id(),
                     seq: self.entry.seq,
@@ -117,7 +117,7 @@ impl<V: StateView> Step<'_, V> {
                 Ok(())
             }
             _ => {
-                let expected = "an operation after the genesis";
+                let expected = "an operation other than genesis";
                 Err(self.broken(Rule::Genesis, expected, self.entry.op()))
             }
         }
@@ -126,8 +126,8 @@ impl<V: StateView> Step<'_, V> {
     fn check_change(&self, change: &Change) -> Result<(), EvolveError> {
         match judge_change(self.log, change) {
             Ok(true) => Ok(()),
-            Ok(false) => Err(self.broken(Rule::Change, "a change", "what is in force already")),
-            Err(error) => Err(self.broken(Rule::Change, "a change that is allowed", error)),
+            Ok(false) => Err(self.broken(Rule::Change, "a change", "settings that are already in force")),
+            Err(error) => Err(self.broken(Rule::Change, "an allowed change", error)),
         }
     }
 

@@ -152,7 +152,7 @@ impl<V: StateView> Step<'_, V> {
         if op.rules() <= rules {
             return Ok(());
         }
-        let expected = format!("an operation of rules `{rules}`");
+        let expected = format!("an operation of rules version `{rules}`");
         Err(self.broken(Rule::Operation, expected, op))
     }
 
@@ -195,7 +195,7 @@ impl<V: StateView> Step<'_, V> {
             }
             Body::ModelSupersede(body) => {
                 let from = Subject::Model(body.from.clone());
-                (*subject == from, "the model that gives way")
+                (*subject == from, "the superseded model")
             }
             _ => (matches!(subject, Subject::Fingerprint(_)), "a fingerprint"),
         };
@@ -238,7 +238,7 @@ impl<V: StateView> Step<'_, V> {
             return Ok(answer);
         }
         let after = effect(&before, self.entry).ok_or_else(|| {
-            let expected = "an entry that fits what stands before it";
+            let expected = "an entry that is valid in the current state";
             self.broken(Rule::State, expected, before.state())
         })?;
         self.index(fingerprint, &before, &after, changes);
@@ -304,10 +304,10 @@ impl<V: StateView> Step<'_, V> {
             Seen::Never => {}
             Seen::Known(earlier) => {
                 let found = format!("`{request_id}`, used at seq {}", earlier.seq);
-                return Err(self.broken(Rule::RequestId, "an id that was not used", found));
+                return Err(self.broken(Rule::RequestId, "an unused id", found));
             }
             Seen::Ahead => {
-                let expected = "an id of the entry's time";
+                let expected = "an id that is not ahead of the entry's time";
                 return Err(self.broken(Rule::RequestId, expected, request_id));
             }
             Seen::Stale(floor) => {

@@ -63,7 +63,7 @@ impl<V: StateView> Step<'_, V> {
             Ok(Answer::Attested)
         } else {
             let expected = "a signature that verifies under `auditor`";
-            Err(self.broken(Rule::Signature, expected, "one that does not"))
+            Err(self.broken(Rule::Signature, expected, "an invalid signature"))
         }
     }
 }

@@ -33,11 +33,11 @@ impl<V: StateView> Step<'_, V> {
     /// The record that is named is not read again: evidence shows both.
     pub(super) fn record_read(&self, body: &RecordRead) -> Result<Option<Answer>, EvolveError> {
         if body.seq >= self.entry.seq {
-            let expected = "an entry before it";
+            let expected = "an earlier entry";
             return Err(self.broken(Rule::State, expected, body.seq));
         }
         if self.view.is_erased(&self.entry.tenant, &body.digest)? {
-            return Err(self.broken(Rule::State, "bytes that are there", "erased ones"));
+            return Err(self.broken(Rule::State, "content that is not erased", "erased content"));
         }
         Ok(None)
     }

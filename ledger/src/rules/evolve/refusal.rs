@@ -140,7 +140,7 @@ impl<V: StateView> Step<'_, V> {
         }
         let asked = refused.asked;
         let expected = match expected {
-            None => format!("`{asked}` not to be refused so"),
+            None => format!("`{asked}` not to be refused for this reason"),
             Some(refusal) => format!("`{asked}` to be refused for `{}`", refusal.to_text()),
         };
         let found = format!("refused for `{}`", refused.refusal.to_text());

@@ -113,7 +113,7 @@ impl<V: StateView> Step<'_, V> {
         let pattern = before.pattern().unwrap_or(Pattern::Exact);
         let verdict = judge_set(before, now, pattern, body.offered);
         let SetVerdict::Conflict(held) = verdict else {
-            let expected = "a set that meets other bytes";
+            let expected = "a write that conflicts with an active result";
             return Err(self.broken(Rule::State, expected, now.state()));
         };
         self.require_digest(Rule::Output, held.output_hash, body.held)?;
@@ -227,7 +227,7 @@ impl<V: StateView> Step<'_, V> {
         let model = match self.view.get(&key)? {
             Some(Record::Cascade(Cascade { tenant: of, model })) if of == tenant => model,
             _ => {
-                let expected = "a `model.supersede` that results have to follow";
+                let expected = "a `model.supersede` with results still to supersede";
                 return Err(self.broken(Rule::Cause, expected, cause));
             }
         };
@@ -267,7 +267,7 @@ impl<V: StateView> Step<'_, V> {
         }
         self.require(Rule::WriteSeq, &held.write_seq, &body.write_seq)?;
         if self.view.next(&Prefix::cascades(), None)?.is_some() {
-            let expected = "results that follow their model first";
+            let expected = "pending model supersessions to be applied first";
             return Err(self.broken(Rule::Order, expected, self.entry.op()));
         }
         let due = self.view.next(&Prefix::deadlines(), None)?;

@@ -52,7 +52,7 @@ impl Record {
         let mut reader = Reader::new("record", bytes);
         let r = &mut reader;
         if r.u8()? != RECORD_VERSION {
-            return Err(r.refused("the version is unknown"));
+            return Err(r.refused("unknown version"));
         }
         let record = match r.u8()? {
             0x01 => Self::Log(Box::new(LogState::read(r)?)),
@@ -73,7 +73,7 @@ impl Record {
                 count: r.u64()?,
                 floor: r.option(read_request_id)?,
             }),
-            _ => return Err(r.refused("the kind is unknown")),
+            _ => return Err(r.refused("unknown kind")),
         };
         reader.finish()?;
         Ok(record)
@@ -167,7 +167,7 @@ impl ResultRecord {
             lifecycle: Lifecycle::read(r)?,
             kind: r.option(|r| {
                 Ok(ResultKind {
-                    pattern: r.parsed("a text is no pattern", |text| Pattern::parse(text).ok())?,
+                    pattern: r.parsed("invalid pattern", |text| Pattern::parse(text).ok())?,
                     model: r.option(read_model)?,
                 })
             })?,
@@ -204,9 +204,9 @@ impl Standing {
             3 => Self::Revoked,
             4 => Self::Superseded {
                 held: Held::read(r)?,
-                successor: r.parsed("a text is no subject", |text| Subject::parse(text).ok())?,
+                successor: r.parsed("invalid subject", |text| Subject::parse(text).ok())?,
             },
-            _ => return Err(r.refused("the standing is unknown")),
+            _ => return Err(r.refused("unknown result status")),
         })
     }
 }
@@ -292,7 +292,7 @@ impl Answer {
             2 => Self::ModelSuperseded,
             3 => Self::Refused {
                 state: read_state(r)?,
-                refusal: r.parsed("a text is no refusal", |text| Refusal::parse(text).ok())?,
+                refusal: r.parsed("invalid refusal", |text| Refusal::parse(text).ok())?,
             },
             4 => Self::Reinstated {
                 version: r.u64()?,
@@ -307,13 +307,13 @@ impl Answer {
             },
             8 => Self::Erased,
             9 => Self::Recorded,
-            _ => return Err(r.refused("the answer is unknown")),
+            _ => return Err(r.refused("unknown response kind")),
         })
     }
 }
 
 pub(super) fn read_request_id(r: &mut Reader<'_>) -> Result<RequestId, Malformed> {
-    RequestId::from_bytes(r.array()?).map_err(|_| r.refused("a request id is none"))
+    RequestId::from_bytes(r.array()?).map_err(|_| r.refused("invalid request id"))
 }
 
 fn write_params(w: &mut Writer, params: &Params) {
@@ -340,7 +340,7 @@ fn read_params(r: &mut Reader<'_>) -> Result<Params, Malformed> {
 }
 
 fn read_state(r: &mut Reader<'_>) -> Result<SubjectState, Malformed> {
-    r.parsed("a text is no state", SubjectState::parse)
+    r.parsed("invalid state", SubjectState::parse)
 }
 
 fn write_model<'w>(w: &'w mut Writer, model: &Model) -> &'w mut Writer {

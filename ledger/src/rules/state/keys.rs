@@ -346,7 +346,7 @@ impl Key {
                 name: r.name()?,
                 seq: Seq(u64::MAX - r.u64()?),
             },
-            _ => return Err(r.refused("the kind is unknown")),
+            _ => return Err(r.refused("unknown kind")),
         })
     }
 }
@@ -366,12 +366,12 @@ fn code_of(by: Index) -> u8 {
 fn read_index(reader: &mut Reader<'_>) -> Result<Index, Malformed> {
     let code = reader.u8()?;
     let found = Index::ALL.into_iter().find(|by| code_of(*by) == code);
-    found.ok_or_else(|| reader.refused("an index is unknown"))
+    found.ok_or_else(|| reader.refused("unknown index"))
 }
 
 fn read_subject(reader: &mut Reader<'_>) -> Result<Subject, Malformed> {
     let text = reader.name()?;
-    Subject::parse(&text).map_err(|_| reader.refused("a text is no subject"))
+    Subject::parse(&text).map_err(|_| reader.refused("invalid subject"))
 }
 
 fn read_model(reader: &mut Reader<'_>) -> Result<Model, Malformed> {

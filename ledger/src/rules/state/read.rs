@@ -99,7 +99,7 @@ pub(in crate::rules) fn model_superseded_by_key<V: StateView + ?Sized>(
 pub(in crate::rules) fn wrong_kind(wanted: &str, found: &Record) -> ViewError {
     let kind = found.to_bytes().get(1).copied().unwrap_or_default();
     ViewError(format!(
-        "a record of kind `{kind:#04x}` stands where {wanted} must"
+        "expected {wanted}, found a record of kind `{kind:#04x}`"
     ))
 }
 

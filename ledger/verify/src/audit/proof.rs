@@ -41,7 +41,7 @@ pub struct TlogProof {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofParseError {
     /// A line that is not of the form.
-    #[error("line {line} of the proof: want {want}")]
+    #[error("line {line} of the proof: expected {want}")]
     Line {
         /// From 1.
         line: usize,
@@ -49,7 +49,7 @@ pub enum ProofParseError {
         want: &'static str,
     },
     /// The part after the empty line is no note.
-    #[error("the checkpoint of the proof: {0}")]
+    #[error("invalid checkpoint in the proof: {0}")]
     Note(#[from] NoteParseError),
     /// Longer than [`PROOF_LEN_MAX`].
     #[error("the proof has {len} bytes, the limit is {PROOF_LEN_MAX}")]
@@ -74,7 +74,7 @@ impl TlogProof {
         let (head, rest) = end
             .and_then(|end| bytes.split_at_checked(end))
             .ok_or(wrong(1, "a proof with an empty line before its checkpoint"))?;
-        let head = core::str::from_utf8(head).map_err(|_| wrong(1, "UTF-8 throughout"))?;
+        let head = core::str::from_utf8(head).map_err(|_| wrong(1, "valid UTF-8"))?;
         let mut lines = head.split('\n');
         if lines.next() != Some(FIRST_LINE) {
             return Err(wrong(1, "`c2sp.org/tlog-proof@v1`"));
@@ -91,7 +91,7 @@ impl TlogProof {
             let hash = parse_base64_32(content).filter(|_| path.len() < PROOF_PATH_MAX);
             let hash = hash.ok_or(wrong(
                 line,
-                "the base64 of a 32-byte hash, 64 of them at most",
+                "a 32-byte hash in base64 (at most 64 hashes)",
             ))?;
             path.push(NodeHash(hash));
         }

@@ -36,7 +36,7 @@ pub struct Receipt {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiptParseError {
     /// No entry: the first line is missing, empty or too long.
-    #[error("the receipt has no entry of 1 to {ENTRY_LEN_MAX} bytes in its first line")]
+    #[error("the first line of the receipt must be an entry of 1 to {ENTRY_LEN_MAX} bytes")]
     Entry,
     /// The part after the first line is no proof. Its line numbers start after the entry.
     #[error(transparent)]
@@ -47,7 +47,7 @@ pub enum ReceiptParseError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiptError {
     /// The path does not lead from this entry to the signed root.
-    #[error("entry `{index}` is not under the checkpoint of size `{size}`: {problem}")]
+    #[error("entry `{index}` is not included in the checkpoint of size `{size}`: {problem}")]
     Inclusion {
         /// The claimed position.
         index: Seq,

@@ -35,10 +35,11 @@ pub enum SuccessionError {
     #[error(transparent)]
     Entry(#[from] EntryError),
     /// The entry is no `ledger.member`, or its position is not the one that is proved.
-    #[error("entry `{0}` is no change of members")]
+    #[error("entry `{0}` is not a membership change")]
     NotAChange(Seq),
     /// A later change was taken already.
-    #[error("the change in entry `{seq}` comes after that in entry `{last}`")]
+    #[error("the membership change in entry `{seq}` is out of order: entry `{last}` was already \
+         applied")]
     Order {
         /// This one's position.
         seq: Seq,
@@ -46,7 +47,7 @@ pub enum SuccessionError {
         last: Seq,
     },
     /// The members before it did not sign for it, or the log does not hold it.
-    #[error("the change in entry `{seq}` is not proved: {problem}")]
+    #[error("the membership change in entry `{seq}` is not proved: {problem}")]
     NotProved {
         /// Its position.
         seq: Seq,
@@ -55,8 +56,9 @@ pub enum SuccessionError {
     },
     /// Fewer nodes would have to sign than the given policy allows.
     #[error(
-        "after the change in entry `{seq}` a quorum of `{quorum}` would do, and your policy allows \
-         none below `{min}`: get the present policy from someone you trust"
+        "the membership change in entry `{seq}` would lower the quorum to `{quorum}`, but \
+             your policy requires at least `{min}`: get the current policy from someone you \
+             trust"
     )]
     TooFew {
         /// Its position.
@@ -67,7 +69,8 @@ pub enum SuccessionError {
         min: usize,
     },
     /// The policy has no room for the member.
-    #[error("node `{0}` cannot stand in the policy beside what else it names")]
+    #[error("cannot add node `{0}` to the policy: it conflicts with an existing line or exceeds a \
+         limit")]
     NoRoom(NodeId),
 }
 

@@ -122,7 +122,7 @@ impl Fields {
             Value::Int(number) => u64::try_from(*number).ok(),
             _ => None,
         };
-        number.ok_or_else(|| self.wrong_kind(key, &value, "an integer from 0"))
+        number.ok_or_else(|| self.wrong_kind(key, &value, "a non-negative integer"))
     }
 
     pub(super) fn int_or_null(&mut self, key: &str) -> Result<Option<u64>, EntryError> {

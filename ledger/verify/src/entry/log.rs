@@ -450,7 +450,7 @@ impl Params {
 
 /// A number of the rules that is out of its range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("parameter `{name}` is `{found}`, which is not within {least} to {most}")]
+#[error("parameter `{name}` is `{found}`, outside the range {least} to {most}")]
 pub struct ParamsError {
     /// Which number.
     pub name: &'static str,
@@ -472,9 +472,9 @@ pub fn members_problem(members: &[Member]) -> Option<String> {
         let count = members.len();
         Some(format!("has `{count}` members, not 1 to {MEMBERS_MAX}"))
     } else if nodes.clone().any(|node| node.0 == 0) || !nodes.is_sorted_by(|a, b| a < b) {
-        Some("does not name nodes from 1 in ascending order".to_owned())
+        Some("must list node ids of 1 or more in ascending order".to_owned())
     } else if distinct.len() < members.len() {
-        Some("names one cosigner key twice".to_owned())
+        Some("lists the same cosigner key twice".to_owned())
     } else {
         None
     }

@@ -161,7 +161,8 @@ pub enum EntryError {
         problem: String,
     },
     /// A newer version may have written this: it could not be checked.
-    #[error("could not check: this version does not know {found:?} as key or value of `{key}`")]
+    #[error("could not check: this version does not recognize {found:?} as a key or value of \
+         `{key}`")]
     NotUnderstood {
         /// Where it stands.
         key: String,
@@ -169,7 +170,7 @@ pub enum EntryError {
         found: String,
     },
     /// Longer than [`ENTRY_LEN_MAX`].
-    #[error("an entry of `{len}` bytes is longer than {ENTRY_LEN_MAX}")]
+    #[error("the entry has `{len}` bytes, the limit is {ENTRY_LEN_MAX}")]
     TooLong {
         /// Its length in bytes.
         len: usize,

@@ -163,12 +163,12 @@ pub fn record_problem(record: &Object) -> Option<String> {
     let len = record.text_len();
     if len > RECORD_LEN_MAX {
         return Some(format!(
-            "has `{len}` bytes, more than {RECORD_LEN_MAX}: long texts belong into its content"
+            "has `{len}` bytes, more than {RECORD_LEN_MAX}: store long text as content instead"
         ));
     }
     let depth = depth_of(record);
     (depth > RECORD_DEPTH_MAX)
-        .then(|| format!("has `{depth}` levels of objects, more than {RECORD_DEPTH_MAX}"))
+        .then(|| format!("is nested `{depth}` levels deep, more than {RECORD_DEPTH_MAX}"))
 }
 
 /// What is wrong with the number of contents, if anything; as [`record_problem`].

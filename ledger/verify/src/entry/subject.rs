@@ -34,7 +34,8 @@ pub struct Model {
 /// A text that is no subject.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no subject: want fingerprint:sha3-256:<hex>, decision:<id>, model:<name>/<version> or ledger"
+    "invalid subject {0:?}: expected fingerprint:sha3-256:<hex>, decision:<id>, \
+         model:<name>/<version> or ledger"
 )]
 pub struct SubjectError(pub String);
 

@@ -189,7 +189,7 @@ pub fn media_type_problem(text: &str) -> Option<String> {
     } else if text.bytes().all(printable) {
         None
     } else {
-        Some("holds other characters than printable ASCII".to_owned())
+        Some("contains characters that are not printable ASCII".to_owned())
     }
 }
 
@@ -197,7 +197,7 @@ pub fn media_type_problem(text: &str) -> Option<String> {
 #[doc(hidden)]
 pub fn number_problem(number: u64) -> Option<String> {
     let error = Value::try_from(number).err()?;
-    Some(format!("cannot be written: {error}"))
+    Some(format!("is too large: {error}"))
 }
 
 fn read_pattern(fields: &mut Fields) -> Result<Pattern, EntryError> {

@@ -84,13 +84,13 @@ pub enum DecimalError {
         canonical: String,
     },
     /// The text is longer than [`TEXT_LEN_MAX`].
-    #[error("a number of `{len}` characters is longer than {TEXT_LEN_MAX}")]
+    #[error("the number has `{len}` characters, the limit is {TEXT_LEN_MAX}")]
     TooLong {
         /// Its length in bytes.
         len: usize,
     },
     /// The number cannot be written with [`DIGITS_MAX`] digits.
-    #[error("`{0}` needs more than {DIGITS_MAX} digits, and is not rounded")]
+    #[error("`{0}` needs more than {DIGITS_MAX} digits: round it first")]
     TooManyDigits(String),
 }
 

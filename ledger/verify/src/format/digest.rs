@@ -111,7 +111,8 @@ pub struct TaggedDigest {
 /// A text that is no digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not a digest: want sha3-256:, sha-256: or hmac-sha3-256: and 64 lower-case hex digits"
+    "`{0}` is not a digest: expected sha3-256:, sha-256: or hmac-sha3-256: and 64 \
+         lower-case hex digits"
 )]
 pub struct DigestError(
     /// The start of the text: it may be of any length, and whole outputs get here by mistake.

@@ -7,13 +7,13 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
     /// Another encoding.
-    #[error("it is not UTF-8 after byte {valid_len}: save it as UTF-8")]
+    #[error("invalid UTF-8 after byte {valid_len}: save it as UTF-8")]
     NotUtf8 {
         /// Length of the valid start.
         valid_len: usize,
     },
     /// Its mark, or a zero byte, which UTF-8 text has not.
-    #[error("it is UTF-16, or no text: save it as UTF-8")]
+    #[error("the file is UTF-16 or binary: save it as UTF-8")]
     Utf16,
 }
 

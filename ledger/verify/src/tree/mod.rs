@@ -58,7 +58,7 @@ pub enum FrontierError {
         found: usize,
     },
     /// The size is above [`Frontier::SIZE_MAX`].
-    #[error("a ledger of `{0}` entries is larger than sequence numbers reach")]
+    #[error("a ledger of `{0}` entries exceeds the range of sequence numbers")]
     SizeTooLarge(TreeSize),
 }
 
@@ -185,7 +185,7 @@ pub struct MemoryNodes {
 
 /// The tree has no such complete node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no complete node `{index}` on level `{level}`")]
+#[error("there is no complete node `{index}` at level `{level}`")]
 pub struct NoSuchNode {
     /// The level asked for; leaves are level 0.
     pub level: u8,

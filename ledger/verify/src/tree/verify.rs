@@ -74,7 +74,7 @@ pub fn verify_consistency(
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
     /// Nothing is proved from the empty tree to another.
-    #[error("nothing can be compared with an empty ledger, and size `{new}` is not empty")]
+    #[error("no consistency proof exists from the empty ledger to size `{new}`")]
     FromEmpty {
         /// The newer size.
         new: TreeSize,
@@ -96,7 +96,7 @@ pub enum ProofError {
         computed: NodeHash,
     },
     /// The path has too many or too few hashes.
-    #[error("the path has `{found}` hashes where `{expected}` belong")]
+    #[error("the path has `{found}` hashes, expected `{expected}`")]
     PathLength {
         /// How many the sizes demand.
         expected: usize,

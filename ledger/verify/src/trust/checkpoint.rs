@@ -46,7 +46,7 @@ pub struct Checkpoint {
 
 /// A text that is no checkpoint in its one spelling.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line} of the checkpoint: want {want}")]
+#[error("line {line} of the checkpoint: expected {want}")]
 pub struct CheckpointError {
     /// From 1.
     pub line: usize,
@@ -81,10 +81,10 @@ impl Checkpoint {
             let name = !line.is_empty() && !line.contains(char::is_control);
             name.then(|| line.to_owned())
         })?;
-        let size = lines.next("the size, a decimal above 0", |line| {
+        let size = lines.next("the size as a positive decimal number", |line| {
             parse_decimal(line).filter(|size| *size > 0).map(TreeSize)
         })?;
-        let root = lines.next("the base64 of a 32-byte root", |line| {
+        let root = lines.next("a 32-byte root in base64", |line| {
             parse_base64_32(line).map(NodeHash)
         })?;
         lines.next("`candor 1`", |line| (line == "candor 1").then_some(()))?;
@@ -217,7 +217,7 @@ pub enum NoteError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The text names another key set than the verifier's.
-    #[error("the checkpoint names key set `{got}`, not `{want}`")]
+    #[error("the checkpoint uses key set `{got}`, not `{want}`")]
     KeySet {
         /// The verifier's, hex.
         want: String,
@@ -225,7 +225,7 @@ pub enum NoteError {
         got: String,
     },
     /// One of the three log signatures is not there. There is no "two of three".
-    #[error("the note has no `{algorithm}` signature by `{origin}`: all three are needed")]
+    #[error("the note has no `{algorithm}` signature by `{origin}`: all three are required")]
     Missing {
         /// The family that did not sign.
         algorithm: Algorithm,
@@ -233,7 +233,7 @@ pub enum NoteError {
         origin: String,
     },
     /// The checkpoint is of another log.
-    #[error("the checkpoint is of `{got}`, not of `{want}`")]
+    #[error("the checkpoint belongs to `{got}`, not to `{want}`")]
     Origin {
         /// The verifier's.
         want: String,
@@ -241,7 +241,7 @@ pub enum NoteError {
         got: String,
     },
     /// One key has two lines, equal or not.
-    #[error("line {line} of the note is a second one by `{name}` with the same key id")]
+    #[error("line {line} of the note is a second signature by `{name}` with the same key id")]
     Repeated {
         /// From 1, counted from the start of the note.
         line: usize,
@@ -426,7 +426,7 @@ impl<'a> Lines<'a> {
             Ok(())
         } else {
             let line = self.line + 1;
-            let want = "nothing more";
+            let want = "the end of the text";
             Err(CheckpointError { line, want })
         }
     }

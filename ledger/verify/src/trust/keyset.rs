@@ -31,8 +31,8 @@ pub struct KeySet {
 pub enum KeySetError {
     /// A node's or witness' key.
     #[error(
-        "key {position} makes cosignatures (`{kind}`), as nodes and witnesses do: \
-         want the log's own `{want}` key"
+        "key {position} is a node's or witness's cosignature key (`{kind}`): expected the \
+             log's own `{want}` key"
     )]
     Cosigner {
         /// From 1.
@@ -46,7 +46,7 @@ pub enum KeySetError {
     #[error(transparent)]
     Key(#[from] KeyError),
     /// The keys are not those of the suite, in its order.
-    #[error("key {position} of a suite 1 key set is `{want}`, not `{got}`")]
+    #[error("key {position} of a suite 1 key set must be `{want}`, not `{got}`")]
     Order {
         /// From 1.
         position: usize,
@@ -57,7 +57,8 @@ pub enum KeySetError {
     },
     /// The origin cannot name a log.
     #[error(
-        "`{0}` is no origin: want 1 to {ORIGIN_LEN_MAX} printable ASCII characters without space or `+`"
+        "invalid origin `{0}`: expected 1 to {ORIGIN_LEN_MAX} printable ASCII characters \
+             without space or `+`"
     )]
     Origin(String),
     /// A verifier key names somebody else.
@@ -71,7 +72,7 @@ pub enum KeySetError {
         got: String,
     },
     /// A suite that this version does not know; a newer one may.
-    #[error("suite `{0}` is unknown to this version, which knows suite 1")]
+    #[error("unknown suite `{0}`: this version supports only suite 1")]
     UnknownSuite(u16),
     /// A text that is no verifier key.
     #[error("key {position}: {problem}")]

@@ -157,7 +157,7 @@ impl CompactState {
 }
 
 fn full(_: Full) -> ViewError {
-    ViewError("there are more subjects than can be held".to_owned())
+    ViewError("the ledger has more subjects than the in-memory table can store".to_owned())
 }
 
 impl StateView for CompactState {
@@ -185,7 +185,7 @@ impl StateView for CompactState {
         within: &Prefix,
         after: Option<&Key>,
     ) -> Result<Option<(Key, Record)>, ViewError> {
-        let not_held = || ViewError("no entry was to be checked that needs this order".to_owned());
+        let not_held = || ViewError("the index for this range was not built".to_owned());
         let held = match within.kind() {
             Kind::Deadlines => &self.active.deadlines,
             Kind::Models => self.active.models.as_ref().ok_or_else(not_held)?,

@@ -137,10 +137,10 @@ pub(super) fn unpack(bytes: &[u8], texts: &Texts) -> Result<ResultRecord, Malfor
             held: read_held(r, texts)?,
             successor: {
                 let text = r.varint_text()?;
-                Subject::parse(&text).map_err(|_| r.refused("a text is no subject"))?
+                Subject::parse(&text).map_err(|_| r.refused("invalid subject"))?
             },
         },
-        _ => return Err(r.refused("the standing is unknown")),
+        _ => return Err(r.refused("unknown result status")),
     };
     while r.left() > 0 {
         result.revoked.push(read_held(r, texts)?);
@@ -224,7 +224,7 @@ fn read_kind(r: &mut Reader<'_>, texts: &Texts) -> Result<Option<ResultKind>, Ma
         return Ok(None);
     };
     let pattern = PATTERNS.get(pattern).copied();
-    let pattern = pattern.ok_or_else(|| r.refused("the pattern is unknown"))?;
+    let pattern = pattern.ok_or_else(|| r.refused("unknown pattern"))?;
     let model = match r.varint()?.checked_sub(1) {
         None => None,
         Some(name) => Some(Model {
@@ -267,5 +267,5 @@ fn read_held(r: &mut Reader<'_>, texts: &Texts) -> Result<Held, Malformed> {
 fn text(r: &Reader<'_>, texts: &Texts, number: u64) -> Result<String, Malformed> {
     let text = texts.text(number);
     text.map(str::to_owned)
-        .ok_or_else(|| r.refused("a text is unknown"))
+        .ok_or_else(|| r.refused("unknown string id"))
 }

@@ -148,16 +148,16 @@ pub enum EvidenceError {
         problem: String,
     },
     /// Made by another version of this format, or no evidence at all.
-    #[error("the format is `{0}`, want `{FORMAT}`")]
+    #[error("unsupported format `{0}`: expected `{FORMAT}`")]
     Format(String),
     /// Not the JSON that is read here.
-    #[error("not readable as JSON: {0}")]
+    #[error("invalid JSON: {0}")]
     Json(#[from] JsonError),
     /// Longer than [`EVIDENCE_LEN_MAX`], or with more than [`SEPARATORS_MAX`].
     #[error("the file is too large: {0}")]
     TooLarge(String),
     /// A claim of a type that this version does not know.
-    #[error("claim {at} is of the unknown type `{kind}`")]
+    #[error("claim {at} has the unknown type `{kind}`")]
     UnknownClaim {
         /// Its position, from 0.
         at: usize,

@@ -13,7 +13,7 @@ use crate::tree::NodeHash;
 pub(super) fn parse(bytes: &[u8]) -> Result<Evidence, EvidenceError> {
     check_size(bytes)?;
     let Value::Object(mut file) = canonical::parse(bytes)? else {
-        return Err(field("the file", "want an object"));
+        return Err(field("the file", "expected an object"));
     };
     // The format first: another version may have other keys.
     match file.get("format") {
@@ -56,10 +56,10 @@ pub(super) fn check_form(evidence: &Evidence) -> Result<(), EvidenceError> {
         check_len(name, len, len_max)?;
     }
     if notes.is_empty() {
-        return Err(field("notes", "want at least one checkpoint"));
+        return Err(field("notes", "expected at least one checkpoint"));
     }
     if claims.is_empty() {
-        return Err(field("claims", "want at least one claim"));
+        return Err(field("claims", "expected at least one claim"));
     }
     check_once("notes", notes)?;
     check_once("claims", claims)?;
@@ -72,7 +72,7 @@ fn check_entries(entries: &[ShownEntry], notes: usize) -> Result<(), EvidenceErr
     for (at, (entry, after)) in entries.iter().zip(entries.iter().skip(1)).enumerate() {
         if entry.index >= after.index {
             let problem = format!(
-                "index `{}` does not ascend from `{}`",
+                "index `{}` is not greater than the previous index `{}`",
                 after.index, entry.index
             );
             return Err(field(&format!("entries[{}]", at + 1), &problem));
@@ -80,10 +80,10 @@ fn check_entries(entries: &[ShownEntry], notes: usize) -> Result<(), EvidenceErr
     }
     for (at, entry) in entries.iter().enumerate() {
         let problem = if usize::try_from(entry.note).map_or(true, |note| note >= notes) {
-            format!("note `{}` is not among the {notes} notes", entry.note)
+            format!("note `{}` is out of range: the file has {notes} notes", entry.note)
         } else if entry.path.len() > PATH_LEN_MAX {
             format!(
-                "a path of {} hashes, the limit is {PATH_LEN_MAX}",
+                "the path has {} hashes, the limit is {PATH_LEN_MAX}",
                 entry.path.len()
             )
         } else {
@@ -98,7 +98,7 @@ fn check_once<T: Ord>(name: &str, items: &[T]) -> Result<(), EvidenceError> {
     let mut seen = std::collections::BTreeMap::new();
     for (at, item) in items.iter().enumerate() {
         if let Some(first) = seen.insert(item, at) {
-            let problem = format!("the same as {name}[{first}]");
+            let problem = format!("duplicate of {name}[{first}]");
             return Err(field(&format!("{name}[{at}]"), &problem));
         }
     }
@@ -149,7 +149,7 @@ fn value(at: &str, item: Value) -> Result<ShownValue, EvidenceError> {
         .ok_or_else(|| {
             field(
                 &format!("{at}.output_hash"),
-                "want sha3-256: and 64 hex digits",
+                "expected sha3-256: followed by 64 hex digits",
             )
         })?
         .bytes;
@@ -161,13 +161,13 @@ fn value(at: &str, item: Value) -> Result<ShownValue, EvidenceError> {
 
 fn hash(at: &str, item: Value) -> Result<NodeHash, EvidenceError> {
     let bytes = parse_base64(&as_text(item, at)?).ok_or_else(|| field(at, NOT_BASE64))?;
-    let hash = bytes.try_into().map_err(|_| field(at, "want 32 bytes"))?;
+    let hash = bytes.try_into().map_err(|_| field(at, "expected 32 bytes"))?;
     Ok(NodeHash(hash))
 }
 
 fn claims(items: Value) -> Result<Vec<Claim>, EvidenceError> {
     let Value::Array(items) = items else {
-        return Err(field("claims", "want a list"));
+        return Err(field("claims", "expected a list"));
     };
     check_len("claims", items.len(), CLAIMS_MAX)?;
     items
@@ -206,7 +206,7 @@ fn claim(position: usize, item: Value) -> Result<Claim, EvidenceError> {
     match claim {
         Claim::Range { from, to } if from > to => Err(field(&at, "`from` is after `to`")),
         Claim::SubjectLifecycle { from_n, to_n } if from_n == 0 || from_n > to_n => {
-            Err(field(&at, "want 1 <= `from_n` <= `to_n`"))
+            Err(field(&at, "expected 1 <= `from_n` <= `to_n`"))
         }
         claim => Ok(claim),
     }
@@ -242,7 +242,7 @@ impl Part {
 
     fn number(&mut self, key: &str) -> Result<u64, EvidenceError> {
         let value = self.take(key)?;
-        let want = "an integer from 0";
+        let want = "a non-negative integer";
         value
             .as_u64()
             .ok_or_else(|| wrong_kind(&self.path(key), want, &value))
@@ -281,7 +281,7 @@ impl Part {
     }
 }
 
-const NOT_BASE64: &str = "want canonical base64 (RFC 4648 section 4, padded)";
+const NOT_BASE64: &str = "expected canonical base64 (RFC 4648 section 4, padded)";
 
 fn as_text(item: Value, at: &str) -> Result<String, EvidenceError> {
     match item {
@@ -291,7 +291,7 @@ fn as_text(item: Value, at: &str) -> Result<String, EvidenceError> {
 }
 
 fn wrong_kind(at: &str, want: &str, found: &Value) -> EvidenceError {
-    field(at, &format!("want {want}, found {}", found.kind()))
+    field(at, &format!("expected {want}, found {}", found.kind()))
 }
 
 fn field(at: &str, problem: &str) -> EvidenceError {

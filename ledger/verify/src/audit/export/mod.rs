@@ -86,7 +86,7 @@ pub struct Export {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExportError {
     /// A part is missing, of another type, or out of its range.
-    #[error("`{key}`: want {want}")]
+    #[error("invalid `{key}`: expected {want}")]
     Field {
         /// Which.
         key: &'static str,
@@ -94,13 +94,13 @@ pub enum ExportError {
         want: &'static str,
     },
     /// Of another version, or no export at all.
-    #[error("the format is `{0}`, want `{FORMAT}`")]
+    #[error("unsupported format `{0}`: expected `{FORMAT}`")]
     Format(String),
     /// Not canonical JSON.
     #[error("not canonical JSON: {0}")]
     Json(#[from] JsonError),
     /// Other bytes than this content has in its one spelling, such as a key too many.
-    #[error("not in its one spelling")]
+    #[error("not in canonical form")]
     Spelling,
     /// Longer than [`EXPORT_LEN_MAX`].
     #[error("{0} bytes, the limit is {EXPORT_LEN_MAX}")]
@@ -138,11 +138,11 @@ impl Export {
             files: files_of(&file)?,
         };
         if export.from > export.to {
-            let want = "the position of `from` or a later one";
+            let want = "a position at or after `from`";
             return Err(ExportError::Field { key: "to", want });
         }
         if !export.size.covers(export.to) {
-            let want = "more than `to`";
+            let want = "a size greater than `to`";
             return Err(ExportError::Field { key: "size", want });
         }
         if export.render().as_bytes() == bytes {
@@ -200,12 +200,12 @@ fn text_of(file: &Object, key: &'static str) -> Result<String, ExportError> {
     let text = file.get(key).and_then(Value::as_str).map(str::to_owned);
     text.ok_or(ExportError::Field {
         key,
-        want: "a text",
+        want: "a string",
     })
 }
 
 fn number_of(file: &Object, key: &'static str) -> Result<u64, ExportError> {
-    let want = "a number from 0";
+    let want = "a non-negative integer";
     let number = file.get(key).and_then(Value::as_u64);
     number.ok_or(ExportError::Field { key, want })
 }
@@ -222,7 +222,8 @@ fn hashes_of(file: &Object, key: &'static str) -> Result<Vec<NodeHash>, ExportEr
 }
 
 fn files_of(file: &Object) -> Result<BTreeMap<String, [u8; 32]>, ExportError> {
-    let want = "the SHA3-256 of each other file but the entries, and of nothing else";
+    let want = "the SHA3-256 digests of exactly README.txt, checkpoint, genesis.receipt and \
+         policy.txt";
     let refused = ExportError::Field { key: "files", want };
     let listed = file
         .get("files")

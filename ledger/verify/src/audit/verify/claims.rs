@@ -62,7 +62,7 @@ impl<'a> Judge<'a> {
     pub(super) fn judge(&self, claim: &Claim) -> ClaimReport {
         let judged = match claim {
             _ if !self.asked => Err(not_proved(
-                "this evidence is about something else than was asked",
+                "the evidence does not match the requested origin, tenant or subject",
             )),
             Claim::Entry { seq } => self.judge_entry(*seq).map(|_| ()),
             Claim::Range { from, to } => self.judge_range(*from, *to),
@@ -93,12 +93,12 @@ impl<'a> Judge<'a> {
     /// What the verdicts rest on and do not say.
     pub(super) fn caveats(&self) -> Vec<String> {
         let mut caveats = vec![
-            "each path to a checkpoint rests on SHA-256 alone; a full replay of the ledger rests \
-             on SHA3-256 as well"
+            "each inclusion proof relies on SHA-256 alone; a full replay of the ledger also \
+                 relies on SHA3-256"
                 .to_owned(),
             NOT_AUDITED.to_owned(),
-            "nothing here shows that an output was right, that the caller told the truth about its \
-             model, or that the named actor asked"
+            "this check does not prove that an output was correct, that the caller reported \
+                 its model truthfully, or that the named actor made the request"
                 .to_owned(),
         ];
         let texts = self
@@ -108,7 +108,7 @@ impl<'a> Judge<'a> {
         let sizes: std::collections::BTreeSet<_> = texts.map(|c| c.size).collect();
         if sizes.len() > 1 {
             caveats.push(format!(
-                "nothing here shows that its {} checkpoints are of one history",
+                "this check does not prove that the {} checkpoints belong to the same history",
                 sizes.len()
             ));
         }
@@ -119,7 +119,7 @@ impl<'a> Judge<'a> {
             .sum();
         if unknown > 0 {
             caveats.push(format!(
-                "{} by keys that the policy does not name, and count for nothing",
+                "{} ignored because the policy does not list the signing key",
                 match unknown {
                     1 => "1 signature line is".to_owned(),
                     lines => format!("{lines} signature lines are"),
@@ -143,7 +143,7 @@ impl<'a> Judge<'a> {
     fn judge_range(&self, from: Seq, to: Seq) -> Judged<()> {
         if !is_about_the_log(self.evidence) {
             return Err(not_proved(
-                "only evidence about the log itself can show a range",
+                "only evidence about the log itself can prove a range",
             ));
         }
         let first = self.entries.partition_point(|checked| checked.seq() < from);
@@ -152,7 +152,7 @@ impl<'a> Judge<'a> {
         let wanted = to.0 - from.0;
         if u64::try_from(shown.len()).ok() != wanted.checked_add(1) {
             let holes = holes(from.0, to.0, shown.iter().map(|seq| seq.0));
-            return Err(not_proved(format!("entries are not shown: {holes}")));
+            return Err(not_proved(format!("entries are missing from the file: {holes}")));
         }
         for seq in shown {
             let checked = self.proved_entry(seq)?;
@@ -168,7 +168,7 @@ impl<'a> Judge<'a> {
         let shown: Vec<_> = events.range(from_n..=to_n).collect();
         if u64::try_from(shown.len()).ok() != wanted.checked_add(1) {
             let holes = holes(from_n, to_n, shown.iter().map(|(n, _)| **n));
-            return Err(not_proved(format!("events are not shown: {holes}")));
+            return Err(not_proved(format!("events are missing from the file: {holes}")));
         }
         for (_, checked) in shown {
             self.proved_entry(checked.seq())?;
@@ -181,7 +181,7 @@ impl<'a> Judge<'a> {
     fn judge_value(&self, seq: Seq) -> Judged<()> {
         let checked = self.judge_entry(seq)?;
         let Some(Body::Write(write)) = checked.entry.as_ref().map(|entry| &entry.body) else {
-            return Err(not_proved(format!("entry {seq} is no cache.write")));
+            return Err(not_proved(format!("entry {seq} is not a cache.write")));
         };
         let Some(value) = self.evidence.value(&write.output_hash) else {
             return Err(not_proved(format!(
@@ -194,7 +194,7 @@ impl<'a> Judge<'a> {
         }
         let len = u64::try_from(value.bytes.len()).unwrap_or(u64::MAX);
         if len != write.output_len {
-            let problem = format!("entry {seq} says {} bytes, it has {len}", write.output_len);
+            let problem = format!("entry {seq} states {} bytes, but the value has {len}", write.output_len);
             return Err(Judgement::new(Verdict::Refuted, problem));
         }
         Ok(())
@@ -219,7 +219,7 @@ impl<'a> Judge<'a> {
                 let problem = format!("entry {} is about this subject", checked.seq());
                 Judgement::new(Verdict::Refuted, problem)
             }
-            None => not_proved("no checkpoint of this version commits to which subjects exist"),
+            None => not_proved("checkpoints of this version cannot prove that a subject does not exist"),
         }
     }
 
@@ -230,13 +230,13 @@ impl<'a> Judge<'a> {
         match checked.verdict {
             EntryVerdict::Proved => Ok(checked),
             EntryVerdict::NotTrusted => Err(not_proved(format!(
-                "the policy does not accept the checkpoint over entry {seq}"
+                "the policy does not accept the checkpoint that covers entry {seq}"
             ))),
             EntryVerdict::NotUnderstood => Err(not_proved(format!(
                 "entry {seq} or its checkpoint could not be read"
             ))),
             EntryVerdict::Refuted => {
-                let reason = format!("entry {seq} is not what was committed, or breaks its format");
+                let reason = format!("entry {seq} does not match the checkpoint or is malformed");
                 Err(Judgement::new(Verdict::Refuted, reason))
             }
         }
@@ -253,8 +253,8 @@ impl<'a> Judge<'a> {
             return Ok(());
         }
         Err(not_proved(format!(
-            "entry {} is shown under another checkpoint than the newest, and nothing shows that \
-             the two are of one history",
+            "entry {} is proved against an older checkpoint, and nothing proves that the \
+                 newest checkpoint belongs to the same history",
             checked.seq()
         )))
     }
@@ -287,13 +287,14 @@ impl<'a> Judge<'a> {
             .filter(|c| is_about_shown(&c.claim))
             .peekable();
         if about_shown.peek().is_none() {
-            return not_proved("no claim is about entries that are shown");
+            return not_proved("no claim refers to entries in the file");
         }
         match about_shown.find(|c| c.judgement.verdict != Verdict::Proved) {
             Some(claim) => not_proved(format!("this claim is not proved: {}", claim.statement)),
             None => Judgement::new(
                 Verdict::Proved,
-                "every entry that a claim is about is the one committed, at its place, in one order",
+                "every entry that a claim refers to is unchanged, at its committed position \
+                     and in a consistent order",
             ),
         }
     }
@@ -312,14 +313,14 @@ impl<'a> Judge<'a> {
             return not_proved("there is no checkpoint");
         }
         let mut reasons = vec![
-            "every checkpoint verifies under keys that came with the policy, not with the evidence"
+            "every checkpoint verifies under keys from the policy, not from the evidence"
                 .to_owned(),
         ];
         if self.notes.iter().any(|note| note.report.one_machine) {
             reasons.push("one compromised machine could have made this".to_owned());
         }
         for family in self.notes.iter().flat_map(|note| &note.report.distrusted) {
-            let reason = format!("`{family}` is distrusted: this rests on the other families");
+            let reason = format!("`{family}` is distrusted: the verdict relies on the other signature algorithms");
             if !reasons.contains(&reason) {
                 reasons.push(reason);
             }
@@ -351,7 +352,7 @@ impl<'a> Judge<'a> {
                 format!("entries {from}..{to} are unbroken as of {size}")
             }
             Claim::SubjectAbsent => format!("{subject} has no entry as of {size}"),
-            Claim::SubjectComplete => format!("the events of {subject} are all there as of {size}"),
+            Claim::SubjectComplete => format!("the events of {subject} are complete as of {size}"),
             Claim::SubjectLifecycle { from_n, to_n } => {
                 format!("events {from_n}..{to_n} of {subject} are unbroken as of {size}")
             }
@@ -383,7 +384,8 @@ impl<'a> Judge<'a> {
     }
 }
 
-const NEWER_EVENTS: &str = "newer events could exist: nothing here shows that the newest event shown is the newest there is";
+const NEWER_EVENTS: &str = "newer events could exist: the evidence cannot prove that its last event is the subject's \
+     latest";
 
 fn not_proved(reason: impl Into<String>) -> Judgement {
     Judgement::new(Verdict::NotProved, reason)

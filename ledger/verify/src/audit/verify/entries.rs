@@ -64,13 +64,13 @@ pub(super) fn check_values(
     for (at, value) in evidence.values.iter().enumerate() {
         let found = sha3_256(&value.bytes);
         if found != value.output_hash {
-            let problem = "the value does not hash to the name it stands under";
+            let problem = "the value does not match its `output_hash`";
             let place = format!("values[{at}]");
             let finding = Finding::new(Fault::Tampered, "value-changed", place, problem);
             let [expected, found] = [value.output_hash, found].map(TaggedDigest::sha3);
             findings.push(finding.but(expected, found));
         } else if all_read && !named.contains(&found) {
-            let problem = "no entry in the file names this value, so nothing shows whose it is";
+            let problem = "no entry in the file refers to this value, so its source cannot be verified";
             let (code, place) = ("value-not-named", format!("values[{at}]"));
             let finding = Finding::new(Fault::NotUnderstood, code, place, problem);
             findings.push(finding);
@@ -125,7 +125,7 @@ fn check_entry<'a>(
     let (index, size) = (shown.index, checkpoint.size);
     if let Err(error) = verify_inclusion(&leaf, index, size, &shown.path, &checkpoint.root) {
         let problem = format!(
-            "these bytes are not what the checkpoint of size {size} commits to at this place: {error}"
+            "the entry does not match the checkpoint of size {size} at this position: {error}"
         );
         findings.push(Finding::tampered("entry-not-committed", index, problem));
         checked.verdict = EntryVerdict::Refuted;
@@ -152,7 +152,7 @@ fn check_entry<'a>(
                 checked.verdict = EntryVerdict::Refuted;
             }
             let problem = format!(
-                "committed, but not an entry of version 1: {}",
+                "committed, but not a valid version 1 entry: {}",
                 finding.problem
             );
             findings.push(Finding { problem, ..finding });
@@ -180,11 +180,11 @@ fn content_problems(
 ) -> Option<Finding> {
     let at = |code, problem: &str| Finding::tampered(code, shown.index, problem);
     if entry.seq != shown.index {
-        let problem = "the entry at this place in the tree says it is another";
+        let problem = "the entry's `seq` does not match its position in the tree";
         return Some(at("entry-seq", problem).but(shown.index, entry.seq));
     }
     if !belongs(entry, evidence) {
-        let problem = "the entry is about another tenant or subject than the evidence says it is";
+        let problem = "the entry belongs to a different tenant or subject than the evidence";
         let (expected, found) = (
             format!(
                 "{} of {}",
@@ -211,7 +211,7 @@ pub(crate) fn attestation_problem(entry: &Entry, origin: &str) -> Option<Finding
     if attestation.is_signed(origin, &entry.tenant, &entry.subject) {
         return None;
     }
-    let problem = "the attestation is not signed by the auditor's key that it names";
+    let problem = "the attestation's signature does not verify under its `auditor` key";
     Some(Finding::tampered("entry-attestation", entry.seq, problem))
 }
 
@@ -224,7 +224,7 @@ pub(crate) fn fingerprint_problem(entry: &Entry) -> Option<Finding> {
     if entry.subject == Subject::Fingerprint(computed) {
         return None;
     }
-    let problem = "the write's fields have another fingerprint than its subject";
+    let problem = "the fingerprint of the write's fields does not match its subject";
     let finding = Finding::tampered("entry-fingerprint", entry.seq, problem);
     Some(finding.but(computed, quoted(&entry.subject.to_string())))
 }
@@ -237,24 +237,24 @@ pub(crate) fn seal_problem(entry: &Entry, line: &[u8], note: &CheckedNote) -> Op
         return None;
     }
     let contradiction = |what: &str| {
-        let problem = format!("the checkpoint over this seal contradicts it: {what}");
+        let problem = format!("the checkpoint contradicts this seal: {what}");
         Finding::tampered("checkpoint-contradicts-seal", entry.seq, problem)
     };
     let Body::Seal(seal) = &entry.body else {
-        let what = "it must end with a ledger.seal";
+        let what = "its last entry must be a ledger.seal";
         return Some(contradiction(what).but("ledger.seal", entry.op()));
     };
     let chain = ChainHash::of(line);
     if chain != checkpoint.chain {
-        return Some(contradiction("the line `chain` is no copy").but(chain, checkpoint.chain));
+        return Some(contradiction("its `chain` line differs").but(chain, checkpoint.chain));
     }
     if seal.keyset != checkpoint.keyset {
         let [expected, found] = [seal.keyset, checkpoint.keyset].map(TaggedDigest::sha3);
-        return Some(contradiction("the line `keyset` is no copy").but(expected, found));
+        return Some(contradiction("its `keyset` line differs").but(expected, found));
     }
     if entry.time != checkpoint.sealed {
         return Some(
-            contradiction("the line `sealed` is no copy").but(entry.time, checkpoint.sealed),
+            contradiction("its `sealed` line differs").but(entry.time, checkpoint.sealed),
         );
     }
     None

@@ -76,11 +76,11 @@ impl Walk {
         let broken = |problem: &str| broken("disclosure-forbidden", entry.seq, problem);
         let held = match &self.newest {
             NewestResult::NeverSet => {
-                return Some(broken("a result was disclosed where none was ever set"));
+                return Some(broken("a result was disclosed although none had been written"));
             }
             NewestResult::OutOfService(held, why) if held.write_seq == hit.write_seq => {
-                let problem = format!("a result was disclosed that is {why}");
-                return Some(broken(&problem).but("a result that is active", why));
+                let problem = format!("a result was disclosed although it is {why}");
+                return Some(broken(&problem).but("an active result", why));
             }
             NewestResult::OutOfService(held, _) | NewestResult::InService(held) => *held,
             // Events before it are missing, so it is held against the write that it names, if that
@@ -88,23 +88,23 @@ impl Walk {
             NewestResult::Unknown => match self.writes.get(&hit.write_seq) {
                 Some(held) => *held,
                 _ if hit.write_seq < entry.seq => return None,
-                _ => return Some(broken("a result was disclosed whose write comes after it")),
+                _ => return Some(broken("a result was disclosed before it was written")),
             },
         };
         if held.write_seq != hit.write_seq {
-            let problem = "the disclosure names another write than the newest before it";
+            let problem = "the disclosure does not refer to the latest write";
             return Some(broken(problem).but(held.write_seq, hit.write_seq));
         }
         if held.version != hit.version {
             return Some(
-                broken("the disclosure names another version than the write")
+                broken("the disclosed version does not match the write")
                     .but(held.version, hit.version),
             );
         }
         if held.output_hash != hit.output_hash {
             let [expected, found] = [held.output_hash, hit.output_hash].map(TaggedDigest::sha3);
             return Some(
-                broken("the disclosure names another output than the write").but(expected, found),
+                broken("the disclosed output does not match the write").but(expected, found),
             );
         }
         if entry.time >= held.deadline {
@@ -134,13 +134,13 @@ pub fn chain_broken(entry: &Entry, head: ChainHash) -> Finding {
     let seq = entry.seq;
     let finding = match seq.0.checked_sub(1).map(Seq) {
         None => {
-            let problem = "the first entry names one before it";
+            let problem = "the first entry refers to a previous entry";
             Finding::tampered("chain-broken", seq, problem)
         }
         Some(before) => {
             let problem = format!(
-                "its hash is not the one that entry {seq} names: entry {before} was changed or \
-                 replaced, or entry {seq} was"
+                "its hash does not match `prev` of entry {seq}: entry {before} or entry \
+                     {seq} was changed or replaced"
             );
             Finding::tampered("chain-broken", before, problem)
         }
@@ -151,14 +151,14 @@ pub fn chain_broken(entry: &Entry, head: ChainHash) -> Finding {
 /// Time never goes back, and of two neighbours the later names the earlier's hash.
 fn chain_problem((before, line): &(&Entry, &str), after: &Entry) -> Option<Finding> {
     if after.time < before.time {
-        let problem = format!("time goes back from entry {}", before.seq);
+        let problem = format!("time goes backwards from entry {}", before.seq);
         let finding = broken("time-goes-back", after.seq, &problem);
         return Some(finding.but(format_args!("{} or later", before.time), after.time));
     }
     let neighbours = before.seq.size_including().map(|size| size.0) == Some(after.seq.0);
     let head = ChainHash::of(line.as_bytes());
     if neighbours && after.prev != head {
-        let problem = "prev is not the hash of the entry before";
+        let problem = "`prev` is not the hash of the previous entry";
         return Some(broken("chain-broken", after.seq, problem).but(head, after.prev));
     }
     None
@@ -167,11 +167,11 @@ fn chain_problem((before, line): &(&Entry, &str), after: &Entry) -> Option<Findi
 /// The first event of a lifecycle has no event before it, and every other has one.
 fn first_problem(entry: &Entry) -> Option<Finding> {
     let problem = match (entry.n, entry.subject_prev) {
-        (0, _) => "the event has ordinal 0, though a subject's first has 1",
-        (1, Some(_)) => "the first event of a subject names one before it",
-        (2.., None) => "an event after the first names none before it",
+        (0, _) => "the event has ordinal 0, but ordinals start at 1",
+        (1, Some(_)) => "the first event of a subject refers to a previous event",
+        (2.., None) => "an event after the first has no `subject_prev`",
         (2.., Some(prev)) if prev >= entry.seq => {
-            "the event names as the one before it an entry that is not before it"
+            "the event's `subject_prev` is not an earlier entry"
         }
         _ => return None,
     };
@@ -194,12 +194,12 @@ fn link_problem((seq, n): (Seq, u64), after: &Entry) -> Option<Finding> {
     let links_to_before = after.subject_prev == Some(seq);
     let links_beyond = after.subject_prev.is_none_or(|prev| prev < seq);
     if is_next && !links_to_before {
-        let problem = "the event names another one before it than the one that is";
+        let problem = "the event's `subject_prev` is not the subject's previous event";
         return Some(broken("lifecycle-broken", after.seq, problem).but(seq, found));
     }
     if !is_next && (links_to_before || links_beyond) {
         let expected = format!("an entry after {seq}");
-        let problem = "by its ordinal there is an event in between, by its link there is none";
+        let problem = "the event's ordinal implies an event in between, but its `subject_prev` does not";
         return Some(broken("lifecycle-broken", after.seq, problem).but(expected, found));
     }
     None

@@ -103,8 +103,8 @@ impl<'p> Members<'p> {
     }
 }
 
-const OTHER_MEMBERS: &str = "its signers are not the policy's present members: they follow from it by \
-                             signed membership changes, or it names them as former members";
+const OTHER_MEMBERS: &str = "its signers are not the policy's current members: they are derived from the policy through \
+     signed membership changes, or listed in it as former members";
 
 /// The `ledger.member` entries of the evidence, as receipts.
 pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {

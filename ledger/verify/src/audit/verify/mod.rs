@@ -143,7 +143,7 @@ pub(crate) fn not_asked_for<const N: usize>(
 ) -> Vec<Finding> {
     let problems = parts.into_iter().filter_map(|(name, code, asked, found)| {
         let asked = asked.as_ref().filter(|asked| *asked != found)?;
-        let problem = format!("this is {what} another {name} than was asked");
+        let problem = format!("this is {what} a different {name} than requested");
         let finding = Finding::new(Fault::OtherQuestion, code, name, problem);
         Some(finding.but(quoted(asked), quoted(found)))
     });

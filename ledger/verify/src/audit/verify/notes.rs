@@ -157,7 +157,7 @@ fn distrusted(verdict: &PolicyVerdict) -> Vec<String> {
 fn judgement(verdict: &PolicyVerdict) -> Judgement {
     if verdict.accepted().is_some() {
         let mut reasons = vec![format!(
-            "all three log signatures verify under a key set that the policy names, {} and {} cosigned",
+            "all three log signatures verify under a key set in the policy; {} and {} cosigned",
             count(verdict.vouched.len(), "node"),
             count(verdict.witnessed.len(), "outside witness"),
         )];
@@ -221,7 +221,7 @@ fn check_origin(evidence: &Evidence, notes: &[CheckedNote], findings: &mut Vec<F
             continue;
         };
         if checkpoint.origin != evidence.origin {
-            let problem = "the checkpoint is of another log than the evidence says it is";
+            let problem = "the checkpoint belongs to a different log than the evidence";
             let place = note.report.place.clone();
             let finding = Finding::new(Fault::Tampered, "note-foreign", place, problem);
             let [expected, found] = [&evidence.origin, &checkpoint.origin].map(|o| quoted(o));
@@ -237,7 +237,7 @@ fn check_size(evidence: &Evidence, notes: &[CheckedNote], findings: &mut Vec<Fin
     let newest: Option<Vec<_>> = sizes.collect();
     let newest = newest.and_then(|sizes| sizes.into_iter().max());
     if let Some(newest) = newest.filter(|newest| *newest != evidence.size) {
-        let problem = "the evidence is not as of the newest checkpoint in it";
+        let problem = "the evidence's size does not match its newest checkpoint";
         let finding = Finding::new(Fault::Tampered, "size-contradicted", "size", problem);
         findings.push(finding.but(newest, evidence.size));
     }
@@ -257,7 +257,7 @@ fn check_one_text_a_size(notes: &[CheckedNote], findings: &mut Vec<Finding>) {
             .or_insert_with(|| (place.clone(), text.clone()));
         if *held != text {
             let problem = format!(
-                "it states another history of size {} than {first}, and the log signed both",
+                "the log signed two different histories of size {}: this checkpoint and {first}",
                 checkpoint.size
             );
             let code = "two-histories";

@@ -418,14 +418,14 @@ impl TryFrom<u64> for Value {
 
 /// A number that canonical JSON cannot hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is above 2^53 - 1, the greatest integer of canonical JSON")]
+#[error("`{0}` exceeds 2^53 - 1, the largest integer in canonical JSON")]
 pub struct IntTooLarge(pub u64);
 
 /// Why bytes were refused. `at` counts bytes from 0.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
     /// The input starts with U+FEFF.
-    #[error("byte 0: a byte order mark stands before the value")]
+    #[error("byte 0: unexpected byte order mark")]
     ByteOrderMark,
     /// A control character stands in a string without its escape.
     #[error("byte {at}: control character 0x{byte:02x} is not escaped")]
@@ -436,7 +436,7 @@ pub enum JsonError {
         byte: u8,
     },
     /// A key occurs twice in one object, perhaps in different spellings.
-    #[error("byte {at}: key {key:?} occurs a second time in its object")]
+    #[error("byte {at}: duplicate key {key:?}")]
     DuplicateKey {
         /// Where a later one stands.
         at: usize,
@@ -444,7 +444,7 @@ pub enum JsonError {
         key: String,
     },
     /// A backslash is followed by nothing that JSON knows.
-    #[error("byte {at}: `\\{found}` is not an escape")]
+    #[error("byte {at}: invalid escape `\\{found}`")]
     Escape {
         /// Where the backslash stands.
         at: usize,
@@ -452,7 +452,7 @@ pub enum JsonError {
         found: String,
     },
     /// The bytes are not UTF-8; raw surrogates are found this way too.
-    #[error("byte {at}: 0x{byte:02x} is not part of UTF-8 text")]
+    #[error("byte {at}: invalid UTF-8 byte 0x{byte:02x}")]
     InvalidUtf8 {
         /// The first byte that does not fit.
         at: usize,
@@ -460,7 +460,7 @@ pub enum JsonError {
         byte: u8,
     },
     /// An escape names half of a surrogate pair.
-    #[error("byte {at}: `\\u{unit:04x}` is a surrogate without its other half")]
+    #[error("byte {at}: unpaired surrogate `\\u{unit:04x}`")]
     LoneSurrogate {
         /// Where the backslash stands.
         at: usize,
@@ -484,7 +484,7 @@ pub enum JsonError {
         problem: NumberProblem,
     },
     /// More than [`DEPTH_MAX`] arrays and objects inside each other.
-    #[error("byte {at}: `{found}` opens more than {DEPTH_MAX} levels")]
+    #[error("byte {at}: `{found}` is nested more than {DEPTH_MAX} levels deep")]
     TooDeep {
         /// Where the bracket stands.
         at: usize,
@@ -492,7 +492,7 @@ pub enum JsonError {
         found: char,
     },
     /// Something stands after the value.
-    #[error("byte {at}: {found} after the end of the value")]
+    #[error("byte {at}: unexpected {found} after the end of the value")]
     Trailing {
         /// Where it starts.
         at: usize,
@@ -531,9 +531,9 @@ impl fmt::Display for NumberProblem {
         f.write_str(match self {
             Self::Exponent => "has an exponent: write fractions and large numbers as strings",
             Self::Fraction => "has a fraction: write it as a string",
-            Self::LeadingZero => "starts with 0",
+            Self::LeadingZero => "has a leading zero",
             Self::NegativeZero => "must be written 0",
-            Self::OutOfRange => "is beyond 2^53 - 1: write it as a string",
+            Self::OutOfRange => "exceeds 2^53 - 1: write it as a string",
         })
     }
 }

@@ -43,7 +43,8 @@ pub struct Fingerprint(pub [u8; 32]);
 
 /// A text that is no fingerprint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a fingerprint: want [fingerprint:][sha3-256:] and 64 lower-case hex digits")]
+#[error("{0:?} is not a fingerprint: expected [fingerprint:][sha3-256:] and 64 lower-case hex \
+     digits")]
 pub struct FingerprintError(pub String);
 
 impl Fingerprint {
@@ -435,7 +436,7 @@ pub fn name_problem(name: &str) -> Option<String> {
     let char = name.chars().find(|char| !char.is_ascii_graphic())?;
     let char = seen(char);
     Some(format!(
-        "holds {char}: names are printable ASCII without spaces"
+        "contains {char}: names must be printable ASCII without spaces"
     ))
 }
 
@@ -523,7 +524,7 @@ fn tagged(field: &'static str, text: &str) -> Result<String, FieldError> {
 
 fn decimal(field: &'static str, text: &str) -> Result<String, FieldError> {
     let decimal = Decimal::normalise(text)
-        .map_err(|error| FieldError::new(field, format!("is no usable number: {error}")))?;
+        .map_err(|error| FieldError::new(field, format!("is not a valid number: {error}")))?;
     Ok(decimal.to_string())
 }
 
@@ -534,7 +535,7 @@ fn parameters(text: &str) -> Result<String, FieldError> {
         return Ok("{}".to_owned());
     }
     let value = canonical::parse(text.as_bytes())
-        .map_err(|error| refused(format!("is not usable JSON: {error}")))?;
+        .map_err(|error| refused(format!("is not valid JSON: {error}")))?;
     let Value::Object(object) = &value else {
         let kind = value.kind();
         return Err(refused(format!("is {kind}, not an object")));
@@ -543,7 +544,7 @@ fn parameters(text: &str) -> Result<String, FieldError> {
         if !matches!(value, Value::Str(_) | Value::Int(_) | Value::Bool(_)) {
             let (key, kind) = (shown(key), value.kind());
             return Err(refused(format!(
-                "holds {kind} under {key}: write a list or object as a tagged digest of it"
+                "contains {kind} under {key}: replace a list or object with its tagged digest"
             )));
         }
     }

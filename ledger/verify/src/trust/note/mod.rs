@@ -61,8 +61,8 @@ pub struct NoteSignature {
 pub enum NoteParseError {
     /// A control byte other than LF; CRLF line ends are the usual cause.
     #[error(
-        "control byte 0x{byte:02x} in line {line} of the note: only LF may stand there; an editor or \
-         a transfer changed signed bytes, so take the original"
+        "control byte 0x{byte:02x} in line {line} of the note: only LF is allowed; an \
+             editor or a file transfer changed the signed bytes, so use the original file"
     )]
     Control {
         /// From 1.
@@ -71,7 +71,7 @@ pub enum NoteParseError {
         byte: u8,
     },
     /// A signature line that is not of the one form.
-    #[error("line {line} of the note is no signature line: {problem}")]
+    #[error("line {line} of the note is not a valid signature line: {problem}")]
     Line {
         /// From 1, counted from the start of the note.
         line: usize,
@@ -79,10 +79,11 @@ pub enum NoteParseError {
         problem: &'static str,
     },
     /// A byte-order mark before the text, as some editors write.
-    #[error("the note begins with a byte-order mark: an editor changed it, so take the original")]
+    #[error("the note begins with a byte-order mark: an editor changed it, so use the original \
+         file")]
     Marked,
     /// No blank line, no text before it, or no signature line after it.
-    #[error("the note has no text, no signatures under a blank line, or no LF at its end")]
+    #[error("malformed note: expected text, a blank line, signature lines and a final LF")]
     NoSignatures,
     /// Bytes that are not UTF-8.
     #[error("the note is not UTF-8 after byte {valid_len}")]
@@ -169,7 +170,7 @@ impl NoteSignature {
             return Err("it ends with a space, which an editor may have added");
         }
         if !is_key_name(name) {
-            return Err("the key name is empty or holds a space or `+`");
+            return Err("the key name is empty or contains a space or `+`");
         }
         let bytes = parse_base64(encoded).ok_or("the signature is not canonical base64")?;
         match bytes.split_first_chunk::<4>() {

@@ -73,7 +73,7 @@ pub enum VkeyError {
     #[error(transparent)]
     Key(#[from] KeyError),
     /// The id is not the one that name, type and key give.
-    #[error("the key id is `{got}`, but name and key give `{want}`")]
+    #[error("the key id is `{got}`, but the name and key hash to `{want}`")]
     KeyId {
         /// Computed.
         want: String,
@@ -81,11 +81,12 @@ pub enum VkeyError {
         got: String,
     },
     /// Not three parts, not canonical base64, upper-case hex, or a bad name.
-    #[error("want `<name>+<8 lower-case hex digits>+<canonical base64>`")]
+    #[error("expected `<name>+<8 lower-case hex digits>+<canonical base64>`")]
     Form,
     /// A signature type that this version does not check.
     #[error(
-        "key type 0x{0:02x} is none of ours: want 0x01, 0x04, 0x06, or 0xff with a Candor identifier"
+        "unsupported key type 0x{0:02x}: expected 0x01, 0x04, 0x06, or 0xff with a Candor \
+             identifier"
     )]
     UnknownType(u8),
 }

@@ -16,9 +16,9 @@ pub struct C2spExport {
     pub warning: String,
 }
 
-const WARNING: &str = "this C2SP policy is weaker than the policy it was made from: it asks for \
-    the Ed25519 signature alone, neither for ML-DSA-65 nor for SLH-DSA-SHA2-128f; it accepts any \
-    one of its log keys; it calls the operator's own nodes witnesses; it knows no pins";
+const WARNING: &str = "this C2SP policy is weaker than the policy it was made from: it requires only the Ed25519 \
+     signature, not ML-DSA-65 or SLH-DSA-SHA2-128f; it accepts any one of its log keys; it \
+     treats the operator's own nodes as witnesses; it has no pins";
 
 impl Policy {
     /// Writes the policy in one spelling, which [`Policy::parse`] reads back as the same policy.

@@ -132,7 +132,7 @@ pub struct Witnessed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The policy distrusts every family of the suite.
-    #[error("the policy distrusts every signature family there is")]
+    #[error("the policy distrusts every signature algorithm")]
     NothingTrusted,
     /// A log signature is missing or bad, or a known key's line fails.
     #[error(transparent)]
@@ -157,7 +157,7 @@ pub enum Refusal {
         missing: Vec<String>,
     },
     /// The checkpoint is by a key set that the policy does not name.
-    #[error("the policy has no key set `{keyset}` of `{origin}`")]
+    #[error("the policy has no key set `{keyset}` for `{origin}`")]
     UnknownKeySet {
         /// The checkpoint's.
         origin: String,
@@ -173,7 +173,7 @@ pub enum Caveat {
     #[error("one compromised machine could have made this")]
     OneMachine,
     /// The auditor considers this family broken; the verdict rests on the others.
-    #[error("`{0}` is distrusted: the verdict rests on the other families")]
+    #[error("`{0}` is distrusted: the verdict relies on the other signature algorithms")]
     Distrusted(Algorithm),
     /// Nobody outside the operator signed.
     #[error("nobody outside the operator has witnessed this")]

@@ -41,63 +41,65 @@ pub struct PolicyError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyProblem {
     /// The name is a member already; a second membership would count its cosigners twice.
-    #[error("`{name}` is a member of a group already")]
+    #[error("`{name}` is already a member of a group")]
     AlreadyMember {
         /// The member.
         name: String,
     },
     /// A control byte; CRLF line ends are the usual cause.
-    #[error("control character U+{0:04X}: only LF and tab may stand in a policy")]
+    #[error("control character U+{0:04X}: a policy may contain only LF and tab")]
     Control(u32),
     /// The key stands in the policy already, perhaps under another name.
-    #[error("the key of `{name}` stands in the policy already")]
+    #[error("the key of `{name}` is already in the policy")]
     DuplicateKey {
         /// The second owner.
         name: String,
     },
     /// The name is taken.
-    #[error("`{0}` is defined already")]
+    #[error("`{0}` is already defined")]
     DuplicateName(String),
     /// Not the items that the line needs.
-    #[error("want `{0}`")]
+    #[error("expected `{0}`")]
     Form(&'static str),
     /// The three keys make no key set.
     #[error(transparent)]
     KeySet(#[from] KeySetError),
     /// A C2SP `log` line.
     #[error(
-        "a `log` line lets any one key stand for the log; \
-         use `keyset <origin> <suite> <vkey> <vkey> <vkey>`, of which all three must verify"
+        "`log` lines are not supported because they accept a signature by any one key: use \
+             `keyset <origin> <suite> <vkey> <vkey> <vkey>`, which requires all three"
     )]
     LogLine,
     /// No key set: nothing could ever be accepted.
-    #[error("the policy ends without a `keyset` line")]
+    #[error("the policy has no `keyset` line")]
     NoKeySet,
     /// No quorum line.
-    #[error("the policy ends without a `quorum` line; `quorum none` demands no cosignature")]
+    #[error("the policy has no `quorum` line; use `quorum none` to require no cosignatures")]
     NoQuorum,
     /// A node's key is not named as a node of a log above.
     #[error(
-        "the key is named `{0}`; want `<origin>/node/<id>` with the origin of a `keyset` above"
+        "the key is named `{0}`: expected `<origin>/node/<id>` with the origin of an \
+             earlier `keyset` line"
     )]
     NodeName(String),
     /// The operator's own node as a witness.
-    #[error("`{0}` names a node of the log: nodes vouch, only outsiders witness; use `node`")]
+    #[error("`{0}` is a node of the log, and a witness must be an outside party: use `node`")]
     NodeAsWitness(String),
     /// A key that signs something else than cosignatures, or a node's that is not Ed25519.
-    #[error("want a cosignature key (type 0x04, or 0x06 for a witness), not `{0}`")]
+    #[error("expected a cosignature key (type 0x04, or 0x06 for a witness), not `{0}`")]
     NotACosigner(KeyKind),
     /// The first line is another.
-    #[error("want `candor-policy v1` as the first line")]
+    #[error("expected `candor-policy v1` as the first line")]
     NotAPolicy,
     /// The name is the quorum that demands nothing.
-    #[error("`none` is no name for a node, a witness, a group or a member")]
+    #[error("`none` is reserved and cannot name a node, witness, group or member")]
     Reserved,
     /// A second quorum line, or a second pin of one size.
-    #[error("a second `{0}` line for the same thing")]
+    #[error("duplicate `{0}` line")]
     Second(&'static str),
     /// The number of members wanted cannot be met, or demands nothing.
-    #[error("`{got}` of {members} members: want `all`, `any` or a number from 1 to {members}")]
+    #[error("invalid threshold `{got}` for {members} members: expected `all`, `any` or a number \
+         from 1 to {members}")]
     Threshold {
         /// What stands there.
         got: String,
@@ -119,10 +121,10 @@ pub enum PolicyProblem {
         len: usize,
     },
     /// The name is not defined above.
-    #[error("`{0}` is not defined above")]
+    #[error("`{0}` is not defined on an earlier line")]
     Undefined(String),
     /// A line of no known kind.
-    #[error("`{0}` starts no line: want keyset, node, witness, group, quorum, pin or former")]
+    #[error("unknown keyword `{0}`: expected keyset, node, witness, group, quorum, pin or former")]
     UnknownItem(String),
     /// A verifier key that is none.
     #[error(transparent)]

@@ -111,7 +111,7 @@ pub struct PublicKey {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The encoding has another length than the standard's.
-    #[error("an `{algorithm}` public key has {want} bytes, not {got}")]
+    #[error("an `{algorithm}` public key must have {want} bytes, not {got}")]
     Length {
         /// The family asked for.
         algorithm: Algorithm,
@@ -121,7 +121,7 @@ pub enum KeyError {
         got: usize,
     },
     /// The bytes decode to nothing, or to a key under which anybody could sign.
-    #[error("these bytes are no usable `{algorithm}` public key")]
+    #[error("invalid or weak `{algorithm}` public key")]
     Unusable {
         /// The family asked for.
         algorithm: Algorithm,

@@ -20,7 +20,7 @@ impl ExportCheck<'_> {
         }
         self.check_genesis();
         if committed && self.shown == 0 {
-            let (code, problem) = ("entries-not-shown", "no entry is shown, only hashes are");
+            let (code, problem) = ("entries-not-shown", "the export contains only hashes, no entries");
             let (fault, place) = (Fault::NotUnderstood, "the export");
             let finding = Finding::new(fault, code, place, problem);
             self.findings.push(finding);
@@ -66,7 +66,7 @@ impl ExportCheck<'_> {
         }
         let (Export { from, to, .. }, size) = (&self.export, frontier.size());
         if !size.covers(*to) {
-            let problem = format!("the range goes up to {to}, and the lines end before this one");
+            let problem = format!("the range ends at entry {to}, but the entries from this one on are missing");
             let finding = Finding::tampered("entries-missing", Seq(size.0), problem);
             self.findings.push(finding);
             return false;
@@ -76,7 +76,7 @@ impl ExportCheck<'_> {
             return true;
         };
         let problem = format!(
-            "these lines are not what the checkpoint of size {} commits to: {error}",
+            "the entries do not match the checkpoint of size {}: {error}",
             signed.size
         );
         let (code, place) = ("range-not-committed", format!("entries {from} to {to}"));
@@ -88,7 +88,7 @@ impl ExportCheck<'_> {
     /// Checks the ledger's first entry, which tells with which cluster, keys and members it began.
     fn check_genesis(&mut self) {
         let (Some(receipt), Some(checkpoint)) = (&self.genesis, &self.checkpoint) else {
-            let (code, problem) = ("genesis-not-shown", "the file was not brought");
+            let (code, problem) = ("genesis-not-shown", "the file is missing");
             let finding = Finding::new(Fault::NotUnderstood, code, GENESIS_FILE, problem);
             self.findings.push(finding);
             return;
@@ -103,13 +103,12 @@ impl ExportCheck<'_> {
                 if let Some(id) = id.filter(|id| named.all(|named| named != *id)) {
                     let id = hex::encode(id);
                     self.caveats.push(format!(
-                        "the ledger began with the key set sha3-256:{id}, which your policy does not \
-                         name"
+                        "the ledger was initialized with key set sha3-256:{id}, which is not in your policy"
                     ));
                 }
                 return;
             }
-            Ok(_) => "it is no genesis of this log".to_owned(),
+            Ok(_) => "the entry is not the genesis entry of this log".to_owned(),
         };
         let code = "genesis-contradicted";
         let finding = Finding::new(Fault::Tampered, code, GENESIS_FILE, problem);
@@ -140,7 +139,7 @@ impl ExportCheck<'_> {
             Bound::Time(time) => last.is_some_and(|last| last > time),
         };
         let words = |seq: Seq, time: Option<Micros>| match time {
-            Some(time) => format!("entry {seq} of {time}"),
+            Some(time) => format!("entry {seq} at {time}"),
             None => format!("entry {seq}"),
         };
         let late = question.from.filter(|bound| !starts(*bound));
@@ -150,7 +149,7 @@ impl ExportCheck<'_> {
             early.map(|bound| ("ends before", bound, words(to, last))),
         ];
         for (how, bound, found) in uncovered.into_iter().flatten() {
-            let problem = format!("the export {how} the range asked for does");
+            let problem = format!("the export {how} the requested range does");
             let (code, place) = ("range-not-covered", format!("entries {from} to {to}"));
             let finding = Finding::new(Fault::OtherQuestion, code, place, problem);
             self.findings.push(match bound {
@@ -193,7 +192,7 @@ impl ExportCheck<'_> {
         Judgement::new(
             Verdict::Proved,
             format!(
-                "every position from {from} to {to} holds what the checkpoint sealed {sealed} commits to"
+                "every position from {from} to {to} matches the checkpoint sealed at {sealed}"
             ),
         )
     }
@@ -201,28 +200,30 @@ impl ExportCheck<'_> {
     fn complete(&self, tamper_evident: Verdict) -> Judgement {
         let (Export { from, to, .. }, hidden) = (&self.export, self.hidden);
         if tamper_evident != Verdict::Proved {
-            let reason = "the lines are not shown to be all that was signed there";
+            let reason = "the entries could not be verified against the signed checkpoint";
             return Judgement::new(tamper_evident, reason);
         }
         if hidden > 0 {
             let tenant = quoted(&self.export.tenant);
             let reasons = vec![
                 format!(
-                    "of {hidden} positions only the hash is shown: that none of them is of tenant \
-                     {tenant}, hashes do not say"
+                    "{hidden} positions are given only as hashes, and a hash cannot prove \
+                         that its entry does not belong to tenant {tenant}"
                 ),
-                "no position is left out, nor an event that a later one of its subject names"
+                "no position is missing, and neither is any event that a later event of the \
+                     same subject refers to"
                     .to_owned(),
             ];
             let verdict = Verdict::NotProved;
             return Judgement { verdict, reasons };
         }
         let mut reasons = vec![format!(
-            "every entry of the ledger from {from} to {to} is here"
+            "the export contains every ledger entry from {from} to {to}"
         )];
         if let (Some(first), Some(last)) = (self.first, self.time) {
             reasons.push(format!(
-                "so every event after {first} and before {last} is, by the ledger's clock"
+                "it therefore contains every event after {first} and before {last}, by the \
+                     ledger's clock"
             ));
         }
         let verdict = Verdict::Proved;
@@ -231,19 +232,20 @@ impl ExportCheck<'_> {
 
     fn caveats(&self) -> Vec<String> {
         let mut caveats = vec![
-            "an export rests on SHA-256 and the signatures; between neighbours that are shown also on \
-             their chain of SHA3-256"
+            "an export relies on SHA-256 and the signatures; adjacent disclosed entries are \
+                 also linked by the SHA3-256 hash chain"
                 .to_owned(),
-            "the rules as a whole were not replayed: that takes every entry from the first on \
-             (`candor-audit ledger`)"
+            "the ledger's rules were not fully replayed: that requires every entry from the \
+                 first (`candor-audit ledger`)"
                 .to_owned(),
             NOT_AUDITED.to_owned(),
-            "nothing here shows the outputs themselves, nor that one was right, that callers told the \
-             truth about their models, that the named actors asked, or that nothing went unrecorded"
+            "this check does not disclose the outputs, and does not prove that they were \
+                 correct, that callers reported their models truthfully, that the named actors \
+                 made the requests, or that every event was recorded"
                 .to_owned(),
         ];
         if self.compared {
-            caveats.push("a root that your policy pins is one of this range".to_owned());
+            caveats.push("a root pinned in your policy is within this range and was compared".to_owned());
         }
         caveats.extend(self.caveats.iter().cloned());
         caveats

@@ -186,7 +186,7 @@ impl<'p> ExportCheck<'p> {
     pub fn push_file(&mut self, name: &str, bytes: &[u8]) {
         let found = sha3_256(bytes);
         if let Some(expected) = self.export.files.get(name).filter(|hash| **hash != found) {
-            let problem = "the file is not the one that export.json names";
+            let problem = "the file does not match its digest in export.json";
             let finding = Finding::new(Fault::Tampered, "file-changed", name, problem);
             let [expected, found] = [*expected, found].map(TaggedDigest::sha3);
             self.findings.push(finding.but(expected, found));
@@ -252,7 +252,7 @@ impl<'p> ExportCheck<'p> {
             ];
             for (what, expected, found) in facts {
                 if expected != found {
-                    let problem = format!("export.json states another {what} than the checkpoint");
+                    let problem = format!("the {what} in export.json does not match the checkpoint");
                     let (code, place) = ("export-contradicts-checkpoint", "export.json");
                     let finding = Finding::new(Fault::Tampered, code, place, problem);
                     self.findings.push(finding.but(expected, found));
@@ -265,7 +265,7 @@ impl<'p> ExportCheck<'p> {
 
     fn take_hidden(&mut self, seq: Seq, leaf: NodeHash) {
         if self.export.tenant.is_empty() {
-            let problem = "only its hash is shown, though the export says that all entries are";
+            let problem = "only the entry's hash is given, although the export claims to disclose all entries";
             let finding = Finding::tampered("entry-hidden", seq, problem);
             self.findings.push(finding);
         }
@@ -276,7 +276,7 @@ impl<'p> ExportCheck<'p> {
 
     fn take_entry(&mut self, seq: Seq, entry: &Entry, line: &[u8]) {
         if entry.seq != seq {
-            let problem = "another entry stands at this place";
+            let problem = "a different entry is at this position";
             let finding = Finding::tampered("entry-out-of-order", seq, problem);
             return self.stop(finding.but(seq, entry.seq));
         }
@@ -303,7 +303,7 @@ impl<'p> ExportCheck<'p> {
         if tenant.is_empty() || entry.tenant.is_empty() || entry.tenant == *tenant {
             return;
         }
-        let problem = "the entry is another tenant's than the export says it shows";
+        let problem = "the entry belongs to a different tenant than the export";
         let finding = Finding::tampered("entry-foreign", entry.seq, problem);
         let [expected, found] = [tenant, &entry.tenant].map(|name| quoted(name));
         self.findings.push(finding.but(expected, found));
@@ -314,7 +314,7 @@ impl<'p> ExportCheck<'p> {
             self.findings.push(chain_broken(entry, before));
         }
         if let Some(time) = self.time.filter(|time| entry.time < *time) {
-            let problem = "rule broken by the cluster: time goes back";
+            let problem = "rule broken by the cluster: time goes backwards";
             let finding = Finding::tampered("time-goes-back", entry.seq, problem);
             self.broken_rules
                 .push(finding.but(format_args!("{time} or later"), entry.time));
@@ -330,7 +330,8 @@ impl<'p> ExportCheck<'p> {
             .filter(|prev| walk.last() < Some(*prev));
         if let Some(missing) = missing {
             let problem = format!(
-                "entry {} of the same subject names it, so it is one to be shown; only its hash is",
+                "only the entry's hash is given, but it must be disclosed because entry {} \
+                     of the same subject refers to it",
                 entry.seq
             );
             self.broken_rules
@@ -361,7 +362,7 @@ impl<'p> ExportCheck<'p> {
             self.compared = true;
             let root = frontier.root();
             if pin.root != root {
-                let problem = format!("at size {size} the policy pins another root");
+                let problem = format!("the root at size {size} does not match the root pinned in the policy");
                 let code = "history-rewritten";
                 let finding = Finding::tampered(code, last, problem);
                 self.findings.push(finding.but(pin.root, root));
@@ -379,7 +380,7 @@ impl<'p> ExportCheck<'p> {
 fn receipt_entry(receipt: &[u8], note: &[u8], checkpoint: &CheckedNote) -> Result<Entry, String> {
     let receipt = Receipt::parse(receipt).map_err(|error| error.to_string())?;
     if receipt.note().encode().as_bytes() != note {
-        return Err("it stands under another checkpoint than the export".to_owned());
+        return Err("the receipt uses a different checkpoint than the export".to_owned());
     }
     let Some(checkpoint) = &checkpoint.checkpoint else {
         return Err("the checkpoint cannot be read".to_owned());
@@ -391,7 +392,7 @@ fn receipt_entry(receipt: &[u8], note: &[u8], checkpoint: &CheckedNote) -> Resul
     let entry = Entry::parse(&receipt.entry).map_err(|error| error.to_string())?;
     // A log that lies may have committed another entry of this kind further on.
     if (proof.index, entry.seq) != (Seq(0), Seq(0)) {
-        return Err(format!("it is of entry {}, not of the first", proof.index));
+        return Err(format!("the receipt is for entry {}, not for the first entry", proof.index));
     }
     Ok(entry)
 }
