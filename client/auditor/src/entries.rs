@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use candor_ledger::entry::ENTRY_LEN_MAX;
 use candor_ledger::replay::{Mode, ReadEntry};
 
-use crate::ahead::Ahead;
+use crate::parallel::Ahead;
 use crate::records::Checked;
 
 /// Bytes that one core looks at in one go. With what is read from them, they stay in its cache.

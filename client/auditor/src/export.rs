@@ -19,7 +19,7 @@ use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 
 use crate::Done;
 use crate::args::{ExportArgs, Output, Requirement};
-use crate::folder::{Line, Lines};
+use crate::directory::{Line, Lines};
 use crate::progress::Progress;
 use crate::read::{self, CouldNotRead};
 use crate::report;

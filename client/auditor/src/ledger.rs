@@ -16,7 +16,7 @@ use candor_ledger::verify::{Fault, Finding};
 use crate::Done;
 use crate::args::{LedgerArgs, Output};
 use crate::entries::{End, Entries, Next, Piece};
-use crate::folder::{
+use crate::directory::{
     Derived, Difference, Folder, checkpoint_file, entry_file, offsets_file, tree_file,
 };
 use crate::progress::Progress;

@@ -5,11 +5,11 @@
 
 use std::process::ExitCode;
 
-mod ahead;
+mod parallel;
 mod args;
 mod entries;
 mod export;
-mod folder;
+mod directory;
 #[cfg(feature = "online")]
 mod grpc;
 mod ledger;

@@ -16,11 +16,11 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-mod desk;
+mod common;
 #[path = "../../../ledger/tests/common/sample.rs"]
 mod sample;
 
-use desk::{Desk, TOKEN};
+use common::{Desk, TOKEN};
 use sample::Sample;
 
 /// Of an auditor of the whole cluster, and of one tenant's.

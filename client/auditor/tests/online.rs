@@ -13,11 +13,11 @@ use candor_ledger::tile::{TileId, TileKind, push_to_bundle};
 use candor_ledger::tree::{Frontier, leaf_hash};
 use serde_json::Value;
 
-mod desk;
+mod common;
 #[path = "../../../ledger/tests/common/sample.rs"]
 mod sample;
 
-use desk::{Desk, TOKEN};
+use common::{Desk, TOKEN};
 use sample::Sample;
 
 type Pages = BTreeMap<String, Vec<u8>>;
