@@ -25,11 +25,11 @@ use object_store::{ClientConfigKey, Error, ObjectStore as _, ObjectStoreExt as _
 use serde_json::json;
 use tokio::sync::Mutex;
 
-use crate::copy::{Checked, Copy, Seen, now};
-use crate::query::{Engine, Limits};
-use crate::searches;
-use crate::store::write_whole;
-use crate::table::Table;
+use crate::replica::store::write_whole;
+use crate::replica::{Checked, Copy, Seen, now};
+use crate::reports::table::Table;
+use crate::sql::saved;
+use crate::sql::{Engine, Limits};
 
 /// Changes with the columns of the files.
 const VERSION: &str = "v2";
@@ -241,7 +241,7 @@ async fn counts(copy: &Copy, seen: &Seen) -> anyhow::Result<BTreeMap<String, u64
     let tables = engine
         .tables(seen, Some(copy.client.tenant()), None)
         .await?;
-    let counts = Table::answer(&tables, &searches::find("counts")?).await?;
+    let counts = Table::answer(&tables, &saved::find("counts")?).await?;
     let counts = counts.rows.iter().filter_map(|row| {
         let (kind, count) = (row.first()?, row.get(1)?);
         Some((kind.text.clone(), count.text.parse().ok()?))

@@ -17,28 +17,21 @@ use clap::Parser as _;
 use datafusion::arrow::array::RecordBatch;
 use tokio::net::TcpListener;
 
-mod arguments;
+mod args;
 mod bucket;
-mod copy;
-mod law;
-mod output;
-mod pages;
-mod query;
-mod report;
+mod replica;
+mod reports;
 mod retention;
-mod rows;
-mod searches;
-mod store;
-mod table;
-mod verdict;
+mod sql;
+mod web;
 
-use arguments::{Arguments, Asked, Command, Retention};
+use args::{Arguments, Asked, Command, Retention};
 use bucket::Bucket;
-use copy::{Checked, Copy, LOOK_EVERY};
-use output::Format;
-use pages::{Ground, Provider};
-use query::{Engine, Limits};
+use replica::{Checked, Copy, LOOK_EVERY};
 use retention::Rules;
+use sql::output::{self, Format};
+use sql::{Engine, Limits, saved};
+use web::{Ground, Provider};
 
 /// With the C library's, questions about millions of records take up to a third longer.
 #[global_allocator]
@@ -73,7 +66,7 @@ fn is_broken_pipe(problem: &anyhow::Error) -> bool {
 
 async fn run(arguments: Arguments) -> anyhow::Result<()> {
     let printed = match &arguments.command {
-        Command::Ask { name: None, .. } => Some(searches::list()),
+        Command::Ask { name: None, .. } => Some(saved::list()),
         Command::Retention(Retention::Example) => Some(retention::EXAMPLE.trim_end().to_owned()),
         Command::Retention(Retention::Presets) => Some(retention::presets()),
         _ => None,
@@ -116,7 +109,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Retention(command) => retain(&copy, folder, command).await,
         Command::Sql { question, asked } => answer(&copy, &question, asked).await,
         Command::Ask { name, asked } => {
-            let search = searches::find(&name.unwrap_or_default())?;
+            let search = saved::find(&name.unwrap_or_default())?;
             let with = search.fill(&copy.client, &asked.with)?;
             answer(&copy, search.sql, Asked { with, ..asked }).await
         }
@@ -130,7 +123,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
                 bucket,
                 provider,
             };
-            pages::serve(ground, listener, link).await
+            web::serve(ground, listener, link).await
         }
     }
 }
@@ -198,7 +191,7 @@ async fn retain(copy: &Copy, folder: &Path, command: Retention) -> anyhow::Resul
         Retention::Due { until, format } => {
             let until = until.map(|day| Micros::parse_typed_end(&day)).transpose()?;
             let due = rules
-                .due(&tables, until.unwrap_or_else(copy::now), None)
+                .due(&tables, until.unwrap_or_else(replica::now), None)
                 .await?;
             output::write(&due, format)?;
             eprintln!("{}", seen.as_of());

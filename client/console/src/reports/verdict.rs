@@ -1,8 +1,8 @@
 //! What is said of the records in a word, and why.
 
-use crate::query::Tables;
-use crate::searches;
-use crate::table::Table;
+use crate::reports::table::Table;
+use crate::sql::Tables;
+use crate::sql::saved;
 
 /// An answer that people read first.
 pub(crate) struct Verdict {
@@ -60,7 +60,7 @@ pub(crate) async fn governed(tables: &Tables) -> anyhow::Result<Verdict> {
     }
     let mut verdict = Verdict::new(question, Some(true), "Yes.");
     for lack in LACKS {
-        let table = Table::answer(tables, &searches::find(lack.search)?).await?;
+        let table = Table::answer(tables, &saved::find(lack.search)?).await?;
         if table.count == 0 {
             verdict.says(format!("{}.", lack.none), None);
         } else {

@@ -8,7 +8,7 @@ use candor_ledger::time::Micros;
 
 macro_rules! searches {
     ($($name:literal)*) => {
-        [$(Search { name: $name, sql: include_str!(concat!("../searches/", $name, ".sql")) }),*]
+        [$(Search { name: $name, sql: include_str!(concat!("../../queries/", $name, ".sql")) }),*]
     };
 }
 

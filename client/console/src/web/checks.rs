@@ -10,11 +10,11 @@ use candor_ledger::time::Micros;
 use serde::Deserialize;
 
 use super::Shared;
-use super::problem::{Shown, show};
+use super::error::{Shown, show};
 use super::session::Visitor;
-use crate::copy::{Checked, in_words, now};
-use crate::searches;
-use crate::table::Table;
+use crate::replica::{Checked, in_words, now};
+use crate::reports::table::Table;
+use crate::sql::saved;
 
 /// A drill looks for cases so old.
 const HALF_A_YEAR_MICROS: u64 = 182 * 24 * 3_600 * 1_000_000;
@@ -86,7 +86,7 @@ pub(super) async fn drill(
     let until = asked.until.filter(|until| !until.trim().is_empty());
     let until = until.unwrap_or_else(|| half_a_year_ago.to_string().chars().take(10).collect());
     let view = console.view().await?;
-    let search = searches::find("drill")?;
+    let search = saved::find("drill")?;
     let with = vec![("until".to_owned(), until.clone())];
     let batches = view.answer(&search, &visitor, &with, None).await?;
     let cases = Table::of(search.title(), &batches)?;

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::{Client, ClientBuilder, Config, Connection};
 use serde::Deserialize;
 
-use super::problem::{Problem, Shown, show};
+use super::error::{Problem, Shown, show};
 use super::{Console, Shared};
 
 const COOKIE: &str = "candor-console";

@@ -6,10 +6,10 @@ use axum::response::Response;
 use serde::Deserialize;
 
 use super::Shared;
-use super::asked::file;
-use super::problem::{Problem, Shown, show};
+use super::error::{Problem, Shown, show};
+use super::queries::file;
 use super::session::Visitor;
-use crate::report::Question;
+use crate::reports::Question;
 
 #[derive(Template)]
 #[template(path = "reports.html")]

@@ -11,7 +11,7 @@ pub(super) enum Problem {
 }
 
 #[derive(Template)]
-#[template(path = "problem.html")]
+#[template(path = "error.html")]
 struct Page {
     problem: String,
 }

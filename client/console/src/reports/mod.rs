@@ -15,17 +15,21 @@ use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;
 use futures::{StreamExt as _, TryStreamExt as _};
 
-use crate::copy::Seen;
-use crate::law::{self, Law};
-use crate::query::{Engine, Part, Tables};
-use crate::searches::{self, Search};
-use crate::table::{COUNTED_MAX, Table};
-use crate::verdict::{Verdict, governed};
+mod law;
+pub(crate) mod table;
+pub(crate) mod verdict;
+
+use crate::replica::Seen;
+use crate::reports::table::{COUNTED_MAX, Table};
+use crate::reports::verdict::{Verdict, governed};
+use crate::sql::saved::{self, Search};
+use crate::sql::{Engine, Part, Tables};
+use law::Law;
 
 /// Which cases a report is about.
 pub(crate) const CASES: Search = Search {
     name: "report",
-    sql: include_str!("report.sql"),
+    sql: include_str!("cases.sql"),
 };
 
 /// Cases that are told one by one, each with its evidence of some 50 KB.
@@ -145,7 +149,7 @@ impl Question {
         }
         let page = Page {
             title: shown_text(&self.about()),
-            style: [include_str!("../templates/console.css"), Story::STYLE].concat(),
+            style: [include_str!("../../templates/console.css"), Story::STYLE].concat(),
             origin: client.origin().to_owned(),
             as_of: seen.as_of(),
             count: match count {
@@ -242,11 +246,11 @@ fn shown_text(text: &str) -> String {
 
 /// The figures of a report; those without an answer are left out.
 async fn figures(tables: &Tables) -> anyhow::Result<Vec<Table>> {
-    let mut all = vec![Table::answer(tables, &searches::find("counts")?).await?];
+    let mut all = vec![Table::answer(tables, &saved::find("counts")?).await?];
     let decided = tables.ask(DECIDED, Vec::new(), Some(COUNTED_MAX)).await?;
     all.push(Table::of("What was decided, the newest first", &decided)?);
     for name in ["overrides", "waiting-for-review", "without-approval"] {
-        all.push(Table::answer(tables, &searches::find(name)?).await?);
+        all.push(Table::answer(tables, &saved::find(name)?).await?);
     }
     all.retain(|table| !table.rows.is_empty());
     for cell in all

@@ -28,7 +28,7 @@ use parquet::arrow::{ArrowWriter, ProjectionMask};
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 
-use crate::rows::{Row, first_of, schema, table};
+use crate::replica::rows::{Row, first_of, schema, table};
 
 /// An older draft is nobody's.
 const DRAFT_AGE_MAX: Duration = Duration::from_hours(1);

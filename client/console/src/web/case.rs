@@ -11,10 +11,10 @@ use candor_ledger::shown::shown;
 use serde::Deserialize;
 
 use super::Shared;
-use super::asked::file;
-use super::problem::{Problem, Shown, show};
+use super::error::{Problem, Shown, show};
+use super::queries::file;
 use super::session::{Visitor, new_secret};
-use crate::copy::as_of;
+use crate::replica::as_of;
 
 #[derive(Template)]
 #[template(path = "case.html")]

@@ -9,11 +9,11 @@ use candor_ledger::time::Micros;
 use serde::Deserialize;
 
 use super::Shared;
-use super::problem::{Problem, Shown, show};
+use super::error::{Problem, Shown, show};
 use super::session::Visitor;
-use crate::copy::now;
+use crate::replica::now;
+use crate::reports::table::{COUNTED_MAX, Table};
 use crate::retention::{FILE, Rules};
-use crate::table::{COUNTED_MAX, Table};
 
 /// How far ahead it looks.
 const AHEAD_MICROS: u64 = 90 * 86_400 * 1_000_000;

@@ -6,14 +6,14 @@ use anyhow::Context as _;
 use candor_ledger::text;
 use serde::Deserialize;
 
-use crate::query::{Tables, number};
+use crate::sql::{Tables, number};
 
 /// Those that come with the console.
 const LAWS: [&str; 4] = [
-    include_str!("../laws/eu-ai-act.toml"),
-    include_str!("../laws/gdpr.toml"),
-    include_str!("../laws/pci-dss.toml"),
-    include_str!("../laws/soc-2.toml"),
+    include_str!("../../laws/eu-ai-act.toml"),
+    include_str!("../../laws/gdpr.toml"),
+    include_str!("../../laws/pci-dss.toml"),
+    include_str!("../../laws/soc-2.toml"),
 ];
 
 /// A law, a standard, or rules of one's own.

@@ -3,12 +3,12 @@
 Start `candor dev`, name its `client.toml` in `$CANDOR_CONFIG`, and give it made-up records. The
 nodes take a few thousand a second:
 
-    python client/console/benches/questions.py > records.jsonl
+    python client/console/benches/queries.py > records.jsonl
     candor record import records.jsonl
 
 Then ask. The console first copies the ledger into the folder, unless it is there:
 
-    python client/console/benches/questions.py target/release/candor-console FOLDER
+    python client/console/benches/queries.py target/release/candor-console FOLDER
 """
 
 from __future__ import annotations
@@ -134,7 +134,7 @@ def ask(program: str, folder: Path) -> None:
 
     print(f"{records} records, milliseconds\n")
     print("| question | console | DuckDB |\n| --- | --- | --- |")
-    for search in sorted((Path(__file__).parent.parent / "searches").glob("*.sql")):
+    for search in sorted((Path(__file__).parent.parent / "queries").glob("*.sql")):
         sql = search.read_text()
         values = {name: given[name] for name in re.findall(r"^-- (\w+): ", sql, re.MULTILINE)}
         named = values | ({"person": PERSON} if "person" in values else {})

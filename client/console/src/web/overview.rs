@@ -4,18 +4,18 @@ use askama::Template;
 use axum::extract::State;
 use candor_ledger::shown::shown;
 
-use super::problem::{Shown, show};
+use super::error::{Shown, show};
 use super::session::Visitor;
 use super::{Console, Shared};
-use crate::copy::{Checked, in_words};
-use crate::table::{Chart, Table};
-use crate::verdict::{Verdict, governed};
+use crate::replica::{Checked, in_words};
+use crate::reports::table::{Chart, Table};
+use crate::reports::verdict::{Verdict, governed};
 
 /// What is known of the numbers of all gateways.
 const GATEWAYS: [&str; 4] = ["recorded", "numbered", "missing", "without_outcome"];
 
 #[derive(Template)]
-#[template(path = "today.html")]
+#[template(path = "overview.html")]
 struct Page {
     verdicts: Vec<Verdict>,
     chart: Option<Chart>,

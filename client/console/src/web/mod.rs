@@ -17,21 +17,21 @@ use candor_client::Story;
 use candor_ledger::time::Micros;
 use tokio::net::TcpListener;
 
-mod asked;
 mod case;
 mod checks;
-mod problem;
-mod provider;
+mod error;
+mod oidc;
+mod overview;
+mod queries;
 mod report;
 mod retention;
 mod session;
-mod today;
 
 use crate::bucket::Bucket;
-use crate::copy::{Checked, Copy, LOOK_EVERY, now};
-use crate::query::{Engine, Limits};
-use problem::Problem;
-pub(crate) use provider::Provider;
+use crate::replica::{Checked, Copy, LOOK_EVERY, now};
+use crate::sql::{Engine, Limits};
+use error::Problem;
+pub(crate) use oidc::Provider;
 use session::{Sessions, Visitor};
 
 /// Nothing but what these pages bring themselves.
@@ -137,19 +137,19 @@ pub(crate) async fn serve(ground: Ground, listener: TcpListener, link: bool) -> 
 
 fn app(console: &Arc<Console>) -> Router {
     Router::new()
-        .route("/", get(today::today))
+        .route("/", get(overview::today))
         .route("/sign-in", get(session::ask).post(session::sign_in))
-        .route("/sign-in/provider", get(provider::ask))
-        .route("/sign-in/back", get(provider::back))
+        .route("/sign-in/provider", get(oidc::ask))
+        .route("/sign-in/back", get(oidc::back))
         .route("/sign-out", post(session::sign_out))
-        .route("/cases", get(asked::cases))
+        .route("/cases", get(queries::cases))
         .route("/case", get(case::show_story).post(case::review))
         .route("/case/evidence", get(case::evidence))
         .route("/case/page", get(case::page))
-        .route("/questions", get(asked::list))
-        .route("/questions/{name}", get(asked::question))
-        .route("/sheets/{name}", get(asked::sheet))
-        .route("/sql", get(asked::sql))
+        .route("/questions", get(queries::list))
+        .route("/questions/{name}", get(queries::question))
+        .route("/sheets/{name}", get(queries::sheet))
+        .route("/sql", get(queries::sql))
         .route("/reports", get(report::ask))
         .route("/report", get(report::report))
         .route("/retention", get(retention::page).post(retention::hold))

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::output::Format;
-use crate::report::Question;
+use crate::reports::Question;
+use crate::sql::output::Format;
 
 /// Answer questions about the records of a ledger, in SQL and on pages, from a verified copy.
 ///

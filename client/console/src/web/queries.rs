@@ -8,14 +8,14 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use datafusion::arrow::array::RecordBatch;
 
-use super::problem::{Problem, Shown, show};
+use super::error::{Problem, Shown, show};
 use super::session::Visitor;
 use super::{Console, Shared};
-use crate::copy::Seen;
-use crate::output::csv;
-use crate::query::Tables;
-use crate::searches::{self, Parameter, Search};
-use crate::table::{COUNTED_MAX, Chart, Table};
+use crate::replica::Seen;
+use crate::reports::table::{COUNTED_MAX, Chart, Table};
+use crate::sql::Tables;
+use crate::sql::output::csv;
+use crate::sql::saved::{self, Parameter, Search};
 
 /// Questions on one page, by its name.
 const SHEETS: [(&str, &str, &[&str]); 4] = [
@@ -30,7 +30,7 @@ const SHEETS: [(&str, &str, &[&str]); 4] = [
 ];
 
 #[derive(Template)]
-#[template(path = "sheet.html")]
+#[template(path = "dashboard.html")]
 struct Sheet {
     title: &'static str,
     parts: Vec<(Option<Chart>, Table)>,
@@ -40,7 +40,7 @@ struct Sheet {
 }
 
 #[derive(Template)]
-#[template(path = "question.html")]
+#[template(path = "query.html")]
 struct Question {
     title: &'static str,
     name: &'static str,
@@ -53,9 +53,9 @@ struct Question {
 }
 
 #[derive(Template)]
-#[template(path = "questions.html")]
+#[template(path = "queries.html")]
 struct List {
-    searches: [Search; searches::ALL.len()],
+    searches: [Search; saved::ALL.len()],
 }
 
 /// The copy as one person may see it.
@@ -68,7 +68,7 @@ type Given = Query<BTreeMap<String, String>>;
 
 pub(super) async fn list(_: Visitor) -> Shown {
     show(&List {
-        searches: searches::ALL,
+        searches: saved::ALL,
     })
 }
 
@@ -113,7 +113,7 @@ pub(super) async fn question(
     Path(name): Path<String>,
     Query(mut given): Given,
 ) -> Result<Response, Problem> {
-    let search = searches::find(&name)?;
+    let search = saved::find(&name)?;
     let wants_csv = given.remove("format").is_some();
     let fields: Vec<_> = search
         .parameters()
@@ -219,7 +219,7 @@ impl View {
             .iter()
             .map(|column| format!("SUM({column})"))
             .collect();
-        let (sums, search) = (sums.join(", "), searches::find(name)?);
+        let (sums, search) = (sums.join(", "), saved::find(name)?);
         let sql = format!("SELECT {sums} FROM (\n{}\n) AS t", search.sql);
         Table::of(
             search.title(),
@@ -229,7 +229,7 @@ impl View {
 
     /// The answer to a question that needs no values, with the way to all of it.
     pub(super) async fn table(&self, name: &str) -> anyhow::Result<Table> {
-        let table = Table::answer(&self.tables, &searches::find(name)?).await?;
+        let table = Table::answer(&self.tables, &saved::find(name)?).await?;
         let whole = Some(format!("/questions/{name}?format=csv"));
         Ok(Table { whole, ..table })
     }

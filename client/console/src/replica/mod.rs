@@ -18,8 +18,11 @@ use datafusion::arrow::compute::concat_batches;
 use rustix::process::setpriority_process;
 use tokio::task::block_in_place;
 
-use crate::rows::{Row, first_of, schema, table};
-use crate::store::Store;
+pub(crate) mod rows;
+pub(crate) mod store;
+
+use crate::replica::rows::{Row, first_of, schema, table};
+use crate::replica::store::Store;
 
 /// How often it is asked what is new.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);

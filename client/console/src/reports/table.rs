@@ -5,8 +5,8 @@ use candor_ledger::shown::shown;
 use datafusion::arrow::array::{Array as _, RecordBatch};
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 
-use crate::query::Tables;
-use crate::searches::Search;
+use crate::sql::Tables;
+use crate::sql::saved::Search;
 
 /// Rows that a page shows.
 const SHOWN_MAX: usize = 200;

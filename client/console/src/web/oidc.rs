@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::Shared;
-use super::problem::{Problem, show};
+use super::error::{Problem, show};
 use super::session::{client, cookie, new_secret};
 
 /// Binds the provider's answer to the browser that asked.

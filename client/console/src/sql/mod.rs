@@ -19,8 +19,11 @@ use datafusion::prelude::{
 use futures::TryStreamExt as _;
 use tokio::sync::Semaphore;
 
-use crate::copy::Seen;
-use crate::rows::schema;
+pub(crate) mod output;
+pub(crate) mod saved;
+
+use crate::replica::Seen;
+use crate::replica::rows::schema;
 
 /// Tables beside `entries`, each with the records of a kind.
 const KINDS: [(&str, &str); 8] = [

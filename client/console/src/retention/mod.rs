@@ -15,14 +15,14 @@ use datafusion::arrow::datatypes::{DataType, UInt64Type};
 use futures::StreamExt as _;
 use serde::Deserialize;
 
-use crate::copy::{Checked, Copy, now};
-use crate::query::{Tables, number};
+use crate::replica::{Checked, Copy, now};
+use crate::sql::{Tables, number};
 
 /// The rules, in the console's folder.
 pub(crate) const FILE: &str = "retention.toml";
 
 /// What is written there to begin with.
-pub(crate) const EXAMPLE: &str = include_str!("retention.toml");
+pub(crate) const EXAMPLE: &str = include_str!("example.toml");
 
 /// Records whose texts are erased at once.
 const AT_ONCE: usize = 16;
