@@ -1,4 +1,4 @@
-//! The command line, and the help that goes with it.
+//! Command-line arguments and help texts.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use clap::{Subcommand, ValueEnum};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
 pub enum Output {
-    /// One JSON object, for programs.
+    /// A single JSON object.
     Json,
-    /// Lines for people.
+    /// Human-readable text.
     Text,
 }
 
@@ -28,15 +28,16 @@ pub enum Command {
     Verify(VerifyArgs),
 }
 
-/// Check an evidence file: every claim in it gets a verdict of its own.
+/// Verify an evidence file and report a verdict for each claim in it.
 ///
-/// The file carries entries, their paths to a signed checkpoint, and the claims it makes. Checked
-/// are: the three log signatures and the policy's quorum on each checkpoint used; that each entry
-/// is in the tree under it, in canonical form, at its place; that fingerprints, hashes, ordinals
-/// and links between the entries hold. Keys inside the file count for nothing.
+/// An evidence file contains ledger entries, their inclusion proofs, a signed checkpoint and a list
+/// of claims. This command verifies the three log signatures and the policy's quorum on each
+/// checkpoint; that each entry is canonical and included at its stated position; and the
+/// fingerprints, hashes, ordinals and links between the entries. Keys embedded in the file are
+/// never trusted.
 ///
-/// Say what you asked for with --tenant, --subject and --origin: genuine evidence about something
-/// else is then refused.
+/// Pass --tenant, --subject and --origin to reject evidence that is authentic but about something
+/// other than what you requested.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
 pub struct VerifyArgs {
@@ -46,141 +47,146 @@ pub struct VerifyArgs {
     #[command(flatten)]
     pub(crate) trust: Trust,
 
-    /// Refuse evidence about another tenant.
+    /// Reject evidence about any other tenant.
     #[arg(long)]
     pub(crate) tenant: Option<String>,
 
-    /// Refuse evidence about another subject: `fingerprint:sha3-256:<hex>`, `decision:<id>`,
-    /// `model:<name>/<version>` or `ledger`; a bare digest means a fingerprint.
+    /// Reject evidence about any other subject: `fingerprint:sha3-256:<hex>`, `decision:<id>`,
+    /// `model:<name>/<version>` or `ledger`. A bare digest is treated as a fingerprint.
     #[arg(long)]
     pub(crate) subject: Option<String>,
 
-    /// Refuse evidence from another log.
+    /// Reject evidence from a log with any other origin.
     #[arg(long)]
     pub(crate) origin: Option<String>,
 
-    /// What must be proved beyond the claims of the file.
+    /// Require a property in addition to the file's own claims.
     #[arg(long, value_enum)]
     pub(crate) require: Option<Requirement>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Requirement {
-    /// That no event is missing: of the subject, the newest included; or of the range.
+    /// No event of the subject (including the latest) or of the range is missing.
     Complete,
 }
 
-/// Check an export: a range of the ledger in a folder, as `candor export` writes it.
+/// Verify a range of the ledger that was written by `candor export`.
 ///
-/// Checked are: the three log signatures and the policy's quorum on the checkpoint; that the lines of
-/// the folder, in their order and without a gap, are what that checkpoint commits to from the first
-/// position to the last; each entry's form, place, fingerprint and owner; and chain, time and
-/// lifecycles, as far as neighbours are shown. Nothing is asked over a network.
+/// This command verifies the three log signatures and the policy's quorum on the checkpoint; that
+/// the exported entries are exactly those that the checkpoint commits to for the range, in order
+/// and without gaps; each entry's format, position, fingerprint and tenant; and the hash chain,
+/// timestamps and lifecycles wherever adjacent entries are disclosed. It does not use the network.
 ///
-/// An entry that the sender may not show is replaced by its hash; then completeness is not proved.
-/// Say what you asked for with --from, --to, --tenant and --origin: a genuine export of something
-/// else is then refused.
+/// Entries that the exporter may not disclose are replaced by their hashes, in which case
+/// completeness is not proved. Pass --from, --to, --tenant and --origin to reject an export that is
+/// authentic but not the one you requested.
 ///
-/// Memory holds the last event of each subject in the range.
+/// The last event of each subject in the range is held in memory.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
 pub struct ExportArgs {
-    /// The folder.
+    /// The export directory.
     pub(crate) dir: PathBuf,
 
     #[command(flatten)]
     pub(crate) trust: Trust,
 
-    /// Refuse an export that starts later: at an entry's number, or a time in UTC such as 2026-05-14 or
+    /// Reject an export that starts after this sequence number or UTC time, such as 2026-05-14 or
     /// 2026-05-14T10:00:00Z.
     #[arg(long, value_name = "SEQ|TIME", value_parser = parse_start)]
     pub(crate) from: Option<Bound>,
 
-    /// Refuse an export that ends before this entry or time; a day is meant whole.
+    /// Reject an export that ends before this sequence number or UTC time. A date includes the
+    /// whole day.
     #[arg(long, value_name = "SEQ|TIME", value_parser = parse_end)]
     pub(crate) to: Option<Bound>,
 
-    /// Refuse an export that shows another tenant's entries; `""` means that all must be shown.
+    /// Reject an export that was made for any other tenant. `""` requires the entries of all
+    /// tenants.
     #[arg(long)]
     pub(crate) tenant: Option<String>,
 
-    /// Refuse an export from another log.
+    /// Reject an export from a log with any other origin.
     #[arg(long)]
     pub(crate) origin: Option<String>,
 
-    /// What must be proved beyond what the export states.
+    /// Require a property in addition to what the export states.
     #[arg(long, value_enum)]
     pub(crate) require: Option<Requirement>,
 }
 
-/// Replay a whole ledger from a node's folder, or from a node.
+/// Verify an entire ledger by replaying it from a directory or a running node.
 ///
-/// DIR is a node's `ledger` folder or a node's folder that has one; or, in a build with the feature
-/// `online`, a running node: `grpcs://host:port` is its client port, `https://host:port` its HTTP port,
-/// read as C2SP tlog-tiles. Every entry is read, in order, and nothing is written. Checked are: the hash chain; the Merkle tree; every kept checkpoint
-/// with its signatures and the majority of members that vouched for it; each subject's lifecycle;
-/// and the rules of the ledger, replayed entry by entry, so that a disclosure of a revoked result
-/// is found even in a ledger that is correctly chained and signed. The stored tree and offsets are
-/// recomputed and compared, or over HTTP the tiles of hashes; over gRPC neither is shown.
+/// DIR is a node's data directory or the `ledger` directory inside it. Builds with the `online`
+/// feature also accept a URL: `grpcs://host:port` for a node's client port, or `https://host:port`
+/// for its HTTP port, which is read as C2SP tlog-tiles. Every entry is read in order, and nothing
+/// is written.
 ///
-/// A ledger whose end was cut off together with its checkpoints looks like a younger ledger. A
-/// checkpoint that you kept (--since) or a `pin` in the policy shows the difference. --max-age also
-/// finds a node that shows an old state of a living log.
+/// This command verifies the hash chain; the Merkle tree; every retained checkpoint, with its
+/// signatures and the cosignatures of a majority of members; each subject's lifecycle; and the
+/// ledger's rules. Replaying the rules detects, for example, a revoked result being served, even in
+/// a ledger that is correctly chained and signed. The stored tree and offset files (over HTTP, the
+/// hash tiles) are recomputed and compared. They are not available over gRPC.
 ///
-/// Memory holds the state that the rules need: it grows with the subjects, not with the entries.
+/// A ledger that was truncated together with its checkpoints looks like an earlier, valid ledger.
+/// To detect this, pass a checkpoint that you saved (--since) or add a `pin` to the policy.
+/// --max-age also detects a node that serves a stale copy of an active log.
+///
+/// Memory use grows with the number of subjects, not with the number of entries.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
 pub struct LedgerArgs {
-    /// A node's `ledger` folder, a node's folder, or the URL of a node's client or HTTP port.
+    /// A node's data directory, its `ledger` directory, or the URL of its client or HTTP port.
     #[arg(value_name = "DIR|URL")]
     pub(crate) dir: PathBuf,
 
     #[command(flatten)]
     pub(crate) trust: Trust,
 
-    /// A checkpoint file that you kept: the ledger must be its continuation.
+    /// A checkpoint file that you saved earlier. The ledger must be consistent with it.
     #[arg(long, value_name = "OLD_CHECKPOINT")]
     pub(crate) since: Option<PathBuf>,
 
-    /// Refuse a ledger whose newest checkpoint is older than this by your clock, such as `10m` or
-    /// `2h`. A living log makes one a minute at least.
-    #[arg(long, value_name = "SPAN", value_parser = parse_span)]
+    /// Reject a ledger whose latest checkpoint is older than this by the local clock, such as `10m`
+    /// or `2h`. An active log signs at least one checkpoint per minute.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) max_age: Option<Duration>,
 
-    /// Check every entry with the plain parser and rules, without fast paths or compact tables.
+    /// Use only the reference parser and rules, without fast paths or compact tables.
     ///
-    /// The verdict is the same. The audit is slower and needs more memory, and you trust less code.
+    /// The verdict is the same. The audit is slower and needs more memory, but relies on less code.
     #[arg(long)]
     pub(crate) no_fast_path: bool,
 
-    /// With `https://` or `grpcs://`: certificate of the authority that signed the node's. Default:
-    /// `$CANDOR_CA_FILE`.
+    /// The CA certificate for an `https://` or `grpcs://` URL. Default: `$CANDOR_CA_FILE`.
     #[cfg(feature = "online")]
     #[arg(long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
 
-    /// With a URL: a file with the token of an auditor of the whole cluster, who may read entries. It
-    /// goes to the node as it is: without TLS, use it over networks that you trust.
+    /// For a URL: a file containing a token with the `audit-all` right. The token is sent as is, so
+    /// use TLS or a trusted network.
     #[cfg(feature = "online")]
     #[arg(long, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
 
-    /// With http://: rebuild the root from the tree's leaf hashes, which anyone may read, and look at no
-    /// entry. Exit status 3 then means that all that was looked at is good.
+    /// For an HTTP URL: rebuild the root from the public leaf hashes without reading any entry. The
+    /// best possible result is exit status 3: the hashes are valid, but the entries were not
+    /// checked.
     #[cfg(feature = "online")]
     #[arg(long, conflicts_with = "token_file")]
     pub(crate) hashes_only: bool,
 }
 
-/// Whom to believe.
+/// Options that select the trusted keys.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Trust {
-    /// Your trust policy. One that came with what you check is not yours.
+    /// Your trust policy file. Do not use a policy that arrived with the data you are verifying.
     #[arg(long = "trust", value_name = "POLICY")]
     pub(crate) policy: PathBuf,
 
-    /// A signature family that you consider broken; repeatable. It must still verify, and the
-    /// verdict says that it rests on the others.
+    /// Treat a signature algorithm as broken (repeatable). Its signatures must still be valid, but
+    /// the verdict relies only on the other algorithms.
     #[arg(long = "distrust", value_name = "FAMILY", value_enum)]
     families: Vec<Family>,
 }
@@ -196,7 +202,7 @@ enum Family {
 }
 
 impl Trust {
-    /// The signature families that count as broken.
+    /// Returns the signature algorithms to treat as broken.
     pub(crate) fn distrusted(&self) -> Vec<Algorithm> {
         let algorithm = |family: &Family| match family {
             Family::Ed25519 => Algorithm::Ed25519,
@@ -207,34 +213,34 @@ impl Trust {
     }
 }
 
-/// Look at a trust policy, or export it.
+/// Inspect or export a trust policy.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
 #[group(required = true, multiple = false)]
 pub struct PolicyArgs {
-    /// Say what the policy trusts, and what it would let pass.
+    /// Validate the policy and print the keys, pins and quorum that it specifies.
     #[arg(long, value_name = "POLICY")]
     pub(crate) check: Option<PathBuf>,
 
-    /// Write the policy as C2SP tlog-policy, for witnesses and verifiers that know no Candor. That
-    /// form is weaker: it accepts any one of the three log signatures.
+    /// Print the policy in the C2SP tlog-policy format, for third-party witnesses and verifiers.
+    /// That format is weaker: it accepts any one of the three log signatures.
     #[arg(long, value_name = "POLICY")]
     pub(crate) export_c2sp: Option<PathBuf>,
 }
 
 fn parse_start(text: &str) -> Result<Bound, String> {
-    Bound::parse_start(text).map_err(|_| WANT_BOUND.to_owned())
+    Bound::parse_start(text).map_err(|_| INVALID_BOUND.to_owned())
 }
 
 fn parse_end(text: &str) -> Result<Bound, String> {
-    Bound::parse_end(text).map_err(|_| WANT_BOUND.to_owned())
+    Bound::parse_end(text).map_err(|_| INVALID_BOUND.to_owned())
 }
 
-const WANT_BOUND: &str =
-    "want an entry's number, or a time in UTC such as 2026-05-14 or 2026-05-14T10:00:00Z";
+const INVALID_BOUND: &str =
+    "expected a sequence number, or a UTC time such as 2026-05-14 or 2026-05-14T10:00:00Z";
 
-/// A whole number and its unit.
-fn parse_span(text: &str) -> Result<Duration, String> {
+/// Parses a duration written as an integer and a unit, such as `10m`.
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let unit_at = text
         .find(|c: char| !c.is_ascii_digit())
         .unwrap_or(text.len());
@@ -244,7 +250,7 @@ fn parse_span(text: &str) -> Result<Duration, String> {
         "h" => 3_600,
         "m" => 60,
         "s" => 1,
-        _ => return Err(WANT_SPAN.to_owned()),
+        _ => return Err(INVALID_DURATION.to_owned()),
     };
     let seconds = number
         .parse()
@@ -252,19 +258,21 @@ fn parse_span(text: &str) -> Result<Duration, String> {
         .and_then(|number: u64| number.checked_mul(unit_s));
     seconds
         .map(Duration::from_secs)
-        .ok_or_else(|| WANT_SPAN.to_owned())
+        .ok_or_else(|| INVALID_DURATION.to_owned())
 }
 
-const WANT_SPAN: &str = "want a number with its unit `d`, `h`, `m` or `s`";
+const INVALID_DURATION: &str =
+    "expected an integer followed by `d`, `h`, `m` or `s`, such as `10m`";
 
-/// The exit statuses, for a help text.
+/// The exit status section of the help text.
 pub const EXIT_STATUS: &str = "\
 Exit status:
-  0  every stated claim is proved, under your policy
-  1  tampered: something contradicts what was signed or committed; the place is named
-  2  wrong usage
-  3  could not check: not readable, not understood, or not enough to decide
-  4  nothing contradicts, but your conditions are not met: keys, quorum, --tenant, --subject,
-     --origin, --require
+  0  proved: every claim is verified under your trust policy
+  1  tampered: the data contradicts what was signed; the report gives the location
+  2  usage error
+  3  could not check: the input is unreadable, unsupported or insufficient
+  4  policy not met: no tampering was found, but the keys, the quorum, --tenant, --subject,
+     --origin or --require do not match
 
-Verdicts are `proved`, `refuted` or `not proved`; what could not be checked is never `proved`.";
+Each verdict is `proved`, `refuted` or `not proved`. Anything that could not be checked is
+never reported as `proved`.";

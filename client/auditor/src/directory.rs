@@ -1,12 +1,12 @@
-//! A node's `ledger` folder, read front to back: entries line by line, and beside them what was
-//! derived from them (offsets, tree) to be compared.
+//! Sequential access to a node's `ledger` directory: the entries line by line, and the files
+//! derived from them (offsets and tree) for comparison.
 //!
 //! ```text
-//! entries/000000065536.jsonl     entries, one a line, from that sequence number on
-//! entries/000000065536.offsets   where each of their lines ends, LF included: u64 little-endian
-//! tree/00-000000065536           leaf hashes, 32 bytes each, from that index on; level 01 are their
-//!                                parents ...
-//! checkpoints/0000000000065542   the note of that size
+//! entries/000000065536.jsonl     entries, one per line, from that sequence number
+//! entries/000000065536.offsets   the end offset of each line, as little-endian u64
+//! tree/00-000000065536           leaf hashes, 32 bytes each, from that index; level 01 holds their
+//!                                parents, and so on
+//! checkpoints/0000000000065542   the signed checkpoint of that size
 //! ```
 
 use std::collections::BTreeSet;
@@ -17,70 +17,73 @@ use std::path::{Path, PathBuf};
 use candor_ledger::entry::ENTRY_LEN_MAX;
 use candor_ledger::shown::shown;
 
-use crate::read::CouldNotRead;
+use crate::read::ReadError;
 
-/// A ledger folder and the names in it.
-pub(crate) struct Folder {
+/// A ledger directory and the files in it.
+pub(crate) struct LedgerDir {
     root: PathBuf,
-    /// First sequence number of each file of entries, ascending.
+    /// The first sequence number of each entry file, ascending.
     pub(crate) entry_files: Vec<u64>,
-    /// Level and first index of each file of the tree.
+    /// The level and first index of each tree file.
     pub(crate) tree_files: BTreeSet<(u8, u64)>,
-    /// Size of each kept checkpoint, ascending.
+    /// The size of each retained checkpoint, ascending.
     pub(crate) checkpoints: Vec<u64>,
-    /// Files that do not belong to a ledger; they are not read.
-    pub(crate) strangers: Vec<String>,
+    /// Files that are not part of a ledger. They are not read.
+    pub(crate) unknown_files: Vec<String>,
 }
 
-impl Folder {
-    /// Opens `dir`, or the `ledger` folder in it.
+impl LedgerDir {
+    /// Opens `dir`, or the `ledger` directory inside it.
     ///
     /// # Errors
-    /// When neither has a folder of entries, or it cannot be listed.
-    pub(crate) fn open(dir: &Path) -> Result<Self, CouldNotRead> {
+    /// Fails if neither has an `entries` directory, or if it cannot be listed.
+    pub(crate) fn open(dir: &Path) -> Result<Self, ReadError> {
         let nested = dir.join("ledger");
         let found = [dir.to_path_buf(), nested]
             .into_iter()
             .find(|root| root.join("entries").is_dir());
         let Some(root) = found else {
-            let problem = "neither it nor `ledger` in it has a folder `entries`";
-            return Err(CouldNotRead::new(dir, problem));
+            let message =
+                "not a ledger directory: it contains neither `entries` nor `ledger/entries`";
+            return Err(ReadError::new(dir, message));
         };
         let mut folder = Self {
             root,
             entry_files: Vec::new(),
             tree_files: BTreeSet::new(),
             checkpoints: Vec::new(),
-            strangers: Vec::new(),
+            unknown_files: Vec::new(),
         };
         for name in folder.names("entries")? {
             let (stem, kind) = name.split_once('.').unwrap_or((&name, ""));
-            match (number(stem, 12), kind) {
+            match (parse_padded(stem, 12), kind) {
                 (Some(first), "jsonl") => folder.entry_files.push(first),
                 (Some(_), "offsets") => (),
-                _ => folder.strangers.push(format!("entries/{}", shown(&name))),
+                _ => folder
+                    .unknown_files
+                    .push(format!("entries/{}", shown(&name))),
             }
         }
-        // Without this folder, each of its files is missed by name.
+        // If this directory is missing, each of its files is reported as missing later.
         for name in folder.names("tree").unwrap_or_default() {
             let parts = name.split_once('-');
             let parts = parts.map(|(level, first)| {
-                let level = number(level, 2).and_then(|level| u8::try_from(level).ok());
-                (level, number(first, 12))
+                let level = parse_padded(level, 2).and_then(|level| u8::try_from(level).ok());
+                (level, parse_padded(first, 12))
             });
             match parts {
                 Some((Some(level), Some(first))) => {
                     folder.tree_files.insert((level, first));
                 }
-                _ => folder.strangers.push(format!("tree/{}", shown(&name))),
+                _ => folder.unknown_files.push(format!("tree/{}", shown(&name))),
             }
         }
         if folder.root.join("checkpoints").is_dir() {
             for name in folder.names("checkpoints")? {
-                match number(&name, 16) {
+                match parse_padded(&name, 16) {
                     Some(size) => folder.checkpoints.push(size),
                     None => folder
-                        .strangers
+                        .unknown_files
                         .push(format!("checkpoints/{}", shown(&name))),
                 }
             }
@@ -90,7 +93,7 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Bytes of all entries, for the progress bar.
+    /// Returns the total size of the entry files, for the progress bar.
     pub(crate) fn entry_bytes(&self) -> u64 {
         let len = |first: &u64| fs::metadata(self.path(&entry_file(*first))).map_or(0, |m| m.len());
         self.entry_files.iter().map(len).sum()
@@ -104,13 +107,13 @@ impl Folder {
         self.root.join(name)
     }
 
-    fn names(&self, folder: &str) -> Result<Vec<String>, CouldNotRead> {
+    fn names(&self, folder: &str) -> Result<Vec<String>, ReadError> {
         let path = self.path(folder);
-        let failed = |error: io::Error| CouldNotRead::new(&path, error);
-        let entries = fs::read_dir(&path).map_err(failed)?;
+        let read_error = |error: io::Error| ReadError::new(&path, error);
+        let entries = fs::read_dir(&path).map_err(read_error)?;
         let name = |entry: io::Result<fs::DirEntry>| {
             Ok(entry
-                .map_err(failed)?
+                .map_err(read_error)?
                 .file_name()
                 .to_string_lossy()
                 .into_owned())
@@ -135,27 +138,27 @@ pub(crate) fn tree_file(level: u8, first: u64) -> String {
     format!("tree/{level:02}-{first:012}")
 }
 
-fn number(name: &str, digits: usize) -> Option<u64> {
-    let number = name.parse().ok()?;
-    (format!("{number:0digits$}") == name).then_some(number)
+fn parse_padded(name: &str, digits: usize) -> Option<u64> {
+    let parse_padded = name.parse().ok()?;
+    (format!("{parse_padded:0digits$}") == name).then_some(parse_padded)
 }
 
-/// What the next line of a file of entries is.
+/// The result of reading one line of an entry file.
 pub(crate) enum Line {
-    /// Nothing more.
+    /// The end of the file.
     End,
     /// An entry, without its LF.
     Entry,
-    /// Longer than any entry.
+    /// The line exceeds the maximum entry size.
     TooLong,
-    /// The file ends before the LF.
+    /// The file ends in the middle of the line.
     Torn,
 }
 
-/// Lines of a file of entries; memory is that of one line.
+/// A line reader for an entry file. It holds one line in memory.
 pub(crate) struct Lines {
     file: BufReader<File>,
-    /// Where the line that was read last ends, LF included.
+    /// The offset just after the LF of the last line read.
     pub(crate) end: u64,
 }
 
@@ -186,64 +189,64 @@ impl Lines {
     }
 }
 
-/// A file that was derived from the entries, compared piece by piece with what they give again.
-pub(crate) struct Derived {
+/// A file derived from the entries, compared item by item with recomputed values.
+pub(crate) struct DerivedFile {
     pub(crate) name: String,
     file: Option<BufReader<File>>,
-    /// How many were compared.
-    pub(crate) pieces: u64,
+    /// The number of items compared so far.
+    pub(crate) items: u64,
     differs: bool,
 }
 
-/// How a derived file differs from what the entries give.
+/// A difference between a derived file and the recomputed values.
 pub(crate) enum Difference {
-    /// Another piece stands there.
+    /// An item has a different value.
     Other {
-        /// Which piece, from 0.
+        /// The item's zero-based index.
         index: u64,
     },
-    /// The file ends before this piece.
+    /// The file ends before this item.
     Short {
-        /// Which piece, from 0.
+        /// The item's zero-based index.
         index: u64,
     },
     /// The file cannot be opened or read.
     Unreadable(io::Error),
-    /// Pieces follow that no entry gives.
+    /// The file has extra items at its end.
     Long {
-        /// How many belong there.
-        pieces: u64,
+        /// The expected number of items.
+        items: u64,
     },
 }
 
-impl Derived {
-    pub(crate) fn open(folder: &Folder, name: String) -> (Self, Option<Difference>) {
+impl DerivedFile {
+    pub(crate) fn open(folder: &LedgerDir, name: String) -> (Self, Option<Difference>) {
         let opened = File::open(folder.path(&name));
-        let (file, problem) = match opened {
+        let (file, message) = match opened {
             Ok(file) => (Some(BufReader::with_capacity(1 << 15, file)), None),
             Err(error) => (None, Some(Difference::Unreadable(error))),
         };
         let derived = Self {
             name,
             file,
-            pieces: 0,
-            differs: problem.is_some(),
+            items: 0,
+            differs: message.is_some(),
         };
-        (derived, problem)
+        (derived, message)
     }
 
-    /// Compares the next piece; after the first difference there are no more.
-    pub(crate) fn expect<const LEN: usize>(&mut self, piece: [u8; LEN]) -> Option<Difference> {
-        let index = self.pieces;
-        self.pieces += 1;
+    /// Compares the next item. Only the first difference is reported.
+    pub(crate) fn expect<const LEN: usize>(&mut self, item: [u8; LEN]) -> Option<Difference> {
+        let index = self.items;
+        self.items += 1;
         let file = self.file.as_mut().filter(|_| !self.differs)?;
-        if file.buffer().first_chunk() == Some(&piece) {
+        if file.buffer().first_chunk() == Some(&item) {
             file.consume(LEN);
             return None;
         }
-        let mut found = [0; LEN];
-        let difference = match file.read_exact(&mut found) {
-            Ok(()) if found == piece => None,
+        let mut stored = [0; LEN];
+        let difference = match file.read_exact(&mut stored) {
+            Ok(()) if stored == item => None,
             Ok(()) => Some(Difference::Other { index }),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 Some(Difference::Short { index })
@@ -254,14 +257,12 @@ impl Derived {
         difference
     }
 
-    /// Whether the file ends here.
+    /// Checks that the file ends here.
     pub(crate) fn end(mut self) -> Option<(String, Difference)> {
         let file = self.file.as_mut().filter(|_| !self.differs)?;
         let difference = match file.fill_buf() {
             Ok([]) => return None,
-            Ok(_) => Difference::Long {
-                pieces: self.pieces,
-            },
+            Ok(_) => Difference::Long { items: self.items },
             Err(error) => Difference::Unreadable(error),
         };
         Some((self.name, difference))

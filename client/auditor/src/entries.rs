@@ -1,4 +1,4 @@
-//! The files of entries in their order, read and looked at ahead of the audit.
+//! Reads the entry files in order and parses them in parallel, ahead of the audit.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -8,134 +8,132 @@ use std::path::PathBuf;
 use candor_ledger::entry::ENTRY_LEN_MAX;
 use candor_ledger::replay::{Mode, ReadEntry};
 
-use crate::parallel::Ahead;
+use crate::parallel::ParallelMap;
 use crate::records::Checked;
 
-/// Bytes that one core looks at in one go. With what is read from them, they stay in its cache.
-const PIECE: usize = 1 << 17;
+/// Bytes that one core parses at a time. The chunk and its parsed entries fit in the core's cache.
+const CHUNK_LEN: usize = 1 << 17;
 
-/// What comes next in a file of entries.
+/// The next item of an entry file.
 pub(crate) enum Next {
-    /// Some entries.
-    Entries(Piece),
-    /// There is none.
-    No(End),
+    Entries(Chunk),
+    End(End),
 }
 
-/// Entries that stand one after the other.
-pub(crate) struct Piece {
+/// A run of consecutive entries.
+pub(crate) struct Chunk {
     pub(crate) entries: Vec<ReadEntry>,
-    /// Lengths of their lines, LF included.
+    /// The length of each entry's line, including the LF.
     lengths: Vec<u64>,
-    /// Of the records and erasures among them, by their index.
+    /// The check results of the records and erasures, by index into `entries`.
     pub(crate) checked: Vec<(u64, Checked)>,
 }
 
-/// Why no entry follows.
+/// The reason why an entry file has no more entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// Nothing more.
-    Whole,
-    /// Longer than any entry.
+    /// The file ended after a complete line.
+    Complete,
+    /// A line exceeds the maximum entry size.
     TooLong,
-    /// The file ends before the LF.
+    /// The file ends in the middle of a line.
     Torn,
 }
 
-/// The entries of one file after the other. Memory is that of a few pieces for each core.
+/// A reader over a sequence of entry files. It buffers a few chunks per core.
 pub(crate) struct Entries {
-    ahead: Ahead<Files, Looked>,
-    /// What follows the last piece, if it is no further one.
-    after: Option<End>,
+    chunks: ParallelMap<Files, Parsed>,
+    /// The end to report after the chunk that was just returned, if any.
+    pending_end: Option<End>,
 }
 
-/// Whole lines, each with its LF; or why there are no more in the file.
+/// Complete LF-terminated lines, or the reason why the file has no more.
 enum Lines {
     More(Vec<u8>),
     Last(io::Result<End>),
 }
 
-enum Looked {
-    /// Entries, and whether a line after them is too long.
-    More(Piece, bool),
+enum Parsed {
+    /// A chunk, and whether the line after it is too long.
+    More(Chunk, bool),
     Last(io::Result<End>),
 }
 
-impl Piece {
-    /// Each with the length of its line, LF included.
+impl Chunk {
+    /// Returns each entry with the length of its line, including the LF.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ReadEntry, u64)> {
         self.entries.iter().zip(self.lengths.iter().copied())
     }
 }
 
 impl Entries {
-    pub(crate) fn of(files: impl IntoIterator<Item = PathBuf>, mode: Mode) -> Self {
+    pub(crate) fn open(files: impl IntoIterator<Item = PathBuf>, mode: Mode) -> Self {
         let files = Files {
             paths: files.into_iter().collect(),
             open: None,
             mode,
         };
         Self {
-            ahead: Ahead::new(files, look),
-            after: None,
+            chunks: ParallelMap::new(files, parse),
+            pending_end: None,
         }
     }
 
-    /// What comes next. After anything but entries, the next ones are those of the next file.
+    /// Returns the next chunk. After an end or an error, reading continues with the next file.
     pub(crate) fn next(&mut self) -> io::Result<Next> {
-        if let Some(after) = self.after.take() {
-            return Ok(Next::No(after));
+        if let Some(pending_end) = self.pending_end.take() {
+            return Ok(Next::End(pending_end));
         }
-        match self.ahead.next() {
-            Some(Looked::More(piece, too_long)) => {
-                self.after = too_long.then_some(End::TooLong);
-                Ok(Next::Entries(piece))
+        match self.chunks.next() {
+            Some(Parsed::More(chunk, too_long)) => {
+                self.pending_end = too_long.then_some(End::TooLong);
+                Ok(Next::Entries(chunk))
             }
-            Some(Looked::Last(last)) => last.map(Next::No),
-            None => Ok(Next::No(End::Whole)),
+            Some(Parsed::Last(last)) => last.map(Next::End),
+            None => Ok(Next::End(End::Complete)),
         }
     }
 }
 
-fn look((lines, mode): (Lines, Mode)) -> Looked {
+fn parse((lines, mode): (Lines, Mode)) -> Parsed {
     let bytes = match lines {
         Lines::More(bytes) => bytes,
-        Lines::Last(last) => return Looked::Last(last),
+        Lines::Last(last) => return Parsed::Last(last),
     };
     let (mut lines, mut start) = (Vec::new(), 0);
     for end in memchr::memchr_iter(b'\n', &bytes) {
         lines.extend(bytes.get(start..end));
         start = end + 1;
     }
-    let good = lines
+    let valid = lines
         .iter()
         .take_while(|line| line.len() <= ENTRY_LEN_MAX)
         .count();
-    let too_long = good < lines.len();
-    lines.truncate(good);
+    let too_long = valid < lines.len();
+    lines.truncate(valid);
     let length = |line: &&[u8]| u64::try_from(line.len() + 1).unwrap_or(u64::MAX);
     let entries = ReadEntry::each_in(mode, &lines);
-    let piece = Piece {
+    let chunk = Chunk {
         checked: Checked::each(&entries),
         entries,
         lengths: lines.iter().map(length).collect(),
     };
-    Looked::More(piece, too_long)
+    Parsed::More(chunk, too_long)
 }
 
-/// The files, cut into pieces.
+/// An iterator that splits the files into chunks of complete lines.
 struct Files {
     paths: VecDeque<PathBuf>,
-    /// A file, and what was read of it after its last whole line.
+    /// The current file, and the bytes read after its last complete line.
     open: Option<(File, Vec<u8>)>,
-    /// How the lines are to be parsed.
+    /// The parser to use.
     mode: Mode,
 }
 
 impl Iterator for Files {
     type Item = (Lines, Mode);
 
-    /// The next lines; after the last of a file its end.
+    /// Returns the next lines, or the file's end after its last line.
     fn next(&mut self) -> Option<Self::Item> {
         if self.open.is_none() {
             match File::open(self.paths.pop_front()?) {
@@ -152,7 +150,7 @@ impl Iterator for Files {
     }
 }
 
-/// Reads on until there is a whole line; `rest` is what was read after the last one.
+/// Reads until at least one line is complete. `rest` holds the bytes after the last complete line.
 fn read_lines(file: &mut File, rest: &mut Vec<u8>) -> Lines {
     loop {
         let read = match read_more(file, rest) {
@@ -166,7 +164,7 @@ fn read_lines(file: &mut File, rest: &mut Vec<u8>) -> Lines {
         }
         let ended = read == 0;
         match rest.len() {
-            0 if ended => return Lines::Last(Ok(End::Whole)),
+            0 if ended => return Lines::Last(Ok(End::Complete)),
             len if len > ENTRY_LEN_MAX => return Lines::Last(Ok(End::TooLong)),
             _ if ended => return Lines::Last(Ok(End::Torn)),
             _ => {}
@@ -174,10 +172,10 @@ fn read_lines(file: &mut File, rest: &mut Vec<u8>) -> Lines {
     }
 }
 
-/// Appends up to a piece by one system call, where `read_to_end` would make several.
+/// Appends up to one chunk with a single system call; `read_to_end` would make several.
 fn read_more(file: &mut File, bytes: &mut Vec<u8>) -> io::Result<usize> {
     let len = bytes.len();
-    bytes.resize(len + PIECE, 0);
+    bytes.resize(len + CHUNK_LEN, 0);
     let read = file.read(bytes.split_at_mut(len).1);
     bytes.truncate(len + read.as_ref().unwrap_or(&0));
     read

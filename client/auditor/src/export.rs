@@ -17,41 +17,41 @@ use candor_ledger::shown::shown;
 use candor_ledger::text::{self, TextError};
 use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 
-use crate::Done;
+use crate::CommandResult;
 use crate::args::{ExportArgs, Output, Requirement};
 use crate::directory::{Line, Lines};
 use crate::progress::Progress;
-use crate::read::{self, CouldNotRead};
+use crate::read::{self, ReadError};
 use crate::report;
 use crate::trust::TrustSummary;
 
-/// Room for 2,000 receipts.
+/// Large enough for 2,000 receipts.
 const MEMBERS_LEN_MAX: usize = 64 << 20;
 
-pub(crate) fn run(args: &ExportArgs, output: Output) -> Done {
+pub(crate) fn run(args: &ExportArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let path = args.dir.join(EXPORT_FILE);
-    let description = as_sent(&path, EXPORT_LEN_MAX, |bytes| Export::parse(bytes).is_ok())?;
-    let export = Export::parse(&description).map_err(|error| CouldNotRead::new(&path, error))?;
+    let description = read_original(&path, EXPORT_LEN_MAX, |bytes| Export::parse(bytes).is_ok())?;
+    let export = Export::parse(&description).map_err(|error| ReadError::new(&path, error))?;
     let digests = export.files.clone();
     let mut check = ExportCheck::new(export, &policy);
-    if lies_in(&args.trust.policy, &args.dir) {
-        let problem =
-            "the trust policy lies in the export, so its maker chose the keys: bring your own";
+    if is_inside(&args.trust.policy, &args.dir) {
+        let message = "the trust policy is inside the export, so the exporter chose the keys: use \
+                 your own policy";
         let (code, place) = ("policy-of-the-export", "--trust");
-        check.report(Finding::new(Fault::PolicyNotMet, code, place, problem));
+        check.report(Finding::new(Fault::PolicyNotMet, code, place, message));
     }
     check.follow(&membership_changes(&args.dir.join(MEMBERS_FILE))?);
     for name in DIGESTED_FILES {
-        let is_sent = |bytes: &[u8]| digests.get(name) == Some(&sha3_256(bytes));
+        let is_original = |bytes: &[u8]| digests.get(name) == Some(&sha3_256(bytes));
         check.push_file(
             name,
-            &as_sent(&args.dir.join(name), len_max(name), is_sent)?,
+            &read_original(&args.dir.join(name), len_max(name), is_original)?,
         );
     }
-    remark_strangers(&args.dir, &mut check)?;
+    note_unknown_files(&args.dir, &mut check)?;
     read_lines(&args.dir.join(ENTRIES_FILE), &mut check)?;
-    let mut report = check.finish(&question(args));
+    let mut report = check.finish(&expectations(args));
     if args.require == Some(Requirement::Complete) {
         require_complete(&mut report);
     }
@@ -63,63 +63,65 @@ pub(crate) fn run(args: &ExportArgs, output: Output) -> Done {
     Ok(report.outcome.exit_code())
 }
 
-/// An export of a cluster whose members never changed has no such file.
-fn membership_changes(path: &Path) -> Result<Vec<Receipt>, CouldNotRead> {
+/// Reads the membership receipts. The file is absent if the cluster's membership never changed.
+fn membership_changes(path: &Path) -> Result<Vec<Receipt>, ReadError> {
     if !path.exists() {
         return Ok(Vec::new());
     }
     let texts: Vec<String> = serde_json::from_str(&read::text(path, MEMBERS_LEN_MAX)?)
-        .map_err(|error| CouldNotRead::new(path, error))?;
+        .map_err(|error| ReadError::new(path, error))?;
     let parse = |text: &String| Receipt::parse(text.as_bytes());
     let receipts: Result<_, _> = texts.iter().map(parse).collect();
-    receipts.map_err(|error| CouldNotRead::new(path, error))
+    receipts.map_err(|error| ReadError::new(path, error))
 }
 
-/// A file as its maker wrote it, if no more happened to it than that an editor or a transfer changed marks
-/// and line ends; as it is otherwise.
-fn as_sent(
+/// Reads a file as the exporter wrote it, undoing changes to the byte order mark and line endings
+/// made by an editor or a file transfer. Returns the bytes unchanged if that does not restore the
+/// original.
+fn read_original(
     path: &Path,
     len_max: usize,
-    is_sent: impl Fn(&[u8]) -> bool,
-) -> Result<Vec<u8>, CouldNotRead> {
+    is_original: impl Fn(&[u8]) -> bool,
+) -> Result<Vec<u8>, ReadError> {
     let bytes = read::file(path, len_max)?;
     match text::read(&bytes) {
-        _ if is_sent(&bytes) => Ok(bytes),
-        Ok(text) if is_sent(text.as_bytes()) => Ok(text.into()),
-        Err(error @ TextError::Utf16) => Err(CouldNotRead::new(path, error)),
+        _ if is_original(&bytes) => Ok(bytes),
+        Ok(text) if is_original(text.as_bytes()) => Ok(text.into()),
+        Err(error @ TextError::Utf16) => Err(ReadError::new(path, error)),
         _ => Ok(bytes),
     }
 }
 
-fn read_lines(path: &Path, check: &mut ExportCheck<'_>) -> Result<(), CouldNotRead> {
-    let failed = |error: io::Error| CouldNotRead::new(path, error);
-    let progress = Progress::new(fs::metadata(path).map_err(failed)?.len());
-    let mut lines = Lines::open(path).map_err(failed)?;
+fn read_lines(path: &Path, check: &mut ExportCheck<'_>) -> Result<(), ReadError> {
+    let read_error = |error: io::Error| ReadError::new(path, error);
+    let progress = Progress::new(fs::metadata(path).map_err(read_error)?.len());
+    let mut lines = Lines::open(path).map_err(read_error)?;
     let (mut line, mut is_first) = (Vec::new(), true);
     loop {
-        let read = lines.read(&mut line).map_err(failed)?;
-        // Nothing that an editor or a transfer puts around a line can be part of an entry.
+        let read = lines.read(&mut line).map_err(read_error)?;
+        // A byte order mark or trailing whitespace is never part of an entry, so it is stripped.
         let text = text::read(&line);
         if is_first && text == Err(TextError::Utf16) {
-            return Err(CouldNotRead::new(path, TextError::Utf16));
+            return Err(ReadError::new(path, TextError::Utf16));
         }
         is_first = false;
         let entry = text
             .as_ref()
             .map_or(&*line, |text| text.trim_end().as_bytes());
-        let goes_on = match read {
+        let more = match read {
             Line::Entry | Line::Torn if entry.is_empty() => true,
             Line::Entry => check.push_line(entry),
             Line::Torn if entry.ends_with(b"}") => check.push_line(entry),
             Line::End => false,
             Line::Torn | Line::TooLong => {
-                let problem = "its last line does not end, or is longer than an entry can be";
+                let message =
+                    "the last line is truncated, or a line exceeds the maximum entry size";
                 let (fault, code) = (Fault::Tampered, "entry-malformed");
-                check.report(Finding::new(fault, code, ENTRIES_FILE, problem));
+                check.report(Finding::new(fault, code, ENTRIES_FILE, message));
                 false
             }
         };
-        if !goes_on {
+        if !more {
             break;
         }
         progress.advance(u64::try_from(line.len()).unwrap_or(0) + 1);
@@ -128,7 +130,7 @@ fn read_lines(path: &Path, check: &mut ExportCheck<'_>) -> Result<(), CouldNotRe
     Ok(())
 }
 
-fn question(args: &ExportArgs) -> ExportQuestion {
+fn expectations(args: &ExportArgs) -> ExportQuestion {
     ExportQuestion {
         origin: args.origin.clone(),
         tenant: args.tenant.clone(),
@@ -137,15 +139,16 @@ fn question(args: &ExportArgs) -> ExportQuestion {
     }
 }
 
-/// A requirement that is not met replaces success and nothing graver.
+/// Adds a finding if completeness is not proved. It overrides success, but not a more severe
+/// outcome.
 fn require_complete(report: &mut ExportReport) {
     let complete = report.tests.complete.verdict;
     if complete == Verdict::Proved {
         return;
     }
-    let problem = format!("completeness was required and is {}", complete.in_words());
+    let message = format!("completeness was required but is {}", complete.in_words());
     let (fault, code) = (Fault::PolicyNotMet, "not-complete");
-    let finding = Finding::new(fault, code, "the three tests", problem);
+    let finding = Finding::new(fault, code, "the three tests", message);
     report.findings.push(finding);
     report.outcome = Outcome::of(&report.findings);
 }
@@ -158,30 +161,30 @@ fn len_max(name: &str) -> usize {
     }
 }
 
-fn remark_strangers(dir: &Path, check: &mut ExportCheck<'_>) -> Result<(), CouldNotRead> {
-    let failed = |error: io::Error| CouldNotRead::new(dir, error);
-    let mut strangers = Vec::new();
-    for found in fs::read_dir(dir).map_err(failed)? {
-        let name = found.map_err(failed)?.file_name();
+fn note_unknown_files(dir: &Path, check: &mut ExportCheck<'_>) -> Result<(), ReadError> {
+    let read_error = |error: io::Error| ReadError::new(dir, error);
+    let mut unknown_files = Vec::new();
+    for entry in fs::read_dir(dir).map_err(read_error)? {
+        let name = entry.map_err(read_error)?.file_name();
         let name = name.to_string_lossy();
-        let is_ours = [EXPORT_FILE, ENTRIES_FILE, MEMBERS_FILE].contains(&&*name)
+        let is_expected = [EXPORT_FILE, ENTRIES_FILE, MEMBERS_FILE].contains(&&*name)
             || DIGESTED_FILES.contains(&&*name);
-        if !is_ours {
-            strangers.push(shown(&name).to_string());
+        if !is_expected {
+            unknown_files.push(shown(&name).to_string());
         }
     }
-    if !strangers.is_empty() {
-        strangers.sort();
-        let names = strangers.join(", ");
+    if !unknown_files.is_empty() {
+        unknown_files.sort();
+        let names = unknown_files.join(", ");
         check.remark(format!(
-            "what is no part of an export was not looked at: {names}"
+            "ignored files that are not part of an export: {names}"
         ));
     }
     Ok(())
 }
 
-/// Whether a file lies in a folder, whatever both are called.
-fn lies_in(file: &Path, dir: &Path) -> bool {
+/// Returns whether `file` is inside `dir`, after resolving both paths.
+fn is_inside(file: &Path, dir: &Path) -> bool {
     match (file.canonicalize(), dir.canonicalize()) {
         (Ok(file), Ok(dir)) => file.starts_with(dir),
         _ => false,

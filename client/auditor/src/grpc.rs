@@ -1,8 +1,8 @@
-//! A ledger read from a running node over gRPC, with the right `audit-all`.
+//! Audits a running node over gRPC. Requires the `audit-all` right.
 //!
-//! What arrives is believed as little as a folder is: entries are replayed, and held against
-//! checkpoints that the policy accepts. The node's stored tree and offsets do not travel, so nothing
-//! is said about them.
+//! Responses are trusted no more than files are: entries are replayed and verified against
+//! checkpoints that the policy accepts. The node's stored tree and offsets are not transferred, so
+//! they are not checked.
 
 use std::path::Path;
 use std::thread;
@@ -14,18 +14,18 @@ use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
 use tokio::runtime::Runtime;
 
 use crate::progress::Progress;
-use crate::read::CouldNotRead;
+use crate::read::ReadError;
 use crate::records::{Checked, Records};
 use crate::tiles::stated_size;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A node that showed a checkpoint holds what it covers, unless another node at the same address
-/// answers now: asked again after so many pauses.
-const TRIES: u32 = 5;
-const PAUSE: Duration = Duration::from_millis(200);
+/// Attempts to fetch entries. A node has all entries that its checkpoint covers, but a lagging node
+/// behind the same address may serve the next request.
+const ATTEMPTS: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A node's client port, and who asks.
+/// A connection to a node's client port.
 pub(crate) struct Node {
     uri: String,
     source: Source,
@@ -35,14 +35,14 @@ pub(crate) struct Node {
 /// Replays every entry of a log up to its newest checkpoint.
 ///
 /// # Errors
-/// When the node does not answer, or refuses; nothing is said about the ledger then.
+/// Fails if the node is unreachable or rejects a request. No verdict is reached in that case.
 pub(crate) fn audit(
     node: &Node,
     mut replay: Replay<'_>,
     records: &mut Records,
-) -> Result<LedgerReport, CouldNotRead> {
-    let newest = node.ask(node.source.newest_note())?;
-    let size = stated_size(&newest).map_err(|problem| node.unusable(problem))?;
+) -> Result<LedgerReport, ReadError> {
+    let newest = node.call(node.source.newest_note())?;
+    let size = stated_size(&newest).map_err(|error| node.read_error(error))?;
     let progress = Progress::counting(size.0);
     replay.excuse_unkept();
     while replay.size() < size && replay.stopped().is_none() {
@@ -54,20 +54,20 @@ pub(crate) fn audit(
         let (start, entries) = (replay.size(), ReadEntry::each_in(replay.mode(), &lines));
         replay.prefetch(&entries);
         for entry in &entries {
-            // Entries that are not sealed when the audit begins do not belong to it.
+            // Entries that were not sealed when the audit began are out of scope.
             if replay.size() == size || !replay.push_read(entry, &mut |_, _, _| ()) {
                 break;
             }
             progress.advance(1);
             if replay.is_sealed_here() && replay.size() < size {
-                take_checkpoint(node, &mut replay)?;
+                verify_checkpoint(node, &mut replay)?;
             }
         }
-        records.take_each(start..replay.size(), Checked::each(&entries));
+        records.add_each(start..replay.size(), Checked::each(&entries));
     }
     progress.finish();
     if replay.stopped().is_none() {
-        // It was shown first, and every checkpoint below it since.
+        // This checkpoint was fetched first; all earlier ones have been verified by now.
         if replay.size() == size {
             replay.push_checkpoint(NEWEST, &newest);
         } else {
@@ -79,41 +79,43 @@ pub(crate) fn audit(
 
 const NEWEST: &str = "the newest checkpoint";
 
-/// The checkpoint of this size, if the log still keeps one.
-fn take_checkpoint(node: &Node, replay: &mut Replay<'_>) -> Result<(), CouldNotRead> {
+/// Verifies the checkpoint at the current size, if the log still retains it.
+fn verify_checkpoint(node: &Node, replay: &mut Replay<'_>) -> Result<(), ReadError> {
     let size = replay.size();
-    if let Some(kept) = node.ask(node.source.kept_note(size))? {
-        replay.push_checkpoint(&format!("the checkpoint of size {size}"), &kept);
+    if let Some(note) = node.call(node.source.kept_note(size))? {
+        replay.push_checkpoint(&format!("the checkpoint of size {size}"), &note);
     }
     Ok(())
 }
 
 impl Node {
-    /// `address` is `grpc://host:port`, or `grpcs://host:port` for TLS.
+    /// Creates a client for `grpc://host:port`, or `grpcs://host:port` with TLS.
     ///
     /// # Errors
-    /// When it is not.
+    /// Fails if the address or the TLS files are invalid.
     pub(crate) fn new(
         address: &str,
         token: Option<&str>,
         tls: Option<TlsFiles>,
-    ) -> Result<Self, CouldNotRead> {
-        let failed = |error: &dyn std::error::Error| {
-            CouldNotRead::new(Path::new(address), error.to_string())
-        };
+    ) -> Result<Self, ReadError> {
+        let read_failed =
+            |error: &dyn std::error::Error| ReadError::new(Path::new(address), error.to_string());
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|error| failed(&error))?;
+            .map_err(|error| read_failed(&error))?;
         let uri = address.replacen("grpc", "http", 1);
-        let around = Surroundings::real();
-        let around = match tls {
-            Some(files) => around.with_tls(files).map_err(|error| failed(&error))?,
-            None => around,
+        let environment = Surroundings::real();
+        let environment = match tls {
+            Some(files) => environment
+                .with_tls(files)
+                .map_err(|error| read_failed(&error))?,
+            None => environment,
         };
         let source = {
-            let _inside = runtime.enter();
-            Source::within(around, &uri, token, TIMEOUT).map_err(|error| failed(&error))?
+            let _guard = runtime.enter();
+            Source::within(environment, &uri, token, TIMEOUT)
+                .map_err(|error| read_failed(&error))?
         };
         Ok(Self {
             uri: address.to_owned(),
@@ -122,35 +124,34 @@ impl Node {
         })
     }
 
-    fn ask<R>(&self, asked: impl Future<Output = Result<R, Error>>) -> Result<R, CouldNotRead> {
+    fn call<R>(&self, request: impl Future<Output = Result<R, Error>>) -> Result<R, ReadError> {
         self.runtime
-            .block_on(asked)
-            .map_err(|error| self.unusable(words(&error)))
+            .block_on(request)
+            .map_err(|error| self.read_error(describe(&error)))
     }
 
-    /// Entries from the one that follows so many.
-    fn entries(&self, size: TreeSize) -> Result<Vec<impl AsRef<[u8]> + use<>>, CouldNotRead> {
-        for _ in 1..TRIES {
-            let page = self.ask(self.source.entries(Seq(size.0)))?;
+    /// Fetches a page of entries starting at sequence number `size`.
+    fn entries(&self, size: TreeSize) -> Result<Vec<impl AsRef<[u8]> + use<>>, ReadError> {
+        for _ in 1..ATTEMPTS {
+            let page = self.call(self.source.entries(Seq(size.0)))?;
             if !page.is_empty() {
                 return Ok(page);
             }
-            thread::sleep(PAUSE);
+            thread::sleep(RETRY_DELAY);
         }
-        self.ask(self.source.entries(Seq(size.0)))
+        self.call(self.source.entries(Seq(size.0)))
     }
 
-    fn unusable(&self, problem: impl Into<Box<dyn std::error::Error>>) -> CouldNotRead {
-        CouldNotRead::new(Path::new(&self.uri), problem)
+    fn read_error(&self, error: impl Into<Box<dyn std::error::Error>>) -> ReadError {
+        ReadError::new(Path::new(&self.uri), error)
     }
 }
 
-fn words(error: &Error) -> String {
+fn describe(error: &Error) -> String {
     match error.code() {
-        "PERMISSION_DENIED" | "UNAUTHENTICATED" => format!(
-            "{error}: bring a token of an auditor of the whole cluster, with the right `audit-all` \
-             (--token-file)"
-        ),
+        "PERMISSION_DENIED" | "UNAUTHENTICATED" => {
+            format!("{error}: pass a token with the `audit-all` right (--token-file)")
+        }
         _ => error.to_string(),
     }
 }

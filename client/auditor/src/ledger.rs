@@ -13,14 +13,14 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
 use candor_ledger::verify::{Fault, Finding};
 
-use crate::Done;
+use crate::CommandResult;
 use crate::args::{LedgerArgs, Output};
-use crate::entries::{End, Entries, Next, Piece};
 use crate::directory::{
-    Derived, Difference, Folder, checkpoint_file, entry_file, offsets_file, tree_file,
+    DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, tree_file,
 };
+use crate::entries::{Chunk, End, Entries, Next};
 use crate::progress::Progress;
-use crate::read::{self, CouldNotRead};
+use crate::read::{self, ReadError};
 use crate::records::Records;
 use crate::report;
 use crate::trust::TrustSummary;
@@ -33,10 +33,10 @@ use candor_client::{TlsFiles, tls_from_environment};
 #[cfg(feature = "online")]
 const TOKEN_LEN_MAX: usize = 1_024;
 
-/// How far the clocks of cluster and auditor may differ.
+/// The allowed clock skew between the cluster and the auditor.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
-pub(crate) fn run(args: &LedgerArgs, output: Output) -> Done {
+pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let mode = if args.no_fast_path {
         Mode::Plain
@@ -56,7 +56,7 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> Done {
         replay.require_sealed_until(before_now(Duration::ZERO).plus_millis(CLOCK_TOLERANCE_MS));
     }
     let mut records = Records::new(output);
-    let (report, compared) = look(args, replay, &mut records)?;
+    let (report, compared) = audit_source(args, replay, &mut records)?;
     read::print(&match output {
         Output::Json => format!(
             "{:#}\n",
@@ -67,7 +67,7 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> Done {
     Ok(report.outcome.exit_code())
 }
 
-/// This machine's clock, so much earlier.
+/// Returns the local time minus `age`.
 fn before_now(age: Duration) -> Micros {
     let now = SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
@@ -76,36 +76,36 @@ fn before_now(age: Duration) -> Micros {
     Micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
-/// What was looked at beside the entries, in words, and what came of it.
-type Looked = Result<(LedgerReport, &'static str), CouldNotRead>;
+/// The report, and a description of what was verified.
+type AuditResult = Result<(LedgerReport, &'static str), ReadError>;
 
-/// How the address of a node begins: its HTTP port, its client port.
-const URLS: [&str; 4] = ["http://", "https://", "grpc://", "grpcs://"];
+/// The URL schemes of a node's HTTP port and client port.
+const URL_SCHEMES: [&str; 4] = ["http://", "https://", "grpc://", "grpcs://"];
 
 #[cfg(not(feature = "online"))]
-fn look(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> Looked {
-    let place = args.dir.to_string_lossy();
-    if URLS.iter().any(|scheme| place.starts_with(scheme)) {
-        let problem = "this build knows no network: it lacks the feature `online`";
-        return Err(CouldNotRead::new(&args.dir, problem));
+fn audit_source(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> AuditResult {
+    let source = args.dir.to_string_lossy();
+    if URL_SCHEMES.iter().any(|scheme| source.starts_with(scheme)) {
+        let problem = "cannot read from a URL: this program was built without the `online` feature";
+        return Err(ReadError::new(&args.dir, problem));
     }
-    look_into_folder(args, replay, records)
+    audit_directory(args, replay, records)
 }
 
 #[cfg(feature = "online")]
-fn look(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> Looked {
-    let place = args.dir.to_string_lossy();
-    if !URLS.iter().any(|scheme| place.starts_with(scheme)) {
-        return look_into_folder(args, replay, records);
+fn audit_source(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> AuditResult {
+    let source = args.dir.to_string_lossy();
+    if !URL_SCHEMES.iter().any(|scheme| source.starts_with(scheme)) {
+        return audit_directory(args, replay, records);
     }
-    let over_grpc = place.starts_with("grpc");
+    let over_grpc = source.starts_with("grpc");
     let tls = match &args.ca {
         Some(ca) => Some(TlsFiles {
             ca: ca.clone(),
             own: None,
         }),
         None => {
-            tls_from_environment().map_err(|error| CouldNotRead::new(&error.path, error.problem))?
+            tls_from_environment().map_err(|error| ReadError::new(&error.path, error.problem))?
         }
     };
     let token = match &args.token_file {
@@ -113,19 +113,18 @@ fn look(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> Looked 
         Some(path) => Some(read::text(path, TOKEN_LEN_MAX)?.trim().to_owned()),
     };
     if over_grpc && args.hashes_only {
-        let problem = "leaf hashes alone are read from a node's HTTP port: http://host:port";
-        return Err(CouldNotRead::new(&args.dir, problem));
+        let problem = "`--hashes-only` requires the node's HTTP port: http://host:port";
+        return Err(ReadError::new(&args.dir, problem));
     }
     if over_grpc {
-        let node = grpc::Node::new(&place, token.as_deref(), tls)?;
-        // What a folder holds beside the entries, and a node does not show.
-        let compared = "chain, tree, rules (over gRPC: not the node's files of offsets and tree)";
+        let node = grpc::Node::new(&source, token.as_deref(), tls)?;
+        let compared = "chain, tree, rules (stored tree and offsets are not available over gRPC)";
         return Ok((grpc::audit(&node, replay, records)?, compared));
     }
-    let remote = tiles::Remote::new(&place, token, tls.as_ref())?;
+    let remote = tiles::Remote::new(&source, token, tls.as_ref())?;
     if args.hashes_only {
         let report = tiles::rebuild(&remote, replay)?;
-        return Ok((report, "hash tiles alone"));
+        return Ok((report, "hash tiles only"));
     }
     Ok((
         tiles::audit(&remote, replay, records)?,
@@ -133,21 +132,21 @@ fn look(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> Looked 
     ))
 }
 
-fn look_into_folder(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> Looked {
-    let folder = Folder::open(&args.dir)?;
+fn audit_directory(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> AuditResult {
+    let folder = LedgerDir::open(&args.dir)?;
     let compared = "chain, tree, rules, stored tree and offsets";
     Ok((audit(&folder, replay, records), compared))
 }
 
-fn audit(folder: &Folder, replay: Replay<'_>, records: &mut Records) -> LedgerReport {
+fn audit(folder: &LedgerDir, replay: Replay<'_>, records: &mut Records) -> LedgerReport {
     let files = folder.entry_files.iter();
     let paths = files.map(|first| folder.path(&entry_file(*first)));
     let mut audit = Audit {
         folder,
-        entries: Entries::of(paths, replay.mode()),
+        entries: Entries::open(paths, replay.mode()),
         replay,
         records,
-        tree: Tree::default(),
+        tree: StoredTree::default(),
         checkpoints: folder.checkpoints.iter().copied().peekable(),
         progress: Progress::new(folder.entry_bytes()),
         entries_per_file: None,
@@ -156,17 +155,17 @@ fn audit(folder: &Folder, replay: Replay<'_>, records: &mut Records) -> LedgerRe
     audit.read_checkpoints_beyond();
     audit.compare_ends();
     audit.progress.finish();
-    audit.remark_strangers();
+    audit.note_unknown_files();
     audit.replay.finish()
 }
 
-/// One pass over the folder.
+/// The state of one pass over a ledger directory.
 struct Audit<'a, I: Iterator<Item = u64>> {
-    folder: &'a Folder,
+    folder: &'a LedgerDir,
     replay: Replay<'a>,
     records: &'a mut Records,
     entries: Entries,
-    tree: Tree,
+    tree: StoredTree,
     checkpoints: std::iter::Peekable<I>,
     progress: Progress,
     entries_per_file: Option<u64>,
@@ -177,51 +176,53 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         for first in &self.folder.entry_files {
             let size = self.replay.size();
             if *first != size.0 {
-                let (want, found) = (entry_file(size.0), entry_file(*first));
-                let problem = format!("{found} does not continue at entry {size}");
+                let (expected, found) = (entry_file(size.0), entry_file(*first));
+                let problem =
+                    format!("expected a file that starts at entry {size}, but found {found}");
                 self.stop("entries-missing", problem, |finding| {
-                    finding.but(want, found)
+                    finding.but(expected, found)
                 });
             }
             if self.replay.stopped().is_some() {
                 return;
             }
             if let Err(error) = self.read_file(*first) {
-                self.unreadable(&entry_file(*first), &error);
+                self.report_unreadable(&entry_file(*first), &error);
                 self.replay.stop();
             }
         }
     }
 
-    /// One file of entries, with its offsets.
+    /// Verifies one entry file and its offsets.
     fn read_file(&mut self, first: u64) -> io::Result<()> {
-        let (mut offsets, problem) = Derived::open(self.folder, offsets_file(first));
+        let (mut offsets, problem) = DerivedFile::open(self.folder, offsets_file(first));
         if let Some(problem) = problem {
-            self.differs(&offsets.name, &problem, |_| Seq(first));
+            self.report_difference(&offsets.name, &problem, |_| Seq(first));
         }
         let mut end = 0;
         loop {
             let next = self.entries.next()?;
-            if !matches!(next, Next::No(End::Whole)) && !self.continues_in(first) {
-                self.stop_beyond(first);
+            if !matches!(next, Next::End(End::Complete)) && !self.continues_in(first) {
+                self.report_overfull_file(first);
                 return Ok(());
             }
             match next {
-                Next::No(End::Whole) => break,
-                Next::No(End::Torn) if self.is_unsealed() => {
+                Next::End(End::Complete) => break,
+                Next::End(End::Torn) if self.is_unsealed() => {
                     let size = self.replay.size();
-                    let remark =
-                        format!("entry {size} is cut off, as after a crash, and was not looked at");
+                    let remark = format!(
+                        "entry {size} is truncated, as happens after a crash, and was ignored"
+                    );
                     self.replay.remark(remark);
                     return Ok(());
                 }
-                Next::No(End::Torn | End::TooLong) => {
-                    let problem = "its line does not end, or is longer than an entry can be";
+                Next::End(End::Torn | End::TooLong) => {
+                    let problem = "the line is truncated or exceeds the maximum entry size";
                     self.stop("entry-malformed", problem, |finding| finding);
                     return Ok(());
                 }
-                Next::Entries(piece) => {
-                    end = self.take_piece(piece, first, end, &mut offsets);
+                Next::Entries(chunk) => {
+                    end = self.replay_chunk(chunk, first, end, &mut offsets);
                     if self.replay.stopped().is_some() {
                         return Ok(());
                     }
@@ -229,56 +230,68 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
             }
         }
         if let Some((name, problem)) = offsets.end() {
-            self.differs(&name, &problem, |index| Seq(first + index));
+            self.report_difference(&name, &problem, |index| Seq(first + index));
         }
         Ok(())
     }
 
-    /// More stands in a file than belongs there.
-    fn stop_beyond(&mut self, first: u64) {
+    /// Reports that a file contains more entries than it should.
+    fn report_overfull_file(&mut self, first: u64) {
         let file = entry_file(first);
-        let problem = format!("it stands in {file}, which ends before it");
+        let problem = format!("the entry is stored in {file}, which should end before it");
         self.stop("entry-out-of-order", problem, |finding| finding);
     }
 
-    /// Takes the entries of a file that stand from byte `start` on, and returns where they end.
-    fn take_piece(&mut self, piece: Piece, first: u64, start: u64, offsets: &mut Derived) -> u64 {
+    /// Replays a chunk that starts at byte `start` of a file, and returns the offset of its end.
+    fn replay_chunk(
+        &mut self,
+        chunk: Chunk,
+        first: u64,
+        start: u64,
+        offsets: &mut DerivedFile,
+    ) -> u64 {
         let (size, mut end) = (self.replay.size(), start);
-        self.replay.prefetch(&piece.entries);
-        for (entry, len) in piece.iter() {
+        self.replay.prefetch(&chunk.entries);
+        for (entry, len) in chunk.iter() {
             end += len;
-            self.take(entry, first, end, offsets);
+            self.replay_entry(entry, first, end, offsets);
             if self.replay.stopped().is_some() {
                 break;
             }
         }
         self.records
-            .take_each(size..self.replay.size(), piece.checked);
+            .add_each(size..self.replay.size(), chunk.checked);
         self.progress.advance(end - start);
         end
     }
 
-    /// Takes the next entry of a file, whose line ends there.
-    fn take(&mut self, entry: &ReadEntry, first: u64, end: u64, offsets: &mut Derived) {
+    /// Replays the next entry of a file. Its line ends at byte `end`.
+    fn replay_entry(&mut self, entry: &ReadEntry, first: u64, end: u64, offsets: &mut DerivedFile) {
         if !self.continues_in(first) {
-            return self.stop_beyond(first);
+            return self.report_overfull_file(first);
         }
         let (per_file, mut differences) = (self.entries_per_file(), Vec::new());
         let (tree, folder) = (&mut self.tree, self.folder);
         let mut compare = |level, index, hash| {
-            tree.expect(folder, per_file, (level, index), hash, |name, problem| {
-                differences.push((name, problem, last_below(level, index)));
-            });
+            tree.expect(
+                folder,
+                per_file,
+                (level, index),
+                hash,
+                |name, difference| {
+                    differences.push((name, difference, last_covered(level, index)));
+                },
+            );
         };
         if !self.replay.push_read(entry, &mut compare) {
             return;
         }
-        for (name, problem, seq) in differences {
-            self.differs(&name, &problem, |_| seq);
+        for (name, difference, seq) in differences {
+            self.report_difference(&name, &difference, |_| seq);
         }
         self.read_checkpoints_here();
-        if let Some(problem) = offsets.expect(end.to_le_bytes()) {
-            self.differs(&offsets.name, &problem, |index| Seq(first + index));
+        if let Some(difference) = offsets.expect(end.to_le_bytes()) {
+            self.report_difference(&offsets.name, &difference, |index| Seq(first + index));
         }
     }
 
@@ -288,14 +301,14 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
             let name = checkpoint_file(size);
             match read::file(&self.folder.path(&name), NOTE_LEN_MAX) {
                 Ok(note) => self.replay.push_checkpoint(&name, &note),
-                Err(error) => self.unreadable(&name, &error),
+                Err(error) => self.report_unreadable(&name, &error),
             }
         }
     }
 
     fn read_checkpoints_beyond(&mut self) {
         if !self.folder.has_checkpoints() {
-            let (problem, place) = ("there is no such folder", "checkpoints");
+            let (problem, place) = ("the directory does not exist", "checkpoints");
             let finding = Finding::new(Fault::NotUnderstood, "not-readable", place, problem);
             self.replay.report(finding);
         }
@@ -306,83 +319,89 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
             let name = checkpoint_file(size);
             match read::file(&self.folder.path(&name), NOTE_LEN_MAX) {
                 Ok(note) => self.replay.push_beyond(&name, &note),
-                Err(error) => self.unreadable(&name, &error),
+                Err(error) => self.report_unreadable(&name, &error),
             }
         }
     }
 
-    /// Whether the stored tree ends where the entries do.
+    /// Checks that the stored tree ends where the entries end.
     fn compare_ends(&mut self) {
         if self.replay.stopped().is_some() {
             return;
         }
         let size = self.replay.size();
-        let Tree { current, compared } = std::mem::take(&mut self.tree);
+        let StoredTree { current, compared } = std::mem::take(&mut self.tree);
         for (level, first) in self.folder.tree_files.difference(&compared) {
-            let (name, problem) = (tree_file(*level, *first), Difference::Long { pieces: 0 });
-            self.differs(&name, &problem, |_| Seq(size.0));
+            let (name, difference) = (tree_file(*level, *first), Difference::Long { items: 0 });
+            self.report_difference(&name, &difference, |_| Seq(size.0));
         }
-        for (name, problem) in current.into_iter().filter_map(Derived::end) {
-            self.differs(&name, &problem, |_| Seq(size.0));
+        for (name, difference) in current.into_iter().filter_map(DerivedFile::end) {
+            self.report_difference(&name, &difference, |_| Seq(size.0));
         }
     }
 
-    /// Reports a derived file that differs. A short end over entries that no checkpoint covers yet
-    /// is what a crash leaves, and a start repairs.
-    fn differs(&mut self, name: &str, problem: &Difference, seq_of: impl Fn(u64) -> Seq) {
-        let (seq, words) = match problem {
-            Difference::Unreadable(error) => return self.unreadable(name, error),
+    /// Reports a difference in a derived file. A file that is short only for unsealed entries is
+    /// not a finding: a crash leaves this state, and the node repairs it on startup.
+    fn report_difference(
+        &mut self,
+        name: &str,
+        difference: &Difference,
+        seq_of: impl Fn(u64) -> Seq,
+    ) {
+        let (seq, detail) = match difference {
+            Difference::Unreadable(error) => return self.report_unreadable(name, error),
             Difference::Other { index } => (
                 seq_of(*index),
-                format!("{name} holds something else than the entry gives"),
+                format!("{name} does not match the value computed from the entry"),
             ),
             Difference::Short { index } => {
                 let seq = seq_of(*index);
                 if !self.replay.sealed().covers(seq) && self.is_unsealed() {
-                    let remark = format!("{name} ends before entry {seq}, as after a crash");
+                    let remark =
+                        format!("{name} ends before entry {seq}, as happens after a crash");
                     return self.replay.remark(remark);
                 }
                 (seq, format!("{name} ends before this entry"))
             }
-            Difference::Long { pieces } => {
-                let seq = seq_of(*pieces);
+            Difference::Long { items } => {
+                let seq = seq_of(*items);
                 (
                     seq,
-                    format!("{name} goes on where the entries end: entries were there once"),
+                    format!("{name} continues past the last entry, so entries were removed"),
                 )
             }
         };
-        let problem = format!("a derived file is damaged, or the entry was changed: {words}");
-        let finding = Finding::at(Fault::Tampered, "derived-file-differs", seq, problem);
+        let difference = format!("a derived file is corrupt or the entry was modified: {detail}");
+        let finding = Finding::at(Fault::Tampered, "derived-file-differs", seq, difference);
         self.replay.report(finding);
     }
 
-    fn unreadable(&mut self, name: &str, error: &dyn std::error::Error) {
+    fn report_unreadable(&mut self, name: &str, error: &dyn std::error::Error) {
         let problem = shown(&error.to_string()).to_string();
         let finding = Finding::new(Fault::NotUnderstood, "not-readable", name, problem);
         self.replay.report(finding);
     }
 
-    /// Reports that the log was tampered with at the next entry, and looks no further.
+    /// Reports tampering at the next entry and stops the replay.
     fn stop(
         &mut self,
         code: &'static str,
         problem: impl Into<String>,
-        more: impl FnOnce(Finding) -> Finding,
+        decorate: impl FnOnce(Finding) -> Finding,
     ) {
         let seq = Seq(self.replay.size().0);
         let finding = Finding::at(Fault::Tampered, code, seq, problem);
-        self.replay.report(more(finding));
+        self.replay.report(decorate(finding));
         self.replay.stop();
     }
 
-    /// Whether the next entry belongs into the file that starts at `first`.
+    /// Returns whether the next entry belongs in the file that starts at `first`.
     fn continues_in(&mut self, first: u64) -> bool {
         self.replay.size().0 < first.saturating_add(self.entries_per_file())
     }
 
-    /// Entries in a file of entries, and nodes in one of the tree. The genesis says how many, and
-    /// that never changes.
+    /// Returns the number of entries per entry file, which is also the number of nodes per tree
+    /// file. The genesis entry fixes this value.
     fn entries_per_file(&mut self) -> u64 {
         if self.entries_per_file.is_none() {
             self.entries_per_file = self.replay.log().map(|log| log.params.entries_per_file);
@@ -391,74 +410,75 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
             .unwrap_or(Params::DEFAULT.entries_per_file)
     }
 
-    /// Whether every checkpoint kept was passed already.
+    /// Returns whether the replay has passed the last retained checkpoint.
     fn is_unsealed(&self) -> bool {
         let newest = self.folder.checkpoints.last().copied().unwrap_or(0);
         TreeSize(newest) <= self.replay.size()
     }
 
-    fn remark_strangers(&mut self) {
-        if !self.folder.strangers.is_empty() {
-            let names = self.folder.strangers.join(", ");
+    fn note_unknown_files(&mut self) {
+        if !self.folder.unknown_files.is_empty() {
+            let names = self.folder.unknown_files.join(", ");
             self.replay.remark(format!(
-                "what is no part of a ledger was not looked at: {names}"
+                "ignored files that are not part of a ledger: {names}"
             ));
         }
     }
 }
 
-/// The last entry that a node of the tree stands over.
-fn last_below(level: u8, index: u64) -> Seq {
+/// Returns the last entry covered by a tree node.
+fn last_covered(level: u8, index: u64) -> Seq {
     Seq(((index + 1) << level) - 1)
 }
 
-/// The stored nodes, of each level the file open in which the comparison stands.
+/// The stored Merkle tree, with one open file per level.
 #[derive(Default)]
-struct Tree {
-    current: Vec<Derived>,
+struct StoredTree {
+    current: Vec<DerivedFile>,
     /// Every file opened so far.
     compared: BTreeSet<(u8, u64)>,
 }
 
-impl Tree {
-    /// Compares the next node of a level; there may be a difference at the end of the file that the
-    /// one before it filled, too.
+impl StoredTree {
+    /// Compares the next node of a level. If the previous node filled its file, the end of that
+    /// file is checked too.
     fn expect(
         &mut self,
-        folder: &Folder,
+        folder: &LedgerDir,
         per_file: u64,
         (level, index): (u8, u64),
         hash: NodeHash,
-        mut differs: impl FnMut(String, Difference),
+        mut report_difference: impl FnMut(String, Difference),
     ) {
         let current = self.current.get(usize::from(level));
-        if current.is_none_or(|current| current.pieces == per_file) {
-            for (name, problem) in self.open(folder, level, index).into_iter().flatten() {
-                differs(name, problem);
+        if current.is_none_or(|current| current.items == per_file) {
+            for (name, difference) in self.open(folder, level, index).into_iter().flatten() {
+                report_difference(name, difference);
             }
         }
         let derived = self.current.get_mut(usize::from(level));
         let derived = derived.expect("invariant: a level begins after the one below it");
-        if let Some(problem) = derived.expect(hash.0) {
-            differs(derived.name.clone(), problem);
+        if let Some(difference) = derived.expect(hash.0) {
+            report_difference(derived.name.clone(), difference);
         }
     }
 
-    /// Goes on in the next file of a level. Says what is wrong with it, and with the end of the last.
+    /// Opens the next file of a level. Returns any difference in opening it, and any at the end of
+    /// the previous file.
     #[cold]
     fn open(
         &mut self,
-        folder: &Folder,
+        folder: &LedgerDir,
         level: u8,
         first: u64,
     ) -> [Option<(String, Difference)>; 2] {
-        let (derived, problem) = Derived::open(folder, tree_file(level, first));
-        let problem = problem.map(|problem| (derived.name.clone(), problem));
+        let (derived, difference) = DerivedFile::open(folder, tree_file(level, first));
+        let difference = difference.map(|difference| (derived.name.clone(), difference));
         self.compared.insert((level, first));
         if let Some(current) = self.current.get_mut(usize::from(level)) {
-            return [problem, std::mem::replace(current, derived).end()];
+            return [difference, std::mem::replace(current, derived).end()];
         }
         self.current.push(derived);
-        [problem, None]
+        [difference, None]
     }
 }

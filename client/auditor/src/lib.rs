@@ -1,18 +1,18 @@
-//! Checks a Candor ledger, or evidence from one, with public keys alone.
+//! Verifies a Candor ledger, export or evidence file using only public keys.
 //!
-//! The program `candor-audit` and the command `candor audit` both run this library.
+//! Both `candor-audit` and `candor audit` are front ends to this library.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
 
-mod parallel;
 mod args;
+mod directory;
 mod entries;
 mod export;
-mod directory;
 #[cfg(feature = "online")]
 mod grpc;
 mod ledger;
+mod parallel;
 mod policy;
 mod progress;
 mod read;
@@ -24,9 +24,9 @@ mod trust;
 mod verify;
 
 pub use args::{Command, EXIT_STATUS, Output};
-use read::CouldNotRead;
+use read::ReadError;
 
-/// The exit status for a file that cannot be read, or is not what it should be: could not check.
+/// The "could not check" exit status, used when a file is unreadable or malformed.
 pub const COULD_NOT_CHECK: u8 = 3;
 
 /// Runs a check, prints its report, and returns the exit status that the help text lists.
@@ -44,4 +44,4 @@ pub fn run(command: &Command, output: Output) -> ExitCode {
 }
 
 /// An exit status, or the reason why no verdict was reached.
-type Done = Result<u8, CouldNotRead>;
+type CommandResult = Result<u8, ReadError>;

@@ -1,56 +1,56 @@
-//! The same work on many things at once, on all cores, with its results in order.
+//! An order-preserving parallel map over an iterator.
 
 use std::collections::BTreeMap;
 use std::iter::Fuse;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
-/// Results that are made ahead of the caller, who works too instead of waiting.
+/// An iterator whose results are computed ahead of time on all cores. The caller's thread also
+/// works instead of waiting.
 ///
-/// Each thread takes its things from the source itself, so that what it reads is in its own core's
-/// cache.
-pub(crate) struct Ahead<S: Iterator, O> {
+/// Each thread pulls its own items from the source, so the data it reads stays in its core's cache.
+pub(crate) struct ParallelMap<S: Iterator, O> {
     shared: Arc<Shared<S, O>>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Things under way for each core. Fewer would leave threads idle while the caller is at something
-/// long, and more would not stay in a processor's cache.
-const UNDER_WAY: usize = 12;
+/// Items in flight per core. Fewer would leave threads idle while the caller is busy, and more
+/// would not fit in the CPU cache.
+const IN_FLIGHT_PER_CORE: usize = 12;
 
 struct Shared<S: Iterator, O> {
-    /// With the number of its next thing.
+    /// The index of the next item, and the source.
     source: Mutex<(u64, Fuse<S>)>,
     work: fn(S::Item) -> O,
-    desk: Mutex<Desk<O>>,
+    state: Mutex<State<O>>,
     changed: Condvar,
 }
 
-struct Desk<O> {
-    /// By the numbers of their things; `None` from the end of the source on.
-    done: BTreeMap<u64, Option<O>>,
-    /// The number of the next result.
+struct State<O> {
+    /// Finished results by item index; `None` at and after the end of the source.
+    results: BTreeMap<u64, Option<O>>,
+    /// The index of the next result to return.
     next: u64,
-    /// How many more things may be begun.
-    room: usize,
-    /// Nobody wants more results, or a thread panicked.
-    ended: bool,
+    /// The number of items that may still be started.
+    free_slots: usize,
+    /// Set when the iterator is dropped or a thread panics.
+    stopped: bool,
 }
 
-impl<S: Iterator + Send + 'static, O: Send + 'static> Ahead<S, O> {
-    /// Starts a thread for each core but the caller's.
+impl<S: Iterator + Send + 'static, O: Send + 'static> ParallelMap<S, O> {
+    /// Starts one thread per core, except for the caller's core.
     pub(crate) fn new(source: S, work: fn(S::Item) -> O) -> Self {
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        let desk = Mutex::new(Desk {
-            done: BTreeMap::new(),
+        let state = Mutex::new(State {
+            results: BTreeMap::new(),
             next: 0,
-            room: UNDER_WAY * cores,
-            ended: false,
+            free_slots: IN_FLIGHT_PER_CORE * cores,
+            stopped: false,
         });
         let shared = Arc::new(Shared {
             source: Mutex::new((0, source.fuse())),
             work,
-            desk,
+            state,
             changed: Condvar::new(),
         });
         let threads = (1..cores).map(|_| {
@@ -62,30 +62,30 @@ impl<S: Iterator + Send + 'static, O: Send + 'static> Ahead<S, O> {
     }
 }
 
-impl<S: Iterator, O> Iterator for Ahead<S, O> {
+impl<S: Iterator, O> Iterator for ParallelMap<S, O> {
     type Item = O;
 
     fn next(&mut self) -> Option<O> {
-        let mut desk = self.shared.desk();
+        let mut state = self.shared.state();
         loop {
-            let next = desk.next;
-            if let Some(result) = desk.done.remove(&next) {
-                desk.next += 1;
-                desk.room += 1;
+            let next = state.next;
+            if let Some(result) = state.results.remove(&next) {
+                state.next += 1;
+                state.free_slots += 1;
                 self.shared.changed.notify_one();
                 return result;
             }
-            assert!(!desk.ended, "a thread that reads entries panicked");
-            desk = self.shared.work_or_wait(desk);
+            assert!(!state.stopped, "a thread that reads entries panicked");
+            state = self.shared.work_or_wait(state);
         }
     }
 }
 
-impl<S: Iterator, O> Drop for Ahead<S, O> {
+impl<S: Iterator, O> Drop for ParallelMap<S, O> {
     fn drop(&mut self) {
-        self.shared.end();
+        self.shared.stop();
         for thread in self.threads.drain(..) {
-            // One that panicked has said so.
+            // A thread that panicked has already printed its message.
             drop(thread.join());
         }
     }
@@ -93,54 +93,55 @@ impl<S: Iterator, O> Drop for Ahead<S, O> {
 
 impl<S: Iterator, O> Shared<S, O> {
     fn run(&self) {
-        let _alarm = Alarm(self);
-        let mut desk = self.desk();
-        while !desk.ended {
-            desk = self.work_or_wait(desk);
+        let _guard = StopGuard(self);
+        let mut state = self.state();
+        while !state.stopped {
+            state = self.work_or_wait(state);
         }
     }
 
-    /// Does the next thing or, where enough are under way, waits for a change.
-    fn work_or_wait<'s>(&'s self, mut desk: MutexGuard<'s, Desk<O>>) -> MutexGuard<'s, Desk<O>> {
-        if desk.room == 0 {
-            let woken = self.changed.wait(desk);
+    /// Processes the next item, or waits for a change if enough items are in flight.
+    fn work_or_wait<'s>(&'s self, mut state: MutexGuard<'s, State<O>>) -> MutexGuard<'s, State<O>> {
+        if state.free_slots == 0 {
+            let woken = self.changed.wait(state);
             return woken.unwrap_or_else(PoisonError::into_inner);
         }
-        desk.room -= 1;
-        drop(desk);
-        let (number, thing) = self.take();
-        let result = thing.map(self.work);
-        let mut desk = self.desk();
-        desk.done.insert(number, result);
+        state.free_slots -= 1;
+        drop(state);
+        let (index, item) = self.take();
+        let result = item.map(self.work);
+        let mut state = self.state();
+        state.results.insert(index, result);
         self.changed.notify_all();
-        desk
+        state
     }
 
-    /// A source that panics has used up a number, so the caller gets no result after it.
+    /// Returns the next item and its index. A source that panics still consumes an index, so the
+    /// caller receives no later result.
     fn take(&self) -> (u64, Option<S::Item>) {
         let mut source = self.source.lock().unwrap_or_else(PoisonError::into_inner);
-        let (next, things) = &mut *source;
+        let (next, items) = &mut *source;
         *next += 1;
-        (*next - 1, things.next())
+        (*next - 1, items.next())
     }
 
-    fn end(&self) {
-        self.desk().ended = true;
+    fn stop(&self) {
+        self.state().stopped = true;
         self.changed.notify_all();
     }
 
-    /// No thread panics while it changes the desk.
-    fn desk(&self) -> MutexGuard<'_, Desk<O>> {
-        self.desk.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the state. Poisoning is ignored because no thread panics while modifying it.
+    fn state(&self) -> MutexGuard<'_, State<O>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Ends everything when a thread panics, so that nobody waits for its result.
-struct Alarm<'s, S: Iterator, O>(&'s Shared<S, O>);
+/// Stops all threads when one panics, so that the caller does not wait forever for its result.
+struct StopGuard<'s, S: Iterator, O>(&'s Shared<S, O>);
 
-impl<S: Iterator, O> Drop for Alarm<'_, S, O> {
+impl<S: Iterator, O> Drop for StopGuard<'_, S, O> {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.stop();
     }
 }
 
@@ -152,30 +153,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_come_in_the_order_of_their_things() {
-        let ahead = Ahead::new(0..200, |number| {
-            // Later ones are done sooner.
+    fn results_keep_the_order_of_the_source() {
+        let results = ParallelMap::new(0..200, |number| {
+            // Later items finish sooner.
             thread::sleep(Duration::from_micros(200 - number));
             number * 2
         });
-        assert!(ahead.eq((0..200).map(|number| number * 2)));
+        assert!(results.eq((0..200).map(|number| number * 2)));
     }
 
     #[test]
-    fn few_things_are_taken_ahead_of_a_slow_caller() {
+    fn read_ahead_is_bounded_for_a_slow_caller() {
         static TAKEN: AtomicUsize = AtomicUsize::new(0);
         let source = std::iter::repeat_with(|| TAKEN.fetch_add(1, Ordering::SeqCst));
-        let ahead = Ahead::new(source, |number| number + 1);
-        let most = UNDER_WAY * (ahead.threads.len() + 1);
-        for given in ahead.take(50) {
+        let results = ParallelMap::new(source, |number| number + 1);
+        let max_in_flight = IN_FLIGHT_PER_CORE * (results.threads.len() + 1);
+        for returned in results.take(50) {
             thread::sleep(Duration::from_millis(1));
-            assert!(TAKEN.load(Ordering::SeqCst) <= given + most);
+            assert!(TAKEN.load(Ordering::SeqCst) <= returned + max_in_flight);
         }
     }
 
     #[test]
     #[should_panic(expected = "panicked")]
-    fn a_panic_of_a_thread_is_no_silence() {
-        Ahead::new(0..20, |number| assert_ne!(number, 7, "this one panicked")).for_each(drop);
+    fn a_worker_panic_reaches_the_caller() {
+        ParallelMap::new(0..20, |number| assert_ne!(number, 7, "this one panicked")).for_each(drop);
     }
 }

@@ -6,25 +6,25 @@ use candor_ledger::policy::Policy;
 use candor_ledger::shown::shown;
 use serde_json::json;
 
-use crate::Done;
+use crate::CommandResult;
 use crate::args::{Output, PolicyArgs};
 use crate::read;
-use crate::report::Page;
+use crate::report::TextReport;
 use crate::trust;
 
-pub(crate) fn run(args: &PolicyArgs, output: Output) -> Done {
+pub(crate) fn run(args: &PolicyArgs, output: Output) -> CommandResult {
     if let Some(path) = &args.check {
         return check(path, output);
     }
     let path = args.export_c2sp.as_ref();
     export(
-        path.expect("invariant: clap demands one of the two"),
+        path.expect("invariant: clap requires one of the two options"),
         output,
     )
 }
 
-/// What the policy trusts, so that a person can compare it with what the operator says elsewhere.
-fn check(path: &Path, output: Output) -> Done {
+/// Prints what the policy trusts, for comparison with what the operator publishes.
+fn check(path: &Path, output: Output) -> CommandResult {
     let policy = trust::policy(path)?;
     read::print(&match output {
         Output::Json => check_json(&policy),
@@ -34,10 +34,10 @@ fn check(path: &Path, output: Output) -> Done {
 }
 
 fn check_text(path: &Path, policy: &Policy) -> String {
-    let mut page = Page::default();
+    let mut page = TextReport::default();
     page.line(
         "policy",
-        format_args!("{} reads well", shown(&path.display().to_string())),
+        format_args!("{} is valid", shown(&path.display().to_string())),
     );
     for keys in policy.keysets() {
         page.line("log", shown(keys.origin()));
@@ -47,7 +47,7 @@ fn check_text(path: &Path, policy: &Policy) -> String {
         );
         page.line(
             "",
-            "compare this id over another channel than the one that brought the policy",
+            "confirm this ID with the operator over a separate channel",
         );
     }
     for pin in policy.pins() {
@@ -60,12 +60,12 @@ fn check_text(path: &Path, policy: &Policy) -> String {
     let nodes = policy.required_nodes();
     page.line(
         "quorum",
-        format_args!("it demands {}", trust::cosignatures(nodes)),
+        format_args!("requires {}", trust::cosignatures(nodes)),
     );
     if nodes < 2 {
         page.line(
             "",
-            "one compromised machine could make what this policy accepts",
+            "warning: one compromised machine could make a checkpoint that this policy accepts",
         );
     }
     page.text
@@ -88,8 +88,8 @@ fn check_json(policy: &Policy) -> String {
     format!("{report:#}\n")
 }
 
-/// The weaker form; the warning goes to standard error and into the JSON.
-fn export(path: &Path, output: Output) -> Done {
+/// Prints the weaker C2SP form. The warning goes to standard error, or into the JSON output.
+fn export(path: &Path, output: Output) -> CommandResult {
     let export = trust::policy(path)?.export_c2sp();
     match output {
         Output::Json => {

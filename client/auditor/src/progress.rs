@@ -1,4 +1,4 @@
-//! A progress bar on standard error, where that is a terminal.
+//! A progress bar on standard error, shown only on a terminal.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -8,18 +8,18 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
-    /// Of a folder: so many bytes of entries.
+    /// Creates a bar that counts bytes.
     pub(crate) fn new(bytes: u64) -> Self {
         Self::with(bytes, "{bar:40} {bytes}/{total_bytes}, {eta} left")
     }
 
-    /// Of a log: so many entries.
+    /// Creates a bar that counts entries.
     #[cfg(feature = "online")]
     pub(crate) fn counting(entries: u64) -> Self {
         Self::with(entries, "{bar:40} {pos}/{len} entries, {eta} left")
     }
 
-    fn with(all: u64, template: &str) -> Self {
+    fn with(total: u64, template: &str) -> Self {
         let target = if io::stderr().is_terminal() {
             ProgressDrawTarget::stderr()
         } else {
@@ -27,13 +27,13 @@ impl Progress {
         };
         let style =
             ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-        let bar = ProgressBar::with_draw_target(Some(all), target).with_style(style);
+        let bar = ProgressBar::with_draw_target(Some(total), target).with_style(style);
         bar.enable_steady_tick(Duration::from_millis(200));
         Self(bar)
     }
 
-    pub(crate) fn advance(&self, more: u64) {
-        self.0.inc(more);
+    pub(crate) fn advance(&self, amount: u64) {
+        self.0.inc(amount);
     }
 
     pub(crate) fn finish(&self) {

@@ -1,5 +1,5 @@
-//! Whether records say what their schemas ask for. It is a verdict of its own: a record that does not follow its
-//! schema was not changed, and its proof holds.
+//! Validates records against their schemas. This is separate from tamper detection: a record that
+//! violates its schema was not modified, and its proof is still valid.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,32 +13,32 @@ use candor_records::{Verdict, check_text, follows};
 use serde_json::{Value, json};
 
 use crate::args::Output;
-use crate::report::{Page, count};
+use crate::report::{TextReport, count};
 
-/// How many of each the text form lists; the JSON form has them all.
-const SHOWN_MAX: usize = 10;
+/// The maximum length of each list in text output. JSON output is not limited.
+const LISTED_MAX: usize = 10;
 
-/// What was found in the records so far.
+/// The validation results so far.
 pub(crate) struct Records {
-    fit: u64,
+    valid: u64,
     not_checked: u64,
-    differ: Listed,
-    erased: Listed,
-    /// The steps in the life of each model. Of a repeated step, only the last time matters.
-    lives: BTreeMap<Life, Vec<String>>,
+    invalid: EntryList,
+    erased: EntryList,
+    /// The lifecycle events of each model. Only the last occurrence of a repeated event matters.
+    model_events: BTreeMap<ModelKey, Vec<String>>,
 }
 
-/// A tenant and its model.
-type Life = (String, Subject);
+/// A tenant and one of its models.
+type ModelKey = (String, Subject);
 
-/// What a record or an erasure shows by itself, in any order and on any thread.
+/// The result of checking one record or erasure in isolation, which can be done on any thread.
 pub(crate) enum Checked {
     Fits,
     UnknownSchema,
     Differs(String),
-    /// A step in the life of a model. It fits if it can follow those before it.
-    Step(Box<(Life, String)>),
-    /// Digest, reason and approver in words.
+    /// A model lifecycle event. It is valid if it may follow the model's earlier events.
+    ModelEvent(Box<(ModelKey, String)>),
+    /// A description of an erasure: digest, approver and reason.
     Erasure(String),
 }
 
@@ -49,20 +49,20 @@ impl Checked {
             Body::Erase(erase) => {
                 let digest = TaggedDigest::sha3(erase.digest);
                 let (reason, approver) = (shown(&erase.reason), shown(&erase.approver));
-                let words = format!("{digest}, approved by {approver}, because: {reason}");
-                Some(Self::Erasure(words))
+                let description = format!("{digest}, approved by {approver}, reason: {reason}");
+                Some(Self::Erasure(description))
             }
             _ => None,
         }
     }
 
-    /// Of the records and erasures among entries, by their index.
+    /// Checks the records and erasures among `entries`, and returns each result with its index.
     pub(crate) fn each(entries: &[ReadEntry]) -> Vec<(u64, Self)> {
         let checked = |(index, read)| Some((index, Self::of_read(read)?));
         (0..).zip(entries).filter_map(checked).collect()
     }
 
-    /// As [`Checked::of`], mostly without building the entry.
+    /// Like [`Checked::of`], but usually avoids building the full entry.
     fn of_read(read: &ReadEntry) -> Option<Self> {
         match read.op()? {
             Op::RecordAdd => Some(Self::of_record(&read.record()?, || step(&*read.entry()?))),
@@ -89,55 +89,56 @@ fn step(entry: &Entry) -> Option<Checked> {
         return None;
     };
     let event = body.record.get("event")?.as_str()?.to_owned();
-    let life = (entry.tenant.clone(), entry.subject.clone());
-    Some(Checked::Step(Box::new((life, event))))
+    let model = (entry.tenant.clone(), entry.subject.clone());
+    Some(Checked::ModelEvent(Box::new((model, event))))
 }
 
 impl Records {
-    /// Keeps no more than this form of output shows.
+    /// Creates an empty summary that stores only as much as `output` prints.
     pub(crate) fn new(output: Output) -> Self {
         Self {
-            fit: 0,
+            valid: 0,
             not_checked: 0,
-            differ: Listed::new(output),
-            erased: Listed::new(output),
-            lives: BTreeMap::new(),
+            invalid: EntryList::new(output),
+            erased: EntryList::new(output),
+            model_events: BTreeMap::new(),
         }
     }
 
-    /// Takes what the next entry shows.
-    pub(crate) fn take(&mut self, seq: Seq, checked: Checked) {
+    /// Adds the result for the next entry.
+    pub(crate) fn add(&mut self, seq: Seq, checked: Checked) {
         match checked {
-            Checked::Fits => self.fit += 1,
+            Checked::Fits => self.valid += 1,
             Checked::UnknownSchema => self.not_checked += 1,
-            Checked::Differs(problems) => self.differ.push(seq, problems),
-            Checked::Step(step) => self.take_step(seq, *step),
-            Checked::Erasure(words) => self.erased.push(seq, words),
+            Checked::Differs(problems) => self.invalid.push(seq, problems),
+            Checked::ModelEvent(step) => self.add_model_event(seq, *step),
+            Checked::Erasure(description) => self.erased.push(seq, description),
         }
     }
 
-    /// Takes [`Checked::each`] of the entries from `replayed.start` on, as far as the replay came.
-    pub(crate) fn take_each(&mut self, replayed: Range<TreeSize>, each: Vec<(u64, Checked)>) {
+    /// Adds the results of [`Checked::each`] for entries starting at `replayed.start`, ignoring
+    /// those that the replay did not reach.
+    pub(crate) fn add_each(&mut self, replayed: Range<TreeSize>, each: Vec<(u64, Checked)>) {
         for (index, checked) in each {
             let seq = Seq(replayed.start.0 + index);
             if replayed.end.covers(seq) {
-                self.take(seq, checked);
+                self.add(seq, checked);
             }
         }
     }
 
     pub(crate) fn to_text(&self) -> String {
-        let mut page = Page::default();
-        if self.fit + self.not_checked > 0 || self.differ.count > 0 {
+        let mut page = TextReport::default();
+        if self.valid + self.not_checked > 0 || self.invalid.count > 0 {
             page.gap();
             let line = format!(
-                "{} by their schema, {} not; {} not checked, for want of the schema",
-                count(self.fit, "record"),
-                self.differ.count,
+                "{} valid, {} invalid, {} not checked (unknown schema)",
+                count(self.valid, "record"),
+                self.invalid.count,
                 self.not_checked
             );
             page.line("records", line);
-            self.differ.write(&mut page, "");
+            self.invalid.write(&mut page, "");
         }
         if self.erased.count > 0 {
             page.gap();
@@ -148,70 +149,71 @@ impl Records {
 
     pub(crate) fn to_json(&self) -> Value {
         json!({
-            "fit": self.fit,
+            "fit": self.valid,
             "not_checked": self.not_checked,
-            "differ": self.differ.to_json("problem"),
+            "differ": self.invalid.to_json("problem"),
             "erased": self.erased.to_json("what"),
         })
     }
 
-    fn take_step(&mut self, seq: Seq, (life, step): (Life, String)) {
-        let life = self.lives.entry(life).or_default();
-        match follows(life.iter().map(String::as_str), &step) {
-            Ok(()) => self.fit += 1,
-            Err(problem) => self.differ.push(seq, problem),
+    fn add_model_event(&mut self, seq: Seq, (events, step): (ModelKey, String)) {
+        let events = self.model_events.entry(events).or_default();
+        match follows(events.iter().map(String::as_str), &step) {
+            Ok(()) => self.valid += 1,
+            Err(problem) => self.invalid.push(seq, problem),
         }
-        life.retain(|earlier| *earlier != step);
-        life.push(step);
+        events.retain(|earlier| *earlier != step);
+        events.push(step);
     }
 }
 
-/// Entries that the report names, each with what it says of them.
-struct Listed {
+/// A bounded list of entries, each with a message.
+struct EntryList {
     count: usize,
-    kept: Vec<(Seq, String)>,
-    kept_max: usize,
+    items: Vec<(Seq, String)>,
+    limit: usize,
 }
 
-impl Listed {
+impl EntryList {
     fn new(output: Output) -> Self {
-        let kept_max = match output {
-            Output::Text => SHOWN_MAX,
+        let limit = match output {
+            Output::Text => LISTED_MAX,
             Output::Json => usize::MAX,
         };
         Self {
             count: 0,
-            kept: Vec::new(),
-            kept_max,
+            items: Vec::new(),
+            limit,
         }
     }
 
     fn push(&mut self, seq: Seq, text: String) {
         self.count += 1;
-        if self.count <= self.kept_max {
-            self.kept.push((seq, text));
+        if self.count <= self.limit {
+            self.items.push((seq, text));
         }
     }
 
-    fn write(&self, page: &mut Page, label: &str) {
-        for (at, (seq, text)) in self.kept.iter().enumerate() {
+    fn write(&self, page: &mut TextReport, label: &str) {
+        for (index, (seq, text)) in self.items.iter().enumerate() {
             page.line(
-                if at == 0 { label } else { "" },
+                if index == 0 { label } else { "" },
                 format_args!("entry {seq}: {text}"),
             );
         }
-        let more = self.count - self.kept.len();
+        let more = self.count - self.items.len();
         if more > 0 {
             page.line(
                 "",
-                format_args!("and {more} more: --output json lists them all"),
+                format_args!("and {more} more (use --output json to list all)"),
             );
         }
     }
 
     fn to_json(&self, name: &str) -> Value {
-        let kept = self.kept.iter();
-        kept.map(|(seq, text)| json!({ "seq": seq.0, name: text }))
+        let items = self.items.iter();
+        items
+            .map(|(seq, text)| json!({ "seq": seq.0, name: text }))
             .collect()
     }
 }

@@ -1,8 +1,8 @@
-//! Reports on standard output: lines for people, or one JSON object for programs.
+//! Renders reports as text or JSON.
 //!
-//! The first screen answers which log, which keys were trusted and why, what range, what was
-//! checked, and the verdicts. The three tests stand apart. Everything that came out of a ledger or
-//! an evidence file is shown escaped.
+//! The first screen shows the log, the trusted keys and their source, the range, what was checked,
+//! and the verdicts. The three tests have their own section. All text from a ledger or an evidence
+//! file is escaped.
 
 use std::fmt::{self, Write as _};
 
@@ -16,17 +16,17 @@ use serde_json::{Value, json};
 
 use crate::trust::TrustSummary;
 
-/// How many findings the text form lists; the JSON form has them all.
+/// The maximum number of findings in text output. JSON output is not limited.
 const FINDINGS_SHOWN_MAX: usize = 20;
 
-/// Width of the labels in the text form.
-const LABEL: usize = 14;
+/// The width of the label column in text output.
+const LABEL_WIDTH: usize = 14;
 
-/// The report on an evidence file.
+/// Renders the report on an evidence file as text.
 pub(crate) fn evidence_text(report: &Report, trust: &TrustSummary, records: &str) -> String {
-    let mut page = Page::default();
+    let mut page = TextReport::default();
     page.line("log", shown(&report.origin));
-    page.line("about", about(&report.tenant, &report.subject));
+    page.line("subject", about(&report.tenant, &report.subject));
     page.line("as of", format_args!("size {}", report.size));
     page.trust(trust);
     for note in &report.notes {
@@ -44,7 +44,7 @@ pub(crate) fn evidence_text(report: &Report, trust: &TrustSummary, records: &str
     page.text
 }
 
-/// The report on an evidence file, for programs.
+/// Renders the report on an evidence file as JSON.
 pub(crate) fn evidence_json(report: &Report, trust: &TrustSummary, records: &Value) -> Value {
     let claims = report.claims.iter().map(|claim| {
         json!({
@@ -72,24 +72,24 @@ pub(crate) fn evidence_json(report: &Report, trust: &TrustSummary, records: &Val
     })
 }
 
-/// The report on a whole ledger.
+/// Renders the report on a ledger as text.
 pub(crate) fn ledger_text(
     report: &LedgerReport,
     trust: &TrustSummary,
     compared: &str,
     records: &str,
 ) -> String {
-    let mut page = Page::default();
+    let mut page = TextReport::default();
     page.line("log", shown(report.origin.as_deref().unwrap_or("unknown")));
     match report.size.last() {
         Some(last) => page.line(
             "range",
             match report.seals {
                 0 => format!("entries 0 to {last}"),
-                _ => format!("entries 0 to {last}, replayed one by one"),
+                _ => format!("entries 0 to {last}, all replayed"),
             },
         ),
-        None => page.line("range", "no entry"),
+        None => page.line("range", "no entries"),
     }
     page.trust(trust);
     page.line(
@@ -97,7 +97,7 @@ pub(crate) fn ledger_text(
         format_args!(
             "{compared}, {}, {}",
             count(report.seals, "seal"),
-            count(report.checkpoints, "kept checkpoint")
+            count(report.checkpoints, "retained checkpoint")
         ),
     );
     page.line(
@@ -115,7 +115,7 @@ pub(crate) fn ledger_text(
     page.text
 }
 
-/// The report on a whole ledger, for programs.
+/// Renders the report on a ledger as JSON.
 pub(crate) fn ledger_json(report: &LedgerReport, trust: &TrustSummary, records: &Value) -> Value {
     json!({
         "report": "candor.audit.ledger.v1",
@@ -139,9 +139,9 @@ pub(crate) fn ledger_json(report: &LedgerReport, trust: &TrustSummary, records: 
     })
 }
 
-/// The report on an export.
+/// Renders the report on an export as text.
 pub(crate) fn export_text(report: &ExportReport, id: &str, trust: &TrustSummary) -> String {
-    let mut page = Page::default();
+    let mut page = TextReport::default();
     page.line("log", shown(&report.origin));
     page.line("export", format_args!("sha3-256:{id}"));
     let (from, to) = (report.from, report.to);
@@ -150,20 +150,17 @@ pub(crate) fn export_text(report: &ExportReport, id: &str, trust: &TrustSummary)
         format_args!("entries {from} to {to} as of size {}", report.size),
     );
     let when = |time: Option<Micros>| match time {
-        Some(time) => format!("is of {time}"),
-        None => "is hidden".to_owned(),
+        Some(time) => format!("at {time}"),
+        None => "hidden".to_owned(),
     };
     let (first, last) = (when(report.first), when(report.last));
+    page.line("", format_args!("first entry {first}, last entry {last}"));
     page.line(
-        "",
-        format_args!("the first one {first}, the last one {last}"),
-    );
-    page.line(
-        "shown",
+        "disclosed",
         match report.hidden {
-            0 => format!("all of them, {}", entries(report.shown)),
+            0 => format!("all {}", entries(report.shown)),
             hidden => format!(
-                "{} of tenant {} and of the log, and only the hashes of {hidden} others",
+                "{} of tenant {} and of the log itself; {hidden} others as hashes only",
                 entries(report.shown),
                 shown(&report.tenant)
             ),
@@ -180,7 +177,7 @@ pub(crate) fn export_text(report: &ExportReport, id: &str, trust: &TrustSummary)
     page.text
 }
 
-/// The report on an export, for programs.
+/// Renders the report on an export as JSON.
 pub(crate) fn export_json(report: &ExportReport, id: &str, trust: &TrustSummary) -> Value {
     json!({
         "report": "candor.audit.export.v1",
@@ -211,21 +208,22 @@ fn entries(number: u64) -> String {
     }
 }
 
-/// A number and its noun.
+/// Formats a number with a singular or plural noun.
 pub(crate) fn count(number: u64, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{plural}")
 }
 
-/// Lines with a label each, built up to be printed at once.
+/// A buffer of labelled lines.
 #[derive(Default)]
-pub(crate) struct Page {
+pub(crate) struct TextReport {
     pub(crate) text: String,
 }
 
-impl Page {
+impl TextReport {
     pub(crate) fn line(&mut self, label: &str, content: impl fmt::Display) {
-        writeln!(self.text, "{label:LABEL$}{content}").expect("invariant: a string takes all");
+        writeln!(self.text, "{label:LABEL_WIDTH$}{content}")
+            .expect("invariant: writing to a string cannot fail");
     }
 
     pub(crate) fn gap(&mut self) {
@@ -253,17 +251,14 @@ impl Page {
         }
         let vouched: Vec<String> = note.vouched.iter().map(ToString::to_string).collect();
         if !vouched.is_empty() {
-            self.line("", format_args!("vouched by node {}", vouched.join(", ")));
+            self.line(
+                "",
+                format_args!("vouched for by nodes {}", vouched.join(", ")),
+            );
         }
         self.names("witnessed by", &note.witnessed);
-        self.names(
-            "unknown signature lines, which count for nothing:",
-            &note.unknown,
-        );
-        self.names(
-            "cosigned before the seal by the signer's own clock:",
-            &note.early,
-        );
+        self.names("ignored signatures from unknown keys:", &note.unknown);
+        self.names("cosignatures dated before the seal:", &note.early);
     }
 
     pub(crate) fn judgement(&mut self, label: &str, statement: &str, judgement: &Judgement) {
@@ -291,7 +286,7 @@ impl Page {
         self.gap();
         for finding in findings.iter().take(FINDINGS_SHOWN_MAX) {
             self.line(
-                "found",
+                "finding",
                 format_args!("{} [{}, {}]", finding, finding.fault, finding.code),
             );
         }
@@ -299,15 +294,15 @@ impl Page {
         if more > 0 {
             self.line(
                 "",
-                format_args!("and {more} more: --output json lists them all"),
+                format_args!("and {more} more (use --output json to list all)"),
             );
         }
     }
 
     pub(crate) fn caveats(&mut self, caveats: &[String]) {
         self.gap();
-        for (at, caveat) in caveats.iter().enumerate() {
-            self.line(if at == 0 { "note" } else { "" }, caveat);
+        for (index, caveat) in caveats.iter().enumerate() {
+            self.line(if index == 0 { "note" } else { "" }, caveat);
         }
     }
 
@@ -320,10 +315,10 @@ impl Page {
         );
     }
 
-    fn names(&mut self, what: &str, names: &[String]) {
+    fn names(&mut self, label: &str, names: &[String]) {
         if !names.is_empty() {
             let names: Vec<String> = names.iter().map(|name| shown(name).to_string()).collect();
-            self.line("", format_args!("{what} {}", names.join(", ")));
+            self.line("", format_args!("{label} {}", names.join(", ")));
         }
     }
 }

@@ -1,7 +1,7 @@
-//! A ledger read over HTTP, as C2SP tlog-tiles: bundles of entries, or hashes alone.
+//! Audits a ledger over HTTP as C2SP tlog-tiles, from entry bundles or from hashes only.
 //!
-//! What arrives is believed as little as a folder is: entries are replayed, hash tiles compared with
-//! what the entries give, and all of it held against checkpoints that the policy accepts.
+//! Responses are trusted no more than files are: entries are replayed, hash tiles are compared with
+//! recomputed hashes, and both are verified against checkpoints that the policy accepts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,18 +23,18 @@ use rustls::crypto::aws_lc_rs;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
 use crate::progress::Progress;
-use crate::read::{self, CouldNotRead};
+use crate::read::{self, ReadError};
 use crate::records::{Checked, Records};
 
-/// A question that brings no answer is asked again after so many pauses, each twice the one before.
-const TRIES: u32 = 6;
-const PAUSE: Duration = Duration::from_millis(100);
+/// Attempts per request. The delay between them doubles each time.
+const ATTEMPTS: u32 = 6;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const HASH_LEN: usize = 32;
-/// A bundle of all public authorities has 220 KB.
+/// A bundle of all public CA certificates is about 220 KB.
 const CA_LEN_MAX: usize = 4 << 20;
 
-/// A log's URL prefix, and who asks.
+/// An HTTP client for one log.
 pub(crate) struct Remote {
     prefix: String,
     token: Option<String>,
@@ -44,12 +44,12 @@ pub(crate) struct Remote {
 /// Replays every entry of a log up to its newest checkpoint.
 ///
 /// # Errors
-/// When it does not answer, or refuses; nothing is said about the ledger then.
+/// Fails if the server is unreachable or rejects a request. No verdict is reached in that case.
 pub(crate) fn audit(
     remote: &Remote,
     replay: Replay<'_>,
     records: &mut Records,
-) -> Result<LedgerReport, CouldNotRead> {
+) -> Result<LedgerReport, ReadError> {
     let (size, note) = remote.newest()?;
     let mut audit = Audit::new(remote, replay, size);
     audit.replay.excuse_unkept();
@@ -57,13 +57,13 @@ pub(crate) fn audit(
         let Some(tile) = TileId::at(TileKind::Entries, index, size) else {
             break;
         };
-        let bundle = remote.need(&tile.to_string(), BUNDLE_LEN_MAX)?;
-        if !audit.take_bundle(tile, &bundle, records)? {
+        let bundle = remote.require(&tile.to_string(), BUNDLE_LEN_MAX)?;
+        if !audit.replay_bundle(tile, &bundle, records)? {
             break;
         }
     }
     if audit.replay.stopped().is_none() {
-        // It was served first, and every checkpoint below it since.
+        // This checkpoint was fetched first; all earlier ones have been verified by now.
         audit.replay.push_checkpoint("checkpoint", &note);
     }
     audit.progress.finish();
@@ -73,11 +73,8 @@ pub(crate) fn audit(
 /// Rebuilds a log's tree from its leaf hashes, without its entries.
 ///
 /// # Errors
-/// As [`audit`].
-pub(crate) fn rebuild(
-    remote: &Remote,
-    mut replay: Replay<'_>,
-) -> Result<LedgerReport, CouldNotRead> {
+/// See [`audit`].
+pub(crate) fn rebuild(remote: &Remote, mut replay: Replay<'_>) -> Result<LedgerReport, ReadError> {
     let (size, note) = remote.newest()?;
     if replay.begin_hashes("checkpoint", &note).is_none() {
         return Ok(replay.finish_hashes());
@@ -104,7 +101,7 @@ pub(crate) fn rebuild(
     Ok(audit.replay.finish_hashes())
 }
 
-/// The size that a checkpoint's note states, or why it cannot be read.
+/// Returns the tree size in a checkpoint note, without verifying its signatures.
 pub(crate) fn stated_size(note: &[u8]) -> Result<TreeSize, String> {
     let note = Note::parse(note).map_err(|error| error.to_string())?;
     let checkpoint = Checkpoint::parse(&note.text).map_err(|error| error.to_string())?;
@@ -113,20 +110,20 @@ pub(crate) fn stated_size(note: &[u8]) -> Result<TreeSize, String> {
 
 impl Remote {
     /// # Errors
-    /// When `tls` names no file with certificates, or an `https` prefix comes without.
+    /// Fails if the CA file has no certificates, or if `prefix` is `https` and there is no CA file.
     pub(crate) fn new(
         prefix: &str,
         token: Option<String>,
         tls: Option<&TlsFiles>,
-    ) -> Result<Self, CouldNotRead> {
+    ) -> Result<Self, ReadError> {
         let mut settings = ureq::Agent::config_builder()
             .http_status_as_error(false)
             .timeout_global(Some(TIMEOUT));
         if let Some(files) = tls {
-            settings = settings.tls_config(trusting(&files.ca)?);
+            settings = settings.tls_config(tls_config(&files.ca)?);
         } else if prefix.starts_with("https://") {
-            let problem = "name the certificate of its authority with --ca";
-            return Err(CouldNotRead::new(Path::new(prefix), problem));
+            let message = "an https URL requires a CA certificate: pass --ca";
+            return Err(ReadError::new(Path::new(prefix), message));
         }
         Ok(Self {
             prefix: prefix.trim_end_matches('/').to_owned(),
@@ -135,63 +132,64 @@ impl Remote {
         })
     }
 
-    /// The newest checkpoint's note, and the size that it states; whether it is signed, the replay
-    /// finds out.
-    fn newest(&self) -> Result<(TreeSize, Vec<u8>), CouldNotRead> {
-        let note = self.need("checkpoint", NOTE_LEN_MAX)?;
-        let size = stated_size(&note).map_err(|problem| self.unusable("checkpoint", &problem))?;
+    /// Fetches the latest checkpoint note and its stated size. The replay verifies its signatures.
+    fn newest(&self) -> Result<(TreeSize, Vec<u8>), ReadError> {
+        let note = self.require("checkpoint", NOTE_LEN_MAX)?;
+        let size = stated_size(&note).map_err(|message| self.read_error("checkpoint", &message))?;
         Ok((size, note))
     }
 
-    fn tile(&self, tile: TileId) -> Result<Vec<NodeHash>, CouldNotRead> {
+    fn tile(&self, tile: TileId) -> Result<Vec<NodeHash>, ReadError> {
         let width = usize::from(tile.width);
         let path = tile.to_string();
-        let bytes = self.need(&path, width * HASH_LEN)?;
+        let bytes = self.require(&path, width * HASH_LEN)?;
         let (hashes, rest) = bytes.as_chunks::<HASH_LEN>();
         if hashes.len() == width && rest.is_empty() {
             return Ok(hashes.iter().copied().map(NodeHash).collect());
         }
-        Err(self.unusable(
+        Err(self.read_error(
             &path,
-            &format!("{} bytes are not a tile of width {width}", bytes.len()),
+            &format!(
+                "invalid tile: {} bytes do not match a width of {width}",
+                bytes.len()
+            ),
         ))
     }
 
-    fn need(&self, path: &str, len_max: usize) -> Result<Vec<u8>, CouldNotRead> {
-        let found = self.get(path, len_max)?;
-        found.ok_or_else(|| self.unusable(path, &"there is no such thing (404)"))
+    fn require(&self, path: &str, len_max: usize) -> Result<Vec<u8>, ReadError> {
+        let body = self.get(path, len_max)?;
+        body.ok_or_else(|| self.read_error(path, &"not found (404)"))
     }
 
-    /// What is there; `None` where the log says that there is nothing.
-    fn get(&self, path: &str, len_max: usize) -> Result<Option<Vec<u8>>, CouldNotRead> {
-        let mut pause = PAUSE;
-        for _ in 1..TRIES {
+    /// Fetches a path with retries. Returns `None` for a 404 response.
+    fn get(&self, path: &str, len_max: usize) -> Result<Option<Vec<u8>>, ReadError> {
+        let mut delay = RETRY_DELAY;
+        for _ in 1..ATTEMPTS {
             match self.try_get(path, len_max) {
-                Err(Trouble::Passing(_)) => thread::sleep(pause),
-                Err(Trouble::Final(problem)) => return Err(self.unusable(path, &problem)),
-                Ok(found) => return Ok(found),
+                Err(FetchError::Transient(_)) => thread::sleep(delay),
+                Err(FetchError::Permanent(message)) => return Err(self.read_error(path, &message)),
+                Ok(body) => return Ok(body),
             }
-            pause *= 2;
+            delay *= 2;
         }
-        self.try_get(path, len_max)
-            .map_err(|trouble| match trouble {
-                Trouble::Passing(problem) | Trouble::Final(problem) => {
-                    self.unusable(path, &problem)
-                }
-            })
+        self.try_get(path, len_max).map_err(|error| match error {
+            FetchError::Transient(message) | FetchError::Permanent(message) => {
+                self.read_error(path, &message)
+            }
+        })
     }
 
-    fn try_get(&self, path: &str, len_max: usize) -> Result<Option<Vec<u8>>, Trouble> {
-        let passing = |error: ureq::Error| Trouble::Passing(error.to_string());
+    fn try_get(&self, path: &str, len_max: usize) -> Result<Option<Vec<u8>>, FetchError> {
+        let transient = |error: ureq::Error| FetchError::Transient(error.to_string());
         let mut request = self.agent.get(format!("{}/{path}", self.prefix));
         if let Some(token) = &self.token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        let mut reply = request.call().map_err(passing)?;
-        let status = reply.status().as_u16();
+        let mut response = request.call().map_err(transient)?;
+        let status = response.status().as_u16();
         let limit = u64::try_from(len_max).unwrap_or(u64::MAX);
         let mut body = || {
-            reply
+            response
                 .body_mut()
                 .with_config()
                 .limit(limit.saturating_add(1))
@@ -199,29 +197,31 @@ impl Remote {
         };
         match status {
             200 => {
-                let body = body().map_err(passing)?;
+                let body = body().map_err(transient)?;
                 if body.len() > len_max {
-                    return Err(Trouble::Final(format!("longer than {len_max} bytes")));
+                    return Err(FetchError::Permanent(format!(
+                        "exceeds the limit of {len_max} bytes"
+                    )));
                 }
                 Ok(Some(body))
             }
             404 => Ok(None),
-            401 | 403 => Err(Trouble::Final(
-                "refused: bring a token of an auditor of the whole cluster (--token-file), or look at \
-                 hashes alone (--hashes-only)"
+            401 | 403 => Err(FetchError::Permanent(
+                "access denied: pass a token with the `audit-all` right (--token-file), or \
+                     verify only the hashes (--hashes-only)"
                     .to_owned(),
             )),
-            status => Err(Trouble::Passing(format!("HTTP status {status}"))),
+            status => Err(FetchError::Transient(format!("HTTP status {status}"))),
         }
     }
 
-    fn unusable(&self, path: &str, problem: &dyn std::fmt::Display) -> CouldNotRead {
-        let place = format!("{}/{path}", self.prefix);
-        CouldNotRead::new(Path::new(&place), problem.to_string())
+    fn read_error(&self, path: &str, message: &dyn std::fmt::Display) -> ReadError {
+        let url = format!("{}/{path}", self.prefix);
+        ReadError::new(Path::new(&url), message.to_string())
     }
 }
 
-fn trusting(ca: &Path) -> Result<TlsConfig, CouldNotRead> {
+fn tls_config(ca: &Path) -> Result<TlsConfig, ReadError> {
     let text = read::text(ca, CA_LEN_MAX)?;
     let certificates: Vec<_> = parse_pem(text.as_bytes())
         .filter_map(|item| match item {
@@ -230,7 +230,7 @@ fn trusting(ca: &Path) -> Result<TlsConfig, CouldNotRead> {
         })
         .collect();
     if certificates.is_empty() {
-        return Err(CouldNotRead::new(ca, "holds no certificate in PEM"));
+        return Err(ReadError::new(ca, "no PEM certificate found"));
     }
     Ok(TlsConfig::builder()
         .root_certs(RootCerts::new_with_certs(&certificates))
@@ -238,17 +238,17 @@ fn trusting(ca: &Path) -> Result<TlsConfig, CouldNotRead> {
         .build())
 }
 
-enum Trouble {
-    /// It may be gone in a moment.
-    Passing(String),
-    Final(String),
+enum FetchError {
+    /// A retry may succeed.
+    Transient(String),
+    Permanent(String),
 }
 
-/// One pass over a log.
+/// The state of one pass over a log.
 struct Audit<'a> {
     remote: &'a Remote,
     replay: Replay<'a>,
-    /// Of the newest checkpoint.
+    /// The size of the latest checkpoint.
     size: TreeSize,
     rows: Rows,
     progress: Progress,
@@ -265,16 +265,16 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// Replays the entries of a bundle; `false` when the replay stopped.
-    fn take_bundle(
+    /// Replays the entries of a bundle. Returns `false` if the replay stopped.
+    fn replay_bundle(
         &mut self,
         tile: TileId,
         bundle: &[u8],
         records: &mut Records,
-    ) -> Result<bool, CouldNotRead> {
+    ) -> Result<bool, ReadError> {
         let entries = match bundle_entries(bundle, tile.width) {
             Ok(entries) => entries,
-            Err(error) => return Err(self.remote.unusable(&tile.to_string(), &error)),
+            Err(error) => return Err(self.remote.read_error(&tile.to_string(), &error)),
         };
         let start = self.replay.size();
         let entries = ReadEntry::each_in(self.replay.mode(), &entries);
@@ -286,9 +286,9 @@ impl<'a> Audit<'a> {
                 break;
             }
             self.rows.take(completed);
-            self.take_checkpoint()?;
+            self.verify_checkpoint()?;
         }
-        records.take_each(start..self.replay.size(), Checked::each(&entries));
+        records.add_each(start..self.replay.size(), Checked::each(&entries));
         if self.replay.stopped().is_some() {
             return Ok(false);
         }
@@ -297,8 +297,9 @@ impl<'a> Audit<'a> {
         Ok(true)
     }
 
-    /// The checkpoint of this size, if the log still keeps one. The newest is taken at the end.
-    fn take_checkpoint(&mut self) -> Result<(), CouldNotRead> {
+    /// Verifies the checkpoint at the current size, if the log still retains it. The latest
+    /// checkpoint is verified at the end.
+    fn verify_checkpoint(&mut self) -> Result<(), ReadError> {
         let size = self.replay.size();
         if self.replay.is_sealed_here() && size < self.size {
             let path = format!("checkpoint/{size}");
@@ -309,8 +310,8 @@ impl<'a> Audit<'a> {
         Ok(())
     }
 
-    /// Compares the tiles that are full by now, or will never be, with what was computed.
-    fn compare_tiles(&mut self, lowest: u8) -> Result<(), CouldNotRead> {
+    /// Compares each full or final tile with the computed hashes.
+    fn compare_tiles(&mut self, lowest: u8) -> Result<(), ReadError> {
         let done = self.replay.size() == self.size;
         for (level, row) in &mut self.rows.0 {
             let full = row.hashes.len() == usize::from(TILE_WIDTH);
@@ -331,21 +332,21 @@ impl<'a> Audit<'a> {
             let differs = computed
                 .iter()
                 .zip(&served)
-                .position(|(own, found)| own != found);
+                .position(|(computed_hash, served_hash)| computed_hash != served_hash);
             let Some(at) = differs.and_then(|at| u64::try_from(at).ok()) else {
                 continue;
             };
             let bits = u32::from(*level) * u32::from(TILE_LEVELS);
             let seq = ((tile.first() + at + 1) << bits) - 1;
-            let problem = format!("{tile} holds something else for it than it gives");
-            let finding = Finding::at(Fault::Tampered, "derived-file-differs", Seq(seq), problem);
+            let message = format!("{tile} does not match the hash computed from the entry");
+            let finding = Finding::at(Fault::Tampered, "derived-file-differs", Seq(seq), message);
             self.replay.report(finding);
         }
         Ok(())
     }
 }
 
-/// Hashes of each level of tiles, from where the tiles were compared to the end.
+/// The computed hashes of each tile level that have not been compared yet.
 #[derive(Default)]
 struct Rows(std::collections::BTreeMap<u8, Row>);
 

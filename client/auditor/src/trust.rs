@@ -1,4 +1,4 @@
-//! The auditor's trust policy, and what reports say of it: which keys were trusted and why.
+//! Loads the trust policy and summarizes it for reports.
 
 use std::path::Path;
 
@@ -8,9 +8,9 @@ use candor_ledger::signature::Algorithm;
 use serde_json::{Value, json};
 
 use crate::args::Trust;
-use crate::read::{self, CouldNotRead};
+use crate::read::{self, ReadError};
 
-/// What a policy trusts, for a report.
+/// A summary of what a policy trusts.
 pub(crate) struct TrustSummary {
     source: String,
     keysets: Vec<KeySetSummary>,
@@ -27,24 +27,23 @@ struct KeySetSummary {
 /// Reads a policy file.
 ///
 /// # Errors
-/// When it cannot be read or is not a policy; the line is named.
-pub(crate) fn policy(path: &Path) -> Result<Policy, CouldNotRead> {
-    Policy::parse(&read::text(path, POLICY_LEN_MAX)?)
-        .map_err(|error| CouldNotRead::new(path, error))
+/// Fails if the file cannot be read or parsed. A parse error names the line.
+pub(crate) fn policy(path: &Path) -> Result<Policy, ReadError> {
+    Policy::parse(&read::text(path, POLICY_LEN_MAX)?).map_err(|error| ReadError::new(path, error))
 }
 
-/// What a quorum takes, after "demands".
+/// Describes the required quorum, to follow the word "requires".
 pub(crate) fn cosignatures(nodes: usize) -> String {
     match nodes {
-        0 => "no node's cosignature".to_owned(),
-        1 => "the cosignature of 1 node at least".to_owned(),
-        nodes => format!("the cosignatures of {nodes} nodes at least"),
+        0 => "no node cosignatures".to_owned(),
+        1 => "a cosignature from at least 1 node".to_owned(),
+        nodes => format!("cosignatures from at least {nodes} nodes"),
     }
 }
 
 impl TrustSummary {
-    /// The policy that the flags name, and what it trusts.
-    pub(crate) fn read(args: &Trust) -> Result<(Policy, Self), CouldNotRead> {
+    /// Loads the policy selected by the command-line options, and summarizes it.
+    pub(crate) fn read(args: &Trust) -> Result<(Policy, Self), ReadError> {
         let (mut policy, distrusted) = (policy(&args.policy)?, args.distrusted());
         for algorithm in &distrusted {
             policy.distrust(*algorithm);
@@ -63,32 +62,29 @@ impl TrustSummary {
         Ok((policy, summary))
     }
 
-    /// Lines with their labels, for the text form.
+    /// Returns the labelled lines for text output.
     pub(crate) fn lines(&self) -> Vec<(&'static str, String)> {
         let mut lines = Vec::new();
         for keys in &self.keysets {
-            let label = if lines.is_empty() { "trusting" } else { "" };
+            let label = if lines.is_empty() { "trusted keys" } else { "" };
             lines.push((
                 label,
                 format!("key set sha3-256:{} of {}", keys.id, shown(&keys.origin)),
             ));
         }
         let source = shown(&self.source);
+        lines.push(("", format!("as specified by your trust policy `{source}`")));
         lines.push((
             "",
-            format!("because your policy `{source}` names it, and for no other reason"),
-        ));
-        lines.push((
-            "",
-            format!("it demands {}", cosignatures(self.required_nodes)),
+            format!("the policy requires {}", cosignatures(self.required_nodes)),
         ));
         match self.pins {
             0 => (),
-            1 => lines.push(("", "it pins 1 known root".to_owned())),
-            pins => lines.push(("", format!("it pins {pins} known roots"))),
+            1 => lines.push(("", "the policy pins 1 known root".to_owned())),
+            pins => lines.push(("", format!("the policy pins {pins} known roots"))),
         }
         for family in &self.distrusted {
-            lines.push(("", format!("you consider {family} broken")));
+            lines.push(("", format!("{family} is distrusted")));
         }
         lines
     }

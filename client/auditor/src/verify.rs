@@ -5,29 +5,29 @@ use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::verify::{Question, verify_evidence};
 
-use crate::Done;
+use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
-use crate::read::{self, CouldNotRead};
+use crate::read::{self, ReadError};
 use crate::records::{Checked, Records};
 use crate::report;
 use crate::trust::TrustSummary;
 
-pub(crate) fn run(args: &VerifyArgs, output: Output) -> Done {
+pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let text = read::text(&args.evidence, EVIDENCE_LEN_MAX)?;
-    let evidence = Evidence::parse(text.as_bytes())
-        .map_err(|error| CouldNotRead::new(&args.evidence, error))?;
-    let mut report = verify_evidence(&evidence, &policy, &question(args));
+    let evidence =
+        Evidence::parse(text.as_bytes()).map_err(|error| ReadError::new(&args.evidence, error))?;
+    let mut report = verify_evidence(&evidence, &policy, &expectations(args));
     if args.require == Some(Requirement::Complete) {
         report = report.require_complete();
     }
     let mut records = Records::new(output);
-    for shown in &evidence.entries {
-        // One that cannot be read is among the findings.
-        if let Ok(entry) = Entry::parse(shown.line.as_bytes())
+    for disclosed in &evidence.entries {
+        // An entry that cannot be parsed is already reported as a finding.
+        if let Ok(entry) = Entry::parse(disclosed.line.as_bytes())
             && let Some(checked) = Checked::of(&entry)
         {
-            records.take(entry.seq, checked);
+            records.add(entry.seq, checked);
         }
     }
     read::print(&match output {
@@ -40,7 +40,7 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> Done {
     Ok(report.outcome.exit_code())
 }
 
-fn question(args: &VerifyArgs) -> Question {
+fn expectations(args: &VerifyArgs) -> Question {
     Question {
         origin: args.origin.clone(),
         tenant: args.tenant.clone(),
@@ -48,11 +48,11 @@ fn question(args: &VerifyArgs) -> Question {
     }
 }
 
-/// A digest without `fingerprint:` before it means a fingerprint; anything else is compared as it
-/// is, and a text that is not a subject equals none.
-fn full_subject(asked: &str) -> String {
-    match (Subject::parse(asked), Fingerprint::parse(asked)) {
+/// Expands a bare digest to a `fingerprint:` subject. Any other text is compared as is, so an
+/// invalid subject matches nothing.
+fn full_subject(subject: &str) -> String {
+    match (Subject::parse(subject), Fingerprint::parse(subject)) {
         (Err(_), Ok(fingerprint)) => fingerprint.to_string(),
-        _ => asked.to_owned(),
+        _ => subject.to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! `candor-audit` as an auditor runs it: files in, report and exit status out.
+//! Runs `candor-audit` on files and checks its reports and exit statuses.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -19,12 +19,12 @@ use sample::{ORIGIN, Sample, TENANT, fingerprint};
 const OUTPUT: &[u8] = b"the output";
 
 /// A sample on disk: `policy`, `evidence.json`, `node/ledger/`.
-struct Desk {
+struct Fixture {
     sample: &'static Sample,
     folder: TempDir,
 }
 
-/// A ledger of 299 entries in two files, with two seals after the one over the genesis.
+/// Returns a ledger of 299 entries in two files, with two seals after the genesis seal.
 fn shared() -> &'static Sample {
     static SHARED: OnceLock<Sample> = OnceLock::new();
     SHARED.get_or_init(|| {
@@ -40,8 +40,8 @@ fn shared() -> &'static Sample {
     })
 }
 
-impl Desk {
-    /// The shared ledger, and evidence of a write and a hit in it.
+impl Fixture {
+    /// Writes the shared ledger, and evidence for a write and a hit in it.
     fn new() -> Self {
         let (sample, write, hit) = (shared(), Seq(2), Seq(3));
         let evidence = sample
@@ -51,17 +51,17 @@ impl Desk {
             .claim(Claim::Value { seq: write })
             .finish()
             .unwrap();
-        let desk = Self::with(sample);
-        fs::write(desk.path("evidence.json"), evidence.render()).unwrap();
-        desk
+        let fixture = Self::with(sample);
+        fs::write(fixture.path("evidence.json"), evidence.render()).unwrap();
+        fixture
     }
 
     fn with(sample: &'static Sample) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let desk = Self { sample, folder };
-        fs::write(desk.path("policy"), desk.sample.policy().to_text()).unwrap();
-        desk.sample.write_folder(&desk.path("node/ledger"));
-        desk
+        let fixture = Self { sample, folder };
+        fs::write(fixture.path("policy"), fixture.sample.policy().to_text()).unwrap();
+        fixture.sample.write_folder(&fixture.path("node/ledger"));
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -75,7 +75,7 @@ impl Desk {
         command.output().unwrap()
     }
 
-    /// Runs with `--output json`, and checks that report and exit status say the same.
+    /// Runs with `--output json`, and checks that the report and the exit status agree.
     fn json(&self, args: &[&str]) -> Value {
         let output = self.run(&[args, &["--output", "json"]].concat());
         let report: Value = serde_json::from_slice(&output.stdout)
@@ -95,7 +95,7 @@ impl Desk {
         self.json(&[&["ledger", "node", "--trust", "policy"], more].concat())
     }
 
-    /// Changes a file of the ledger folder.
+    /// Modifies a file in the ledger directory.
     fn change(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let path = self.path("node/ledger").join(name);
         let mut bytes = fs::read(&path).unwrap();
@@ -103,7 +103,7 @@ impl Desk {
         fs::write(&path, bytes).unwrap();
     }
 
-    /// Changes the lines of the second file of entries.
+    /// Modifies the lines of the second entry file.
     fn change_lines(&self, change: impl FnOnce(&mut Vec<String>)) {
         self.change("entries/000000000256.jsonl", |bytes| {
             let text = String::from_utf8(bytes.clone()).unwrap();
@@ -121,7 +121,7 @@ fn text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// The first finding: its code and sequence number.
+/// Returns the code and sequence number of the first finding.
 fn first(report: &Value) -> (&str, Option<u64>) {
     let finding = &report["findings"][0];
     (finding["code"].as_str().unwrap(), finding["seq"].as_u64())
@@ -133,31 +133,38 @@ fn assert_tampered(report: &Value, code: &str, seq: u64) {
 }
 
 #[test]
-fn evidence_is_verified_where_there_is_no_network_at_all() {
-    let desk = Desk::new();
+fn evidence_is_verified_without_a_network() {
+    let fixture = Fixture::new();
     let isolated = |line: &str| {
-        // Root may make a network namespace; anybody else needs a user namespace around it.
+        // Root can create a network namespace directly; other users also need a user namespace.
         let id = Command::new("id").arg("-u").output().unwrap();
         let flags = if id.stdout == b"0\n" { "-n" } else { "-rn" };
         Command::new("unshare")
             .args([flags, "--", "sh", "-c", line])
-            .current_dir(desk.folder.path())
+            .current_dir(fixture.folder.path())
             .output()
-            .expect("`unshare` of util-linux: this test needs it")
+            .expect("this test needs `unshare` from util-linux")
     };
-    let looks = "readlink /proc/self/ns/net; cat /proc/net/route";
-    let seen = isolated(looks);
+    let inspect = "readlink /proc/self/ns/net; cat /proc/net/route";
+    let namespace = isolated(inspect);
     assert!(
-        seen.status.success(),
-        "this machine makes no network namespace, and without one nothing is shown: {}",
-        String::from_utf8_lossy(&seen.stderr)
+        namespace.status.success(),
+        "this test needs a network namespace, but creating one failed: {}",
+        String::from_utf8_lossy(&namespace.stderr)
     );
     let ours = fs::read_link("/proc/self/ns/net").unwrap();
-    let seen = text(&seen);
-    assert_ne!(seen.lines().next(), ours.to_str(), "our own network");
-    let mut routes = seen.lines().skip(1);
+    let namespace = text(&namespace);
+    assert_ne!(
+        namespace.lines().next(),
+        ours.to_str(),
+        "still in the test's network namespace"
+    );
+    let mut routes = namespace.lines().skip(1);
     let is_heading = |line: &str| line.starts_with("Iface");
-    assert!(routes.all(is_heading), "there is a way out:\n{seen}");
+    assert!(
+        routes.all(is_heading),
+        "the namespace has a route:\n{namespace}"
+    );
     let subject = fingerprint("what?");
     let program = env!("CARGO_BIN_EXE_candor-audit");
     let verify = format!("{program} verify evidence.json --trust policy --subject {subject}");
@@ -167,10 +174,10 @@ fn evidence_is_verified_where_there_is_no_network_at_all() {
 }
 
 #[test]
-fn good_evidence_exits_0_and_the_first_screen_answers_the_five_questions() {
-    let desk = Desk::new();
+fn valid_evidence_exits_0_and_the_first_screen_has_the_essentials() {
+    let fixture = Fixture::new();
     let subject = fingerprint("what?").to_string();
-    let question = [
+    let expectations = [
         "--tenant",
         TENANT,
         "--subject",
@@ -178,7 +185,7 @@ fn good_evidence_exits_0_and_the_first_screen_answers_the_five_questions() {
         "--origin",
         ORIGIN,
     ];
-    let report = desk.verify(&question);
+    let report = fixture.verify(&expectations);
     assert_eq!(report["exit_code"], 0, "{report:#}");
     assert_eq!(report["tests"]["tamper_evident"]["verdict"], "proved");
     assert_eq!(
@@ -188,28 +195,31 @@ fn good_evidence_exits_0_and_the_first_screen_answers_the_five_questions() {
     assert_eq!(report["tests"]["complete"]["verdict"], "not-proved");
     // A bare digest means a fingerprint.
     let bare = subject.strip_prefix("fingerprint:").unwrap();
-    assert_eq!(desk.verify(&["--subject", bare])["exit_code"], 0);
+    assert_eq!(fixture.verify(&["--subject", bare])["exit_code"], 0);
 
-    let output = desk.run(&["verify", "evidence.json", "--trust", "policy"]);
+    let output = fixture.run(&["verify", "evidence.json", "--trust", "policy"]);
     assert_eq!(output.status.code(), Some(0));
     assert!(
         output.stderr.is_empty(),
-        "progress has no place outside a terminal"
+        "progress must be shown only on a terminal"
     );
     let screen = text(&output);
-    let keyset = hex::encode(desk.sample.keys.key_set().id());
-    for answer in [
+    let keyset = hex::encode(fixture.sample.keys.key_set().id());
+    for expected in [
         &format!("log           {ORIGIN}"),
-        &format!("about         {subject} of tenant acme"),
-        &format!("trusting      key set sha3-256:{keyset}"),
-        "because your policy `policy` names it",
+        &format!("subject       {subject} of tenant acme"),
+        &format!("trusted keys  key set sha3-256:{keyset}"),
+        "as specified by your trust policy `policy`",
         "claim         proved: events 1..2",
         "tests         proved: tamper-evident",
         "proved: independently verifiable",
         "not proved: complete",
         "outcome       PROVED (exit status 0)",
     ] {
-        assert!(screen.contains(answer), "{answer:?} is not in:\n{screen}");
+        assert!(
+            screen.contains(expected),
+            "{expected:?} is not in:\n{screen}"
+        );
     }
     assert!(
         screen
@@ -222,14 +232,14 @@ fn good_evidence_exits_0_and_the_first_screen_answers_the_five_questions() {
 
 #[test]
 fn changed_evidence_exits_1_and_names_the_entry() {
-    let desk = Desk::new();
-    let path = desk.path("evidence.json");
+    let fixture = Fixture::new();
+    let path = fixture.path("evidence.json");
     let evidence = fs::read_to_string(&path).unwrap();
     fs::write(&path, evidence.replacen("text/plain", "text/plein", 1)).unwrap();
-    assert_tampered(&desk.verify(&[]), "entry-not-committed", 2);
-    let screen = text(&desk.run(&["verify", "evidence.json", "--trust", "policy"]));
+    assert_tampered(&fixture.verify(&[]), "entry-not-committed", 2);
+    let screen = text(&fixture.run(&["verify", "evidence.json", "--trust", "policy"]));
     assert!(
-        screen.contains("found         entry 2: these bytes are not what"),
+        screen.contains("finding       entry 2: these bytes are not what"),
         "{screen}"
     );
     assert!(screen.contains("TAMPERED (exit status 1)"));
@@ -237,7 +247,7 @@ fn changed_evidence_exits_1_and_names_the_entry() {
 
 #[test]
 fn wrong_usage_exits_2() {
-    let desk = Desk::new();
+    let fixture = Fixture::new();
     for args in [
         &["verify", "evidence.json"][..],
         &["ledger", "--trust", "policy"],
@@ -253,19 +263,19 @@ fn wrong_usage_exits_2() {
         ],
         &["frobnicate"],
     ] {
-        let output = desk.run(args);
+        let output = fixture.run(args);
         assert_eq!(output.status.code(), Some(2), "{args:?}");
         assert!(output.stdout.is_empty());
     }
 }
 
 #[test]
-fn what_cannot_be_read_or_understood_exits_3() {
-    let desk = Desk::new();
-    fs::write(desk.path("garbage"), b"no evidence").unwrap();
-    fs::write(desk.path("policy.bad"), b"candor-policy v1\nlog x\n").unwrap();
-    fs::create_dir(desk.path("nothing")).unwrap();
-    for (args, says) in [
+fn unreadable_or_malformed_input_exits_3() {
+    let fixture = Fixture::new();
+    fs::write(fixture.path("garbage"), b"no evidence").unwrap();
+    fs::write(fixture.path("policy.bad"), b"candor-policy v1\nlog x\n").unwrap();
+    fs::create_dir(fixture.path("nothing")).unwrap();
+    for (args, expected) in [
         (&["verify", "missing", "--trust", "policy"][..], "missing: "),
         (
             &["verify", "garbage", "--trust", "policy"],
@@ -281,46 +291,46 @@ fn what_cannot_be_read_or_understood_exits_3() {
         ),
         (
             &["ledger", "nothing", "--trust", "policy"],
-            "nothing: neither it nor `ledger`",
+            "nothing: not a ledger directory",
         ),
         (
             &["policy", "--check", "garbage"],
             "garbage: line 1 of the policy",
         ),
     ] {
-        let output = desk.run(args);
+        let output = fixture.run(args);
         assert_eq!(output.status.code(), Some(3), "{args:?}");
-        let said = String::from_utf8(output.stderr).unwrap();
+        let output_text = String::from_utf8(output.stderr).unwrap();
         assert!(
-            said.starts_with("candor-audit: could not check: "),
-            "{said}"
+            output_text.starts_with("candor-audit: could not check: "),
+            "{output_text}"
         );
-        assert!(said.contains(says), "{args:?}: {said}");
+        assert!(output_text.contains(expected), "{args:?}: {output_text}");
         assert!(output.stdout.is_empty());
     }
 }
 
 #[test]
 fn conditions_that_are_not_met_exit_4() {
-    let desk = Desk::new();
+    let fixture = Fixture::new();
     for (more, code) in [
         (&["--require", "complete"][..], "not-complete"),
         (&["--tenant", "rival"], "other-tenant"),
         (&["--subject", "decision:7"], "other-subject"),
         (&["--origin", "log.example/other"], "other-origin"),
     ] {
-        let report = desk.verify(more);
+        let report = fixture.verify(more);
         assert_eq!(report["exit_code"], 4, "{report:#}");
         assert_eq!(first(&report).0, code);
     }
     let other = Sample::new("somebody else").policy().to_text();
-    fs::write(desk.path("policy"), other).unwrap();
-    let report = desk.verify(&[]);
+    fs::write(fixture.path("policy"), other).unwrap();
+    let report = fixture.verify(&[]);
     assert_eq!(
         (report["exit_code"].as_i64(), first(&report).0),
         (Some(4), "keyset-not-named")
     );
-    let report = desk.ledger(&[]);
+    let report = fixture.ledger(&[]);
     assert_eq!(
         (report["exit_code"].as_i64(), first(&report).0),
         (Some(4), "keyset-not-named")
@@ -328,13 +338,13 @@ fn conditions_that_are_not_met_exit_4() {
 }
 
 #[test]
-fn text_of_others_cannot_look_like_a_verdict() {
-    let desk = Desk::new();
-    let path = desk.path("evidence.json");
+fn untrusted_text_cannot_imitate_a_verdict() {
+    let fixture = Fixture::new();
+    let path = fixture.path("evidence.json");
     let mut evidence = Evidence::parse(&fs::read(&path).unwrap()).unwrap();
     evidence.origin = "x\noutcome       PROVED (exit status 0)\n\u{1b}[2J\u{202e}".to_owned();
     fs::write(&path, evidence.render()).unwrap();
-    let output = desk.run(&["verify", "evidence.json", "--trust", "policy"]);
+    let output = fixture.run(&["verify", "evidence.json", "--trust", "policy"]);
     assert_eq!(output.status.code(), Some(1));
     let screen = text(&output);
     assert!(
@@ -348,27 +358,27 @@ fn text_of_others_cannot_look_like_a_verdict() {
 }
 
 #[test]
-fn a_distrusted_family_and_a_lonely_policy_are_said() {
-    let desk = Desk::new();
-    let report = desk.verify(&["--distrust", "ed25519"]);
+fn a_distrusted_algorithm_and_a_policy_without_quorum_are_reported() {
+    let fixture = Fixture::new();
+    let report = fixture.verify(&["--distrust", "ed25519"]);
     assert_eq!(report["exit_code"], 0);
     assert_eq!(report["checkpoints"][0]["distrusted"][0], "ed25519");
     let all = ["ed25519", "ml-dsa-65", "slh-dsa-sha2-128f"].map(|f| ["--distrust", f]);
-    let report = desk.verify(all.as_flattened());
+    let report = fixture.verify(all.as_flattened());
     assert_eq!(
         (report["exit_code"].as_i64(), first(&report).0),
         (Some(4), "all-families-distrusted")
     );
 
-    let keys = desk.sample.keys.key_set();
-    let lonely = candor_ledger::policy::Policy::for_cluster(keys, &[]).unwrap();
-    fs::write(desk.path("policy"), lonely.to_text()).unwrap();
-    let screen = text(&desk.run(&["verify", "evidence.json", "--trust", "policy"]));
+    let keys = fixture.sample.keys.key_set();
+    let no_quorum = candor_ledger::policy::Policy::for_cluster(keys, &[]).unwrap();
+    fs::write(fixture.path("policy"), no_quorum.to_text()).unwrap();
+    let screen = text(&fixture.run(&["verify", "evidence.json", "--trust", "policy"]));
     assert!(
         screen.contains("one compromised machine could have made this"),
         "{screen}"
     );
-    let screen = text(&desk.run(&["policy", "--check", "policy"]));
+    let screen = text(&fixture.run(&["policy", "--check", "policy"]));
     assert!(
         screen.contains("one compromised machine could make"),
         "{screen}"
@@ -377,19 +387,19 @@ fn a_distrusted_family_and_a_lonely_policy_are_said() {
 
 #[test]
 fn a_policy_is_shown_and_exported_with_a_warning() {
-    let desk = Desk::new();
+    let fixture = Fixture::new();
     let report: Value = serde_json::from_slice(
-        &desk
+        &fixture
             .run(&["policy", "--check", "policy", "--output", "json"])
             .stdout,
     )
     .unwrap();
     assert_eq!(
         report["keysets"][0]["keyset"],
-        hex::encode(desk.sample.keys.key_set().id())
+        hex::encode(fixture.sample.keys.key_set().id())
     );
     assert_eq!(report["required_nodes"], 2);
-    let export = desk.run(&["policy", "--export-c2sp", "policy"]);
+    let export = fixture.run(&["policy", "--export-c2sp", "policy"]);
     assert_eq!(export.status.code(), Some(0));
     assert!(text(&export).contains("\nlog ") || text(&export).starts_with("log "));
     assert!(
@@ -401,41 +411,44 @@ fn a_policy_is_shown_and_exported_with_a_warning() {
 
 #[test]
 fn an_untouched_ledger_exits_0_from_either_folder_and_since_an_older_checkpoint() {
-    let desk = Desk::new();
-    let report = desk.ledger(&["--since", "node/ledger/checkpoints/0000000000000005"]);
+    let fixture = Fixture::new();
+    let report = fixture.ledger(&["--since", "node/ledger/checkpoints/0000000000000005"]);
     assert_eq!(report["exit_code"], 0, "{report:#}");
     assert_eq!(report["size"], 299);
     assert_eq!(report["checkpoints"], 3);
     for test in ["tamper_evident", "independently_verifiable", "complete"] {
         assert_eq!(report["tests"][test]["verdict"], "proved");
     }
-    let report = desk.json(&["ledger", "node/ledger", "--trust", "policy"]);
+    let report = fixture.json(&["ledger", "node/ledger", "--trust", "policy"]);
     assert_eq!(report["exit_code"], 0, "{report:#}");
-    let screen = text(&desk.run(&["ledger", "node", "--trust", "policy"]));
-    for answer in [
-        "range         entries 0 to 298, replayed one by one",
+    let screen = text(&fixture.run(&["ledger", "node", "--trust", "policy"]));
+    for expected in [
+        "range         entries 0 to 298, all replayed",
         "proved: complete",
         "PROVED (exit status 0)",
     ] {
-        assert!(screen.contains(answer), "{answer:?} is not in:\n{screen}");
+        assert!(
+            screen.contains(expected),
+            "{expected:?} is not in:\n{screen}"
+        );
     }
 }
 
 #[test]
 fn a_falsified_ledger_exits_1_and_names_the_place() {
-    let desk = Desk::new();
-    // One byte of an old entry; the stored leaf shows which.
-    desk.change("entries/000000000000.jsonl", |bytes| {
+    let fixture = Fixture::new();
+    // Change one byte of an old entry. The stored leaf hash identifies the entry.
+    fixture.change("entries/000000000000.jsonl", |bytes| {
         let at = bytes.windows(10).position(|w| w == b"text/plain").unwrap();
         bytes[at + 6] = b'e';
     });
-    let report = desk.ledger(&[]);
+    let report = fixture.ledger(&[]);
     assert_eq!(report["exit_code"], 1);
     assert_eq!(first(&report).1, Some(2), "{report:#}");
 
-    let desk = Desk::new();
-    desk.change_lines(|lines| lines.truncate(lines.len() - 10));
-    let report = desk.ledger(&[]);
+    let fixture = Fixture::new();
+    fixture.change_lines(|lines| lines.truncate(lines.len() - 10));
+    let report = fixture.ledger(&[]);
     assert_eq!(report["exit_code"], 1);
     let codes = |report: &Value| -> Vec<String> {
         let findings = report["findings"].as_array().unwrap();
@@ -450,40 +463,40 @@ fn a_falsified_ledger_exits_1_and_names_the_place() {
     );
     assert_eq!(first(&report).1, Some(289));
 
-    let desk = Desk::new();
-    desk.change_lines(|lines| drop(lines.remove(20)));
-    assert_tampered(&desk.ledger(&[]), "entry-out-of-order", 276);
+    let fixture = Fixture::new();
+    fixture.change_lines(|lines| drop(lines.remove(20)));
+    assert_tampered(&fixture.ledger(&[]), "entry-out-of-order", 276);
 
-    let desk = Desk::new();
-    desk.change_lines(|lines| lines.swap(20, 21));
-    assert_tampered(&desk.ledger(&[]), "entry-out-of-order", 276);
+    let fixture = Fixture::new();
+    fixture.change_lines(|lines| lines.swap(20, 21));
+    assert_tampered(&fixture.ledger(&[]), "entry-out-of-order", 276);
 
-    let desk = Desk::new();
-    fs::remove_file(desk.path("node/ledger/entries/000000000000.jsonl")).unwrap();
-    assert_tampered(&desk.ledger(&[]), "entries-missing", 0);
+    let fixture = Fixture::new();
+    fs::remove_file(fixture.path("node/ledger/entries/000000000000.jsonl")).unwrap();
+    assert_tampered(&fixture.ledger(&[]), "entries-missing", 0);
 }
 
 #[test]
-fn an_older_ledger_put_in_place_exits_1_with_since() {
-    let desk = Desk::new();
+fn a_rolled_back_ledger_exits_1_with_since() {
+    let fixture = Fixture::new();
     let newest = "node/ledger/checkpoints/0000000000000299";
-    fs::copy(desk.path(newest), desk.path("kept")).unwrap();
-    // A restored backup: everything cut back to size 5, consistent in itself.
+    fs::copy(fixture.path(newest), fixture.path("kept")).unwrap();
+    // A restored backup: truncated to size 5, but internally consistent.
     let mut older = Sample::empty("desk");
-    for entry in desk.sample.entries.iter().take(5) {
+    for entry in fixture.sample.entries.iter().take(5) {
         older.push_entry(entry.clone());
     }
-    older.notes = desk
+    older.notes = fixture
         .sample
         .notes
         .clone()
         .into_iter()
         .filter(|(size, _)| *size <= 5)
         .collect();
-    fs::remove_dir_all(desk.path("node")).unwrap();
-    older.write_folder(&desk.path("node/ledger"));
-    assert_eq!(desk.ledger(&[])["exit_code"], 0);
-    assert_tampered(&desk.ledger(&["--since", "kept"]), "rolled-back", 5);
+    fs::remove_dir_all(fixture.path("node")).unwrap();
+    older.write_folder(&fixture.path("node/ledger"));
+    assert_eq!(fixture.ledger(&[])["exit_code"], 0);
+    assert_tampered(&fixture.ledger(&["--since", "kept"]), "rolled-back", 5);
 }
 
 #[test]
@@ -493,9 +506,9 @@ fn a_well_signed_ledger_with_a_hit_on_a_revoked_result_exits_1() {
     sample.revoke(write);
     let hit = sample.hit(write);
     sample.seal();
-    let desk = Desk::with(Box::leak(Box::new(sample)));
-    assert_tampered(&desk.ledger(&[]), "rule-broken", hit.0);
-    let screen = text(&desk.run(&["ledger", "node", "--trust", "policy"]));
+    let fixture = Fixture::with(Box::leak(Box::new(sample)));
+    assert_tampered(&fixture.ledger(&[]), "rule-broken", hit.0);
+    let screen = text(&fixture.run(&["ledger", "node", "--trust", "policy"]));
     assert!(
         screen.contains("rule broken by the cluster at seq `4`"),
         "{screen}"
@@ -504,8 +517,8 @@ fn a_well_signed_ledger_with_a_hit_on_a_revoked_result_exits_1() {
 
 #[test]
 fn damaged_derived_files_exit_1_and_are_named() {
-    type Spoil = fn(&mut Vec<u8>);
-    let spoil: [(&str, Spoil, u64); 7] = [
+    type Corrupt = fn(&mut Vec<u8>);
+    let corruptions: [(&str, Corrupt, u64); 7] = [
         ("tree/00-000000000000", |bytes| bytes[32 * 7] ^= 1, 7),
         ("tree/00-000000000256", |bytes| bytes[32 * 7] ^= 1, 263),
         ("tree/03-000000000000", |bytes| bytes[32 * 2] ^= 1, 23),
@@ -518,10 +531,10 @@ fn damaged_derived_files_exit_1_and_are_named() {
         ),
         ("tree/00-000000000256", |bytes| bytes.extend([0; 32]), 299),
     ];
-    for (name, change, seq) in spoil {
-        let desk = Desk::new();
-        desk.change(name, change);
-        let report = desk.ledger(&[]);
+    for (name, change, seq) in corruptions {
+        let fixture = Fixture::new();
+        fixture.change(name, change);
+        let report = fixture.ledger(&[]);
         assert_tampered(&report, "derived-file-differs", seq);
         assert_eq!(report["findings"].as_array().unwrap().len(), 1);
         assert!(
@@ -532,9 +545,9 @@ fn damaged_derived_files_exit_1_and_are_named() {
             "{report:#}"
         );
     }
-    let desk = Desk::new();
-    fs::remove_file(desk.path("node/ledger/entries/000000000000.offsets")).unwrap();
-    let report = desk.ledger(&[]);
+    let fixture = Fixture::new();
+    fs::remove_file(fixture.path("node/ledger/entries/000000000000.offsets")).unwrap();
+    let report = fixture.ledger(&[]);
     assert_eq!(
         (report["exit_code"].as_i64(), first(&report).0),
         (Some(3), "not-readable")
@@ -542,75 +555,78 @@ fn damaged_derived_files_exit_1_and_are_named() {
 }
 
 #[test]
-fn checkpoints_taken_away_are_missed_and_a_cut_off_tail_is_no_crime() {
-    let desk = Desk::new();
-    fs::remove_file(desk.path("node/ledger/checkpoints/0000000000000005")).unwrap();
-    assert_tampered(&desk.ledger(&[]), "checkpoint-missing", 4);
+fn missing_checkpoints_are_reported_and_a_torn_tail_is_tolerated() {
+    let fixture = Fixture::new();
+    fs::remove_file(fixture.path("node/ledger/checkpoints/0000000000000005")).unwrap();
+    assert_tampered(&fixture.ledger(&[]), "checkpoint-missing", 4);
 
-    let desk = Desk::new();
-    fs::remove_dir_all(desk.path("node/ledger/checkpoints")).unwrap();
-    let report = desk.ledger(&[]);
+    let fixture = Fixture::new();
+    fs::remove_dir_all(fixture.path("node/ledger/checkpoints")).unwrap();
+    let report = fixture.ledger(&[]);
     assert_eq!(report["exit_code"], 1, "{report:#}");
     assert_ne!(report["tests"]["complete"]["verdict"], "proved");
 
-    // What a crash leaves after the newest checkpoint: half a line.
-    let desk = Desk::new();
-    desk.change("entries/000000000256.jsonl", |bytes| {
+    // A crash can leave a partial line after the latest checkpoint.
+    let fixture = Fixture::new();
+    fixture.change("entries/000000000256.jsonl", |bytes| {
         bytes.extend(b"{\"actor\":\"al");
     });
-    let report = desk.ledger(&[]);
+    let report = fixture.ledger(&[]);
     assert_eq!(report["exit_code"], 0, "{report:#}");
     let caveats = report["caveats"].to_string();
-    assert!(caveats.contains("entry 299 is cut off"), "{caveats}");
+    assert!(caveats.contains("entry 299 is truncated"), "{caveats}");
 
-    // A stray file is named and not looked at.
-    let desk = Desk::new();
-    fs::write(desk.path("node/ledger/entries/.DS_Store"), b"x").unwrap();
-    let report = desk.ledger(&[]);
+    // A stray file is listed and ignored.
+    let fixture = Fixture::new();
+    fs::write(fixture.path("node/ledger/entries/.DS_Store"), b"x").unwrap();
+    let report = fixture.ledger(&[]);
     assert_eq!(report["exit_code"], 0);
     assert!(report["caveats"].to_string().contains("entries/.DS_Store"));
 }
 
 #[test]
-fn completions_know_the_commands_and_bash_reads_them() {
-    let desk = Desk::new();
-    let script = text(&desk.run(&["completions", "bash"]));
+fn completions_list_the_commands_and_are_valid_bash() {
+    let fixture = Fixture::new();
+    let script = text(&fixture.run(&["completions", "bash"]));
     assert!(script.contains("verify") && script.contains("--trust"));
-    fs::write(desk.path("completions"), script).unwrap();
+    fs::write(fixture.path("completions"), script).unwrap();
     let mut bash = Command::new("bash");
     bash.args(["-n", "completions"])
-        .current_dir(desk.folder.path());
+        .current_dir(fixture.folder.path());
     // Not every machine has bash.
     if let Ok(read) = bash.output() {
-        let said = String::from_utf8_lossy(&read.stderr).into_owned();
-        assert!(read.status.success() && said.is_empty(), "{said}");
+        let output_text = String::from_utf8_lossy(&read.stderr).into_owned();
+        assert!(
+            read.status.success() && output_text.is_empty(),
+            "{output_text}"
+        );
     }
 }
 
 #[test]
-fn records_are_held_against_their_schemas_as_far_as_the_ledger_holds() {
+fn records_are_validated_up_to_the_first_tampered_entry() {
     static SAMPLE: OnceLock<Sample> = OnceLock::new();
-    let desk = Desk::with(SAMPLE.get_or_init(|| Sample::of_records("desk")));
+    let fixture = Fixture::with(SAMPLE.get_or_init(|| Sample::of_records("desk")));
     let seqs = |listed: &Value| -> Vec<u64> {
         let listed = listed.as_array().unwrap().iter();
         listed.map(|it| it["seq"].as_u64().unwrap()).collect()
     };
     let differ: Vec<_> = (20..300).step_by(20).chain([304]).collect();
-    let report = desk.ledger(&[]);
+    let report = fixture.ledger(&[]);
     assert_eq!(report["exit_code"], 0, "{report:#}");
     assert_eq!(seqs(&report["records"]["differ"]), differ);
     assert_eq!(seqs(&report["records"]["erased"]), [305]);
-    let said = text(&desk.run(&["ledger", "node", "--trust", "policy"]));
-    for words in [
-        "286 records by their schema, 15 not; 1 not checked",
+    let output_text = text(&fixture.run(&["ledger", "node", "--trust", "policy"]));
+    for expected in [
+        "286 records valid, 15 invalid, 1 not checked",
         "entry 200: `model`: is missing",
         "and 5 more",
     ] {
-        assert!(said.contains(words), "{said}");
+        assert!(output_text.contains(expected), "{output_text}");
     }
 
-    desk.change_lines(|lines| lines[24] = lines[24].replace("purpose", "comment"));
-    let report = desk.ledger(&[]);
+    fixture.change_lines(|lines| lines[24] = lines[24].replace("purpose", "comment"));
+    let report = fixture.ledger(&[]);
     assert_tampered(&report, "rule-broken", 280);
     assert_eq!(seqs(&report["records"]["differ"]), differ[..13]);
     assert_eq!(report["records"]["fit"], 264);

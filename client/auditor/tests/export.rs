@@ -1,4 +1,4 @@
-//! `candor-audit export` as an auditor runs it: a folder in, report and exit status out.
+//! Runs `candor-audit export` on a directory and checks its reports and exit statuses.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -29,16 +29,16 @@ fn shared() -> &'static Sample {
     })
 }
 
-fn write(folder: &Folder, desk: &Path) {
-    fs::create_dir_all(desk.join("export")).unwrap();
+fn write(folder: &Folder, fixture: &Path) {
+    fs::create_dir_all(fixture.join("export")).unwrap();
     for (name, bytes) in folder {
-        fs::write(desk.join("export").join(name), bytes).unwrap();
+        fs::write(fixture.join("export").join(name), bytes).unwrap();
     }
-    fs::write(desk.join("policy"), shared().policy().to_text()).unwrap();
+    fs::write(fixture.join("policy"), shared().policy().to_text()).unwrap();
 }
 
-/// Exit status, report (null where there is none) and what was printed as text.
-fn audit(desk: &Path, more: &[&str]) -> (i32, Value, String) {
+/// Returns the exit status, the JSON report (null if there is none) and the text output.
+fn audit(fixture: &Path, more: &[&str]) -> (i32, Value, String) {
     let run = |output: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_candor-audit"));
         command
@@ -47,7 +47,7 @@ fn audit(desk: &Path, more: &[&str]) -> (i32, Value, String) {
         if !more.contains(&"--trust") {
             command.args(["--trust", "policy"]);
         }
-        command.current_dir(desk).output().unwrap()
+        command.current_dir(fixture).output().unwrap()
     };
     let (json, text) = (run("json"), run("text"));
     assert_eq!(json.status, text.status);
@@ -61,25 +61,30 @@ fn audit(desk: &Path, more: &[&str]) -> (i32, Value, String) {
 }
 
 #[test]
-fn a_whole_export_is_proved_and_one_with_hidden_entries_is_not_called_complete() {
-    let desk = tempfile::tempdir().unwrap();
+fn a_full_export_is_proved_and_one_with_hidden_entries_is_not_complete() {
+    let fixture = tempfile::tempdir().unwrap();
     let last = shared().sealed().0 - 1;
-    write(&pack(shared(), 5, last, None), desk.path());
-    let (status, report, text) = audit(desk.path(), &["--require", "complete", "--from", "5"]);
+    write(&pack(shared(), 5, last, None), fixture.path());
+    let (status, report, text) = audit(fixture.path(), &["--require", "complete", "--from", "5"]);
     assert_eq!(
         (status, &report["tests"]["complete"]["verdict"]),
         (0, &"proved".into()),
         "{text}"
     );
     assert_eq!(report["report"], "candor.audit.export.v1");
-    for said in ["entries 5 to", "trusting", "all ", "PROVED (exit status 0)"] {
-        assert!(text.contains(said), "{said}: {text}");
+    for printed in [
+        "entries 5 to",
+        "trusted keys",
+        "all ",
+        "PROVED (exit status 0)",
+    ] {
+        assert!(text.contains(printed), "{printed}: {text}");
     }
-    // The same with other entries than `acme`'s and the log's as hashes; here nobody else has any.
-    write(&pack(shared(), 3, last, Some("globex")), desk.path());
-    let (status, report, text) = audit(desk.path(), &[]);
+    // An export for a tenant without entries: all entries of `acme` are replaced by hashes.
+    write(&pack(shared(), 3, last, Some("globex")), fixture.path());
+    let (status, report, text) = audit(fixture.path(), &[]);
     assert_eq!((status, &report["hidden"]), (0, &20.into()), "{text}");
-    let (status, report, _) = audit(desk.path(), &["--require", "complete"]);
+    let (status, report, _) = audit(fixture.path(), &["--require", "complete"]);
     assert_eq!(
         (status, &report["findings"][0]["code"]),
         (4, &"not-complete".into())
@@ -87,15 +92,15 @@ fn a_whole_export_is_proved_and_one_with_hidden_entries_is_not_called_complete()
 }
 
 #[test]
-fn what_is_missing_changed_or_not_asked_for_is_named_with_its_exit_status() {
-    let desk = tempfile::tempdir().unwrap();
+fn missing_modified_or_unexpected_content_is_reported_with_its_exit_status() {
+    let fixture = tempfile::tempdir().unwrap();
     let folder = pack(shared(), 5, 15, None);
-    write(&folder, desk.path());
+    write(&folder, fixture.path());
     let code = |more: &[&str]| {
-        let (status, report, said) = audit(desk.path(), more);
+        let (status, report, printed) = audit(fixture.path(), more);
         let code = report["findings"][0]["code"]
             .as_str()
-            .unwrap_or(&said)
+            .unwrap_or(&printed)
             .to_owned();
         (status, code)
     };
@@ -108,10 +113,10 @@ fn what_is_missing_changed_or_not_asked_for_is_named_with_its_exit_status() {
         code(&["--trust", "export/policy.txt"]),
         other("policy-of-the-export")
     );
-    assert_eq!(audit(desk.path(), &["--from", "then"]).0, 2);
-    let at = |name: &str| desk.path().join("export").join(name);
+    assert_eq!(audit(fixture.path(), &["--from", "then"]).0, 2);
+    let at = |name: &str| fixture.path().join("export").join(name);
     fs::write(at("notes.txt"), "of the sender").unwrap();
-    let (status, report, _) = audit(desk.path(), &[]);
+    let (status, report, _) = audit(fixture.path(), &[]);
     assert_eq!(status, 0);
     assert!(report["caveats"].to_string().contains("notes.txt"));
     for (name, change, expected) in [
@@ -132,12 +137,12 @@ fn what_is_missing_changed_or_not_asked_for_is_named_with_its_exit_status() {
         assert!(status == 3 && found.contains(name), "{name}: {found}");
         fs::write(at(name), good).unwrap();
     }
-    // A later entry says which one was changed.
+    // A later entry identifies the modified one.
     let text = fs::read_to_string(at("entries.jsonl")).unwrap();
     let line = text.lines().nth(4).unwrap();
     let changed = line.replacen("alice", "mallo", 1);
     fs::write(at("entries.jsonl"), text.replacen(line, &changed, 1)).unwrap();
-    let (status, report, _) = audit(desk.path(), &[]);
+    let (status, report, _) = audit(fixture.path(), &[]);
     assert_eq!(
         (status, &report["findings"][0]["seq"]),
         (1, &9.into()),

@@ -1,5 +1,4 @@
-//! `candor-audit ledger grpc://...`: the same audit of a running node, and of nodes that lie in every
-//! part.
+//! Runs `candor-audit ledger grpc://...` against honest and dishonest mock nodes.
 #![cfg(feature = "online")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
@@ -20,10 +19,10 @@ mod common;
 #[path = "../../../ledger/tests/common/sample.rs"]
 mod sample;
 
-use common::{Desk, TOKEN};
+use common::{Fixture, TOKEN};
 use sample::Sample;
 
-/// Of an auditor of the whole cluster, and of one tenant's.
+/// A token that may audit only one tenant.
 const TENANTS_TOKEN: &str = "candor_of_a_tenants_auditor";
 
 /// 60 entries under three checkpoints.
@@ -32,20 +31,20 @@ fn shared() -> &'static Sample {
     SHARED.get_or_init(|| Sample::of_hits("grpc", 60))
 }
 
-/// What a node has to show.
+/// The data and behaviour of a mock node.
 #[derive(Clone)]
-struct Shown {
+struct NodeState {
     lines: Vec<Vec<u8>>,
     notes: BTreeMap<u64, Vec<u8>>,
-    /// Entries of one answer.
+    /// Entries per response.
     page: usize,
-    /// So many answers are refused before the first one is given.
+    /// The number of requests to reject before the first success.
     refusals: u32,
-    /// The node refuses for good with this code.
+    /// Rejects every request with this code.
     broken: Option<ErrorCode>,
 }
 
-impl Shown {
+impl NodeState {
     fn honest() -> Self {
         Self::of(shared())
     }
@@ -71,15 +70,15 @@ impl Shown {
 fn refused(code: ErrorCode) -> Status {
     let details =
         ErrorDetails::with_error_info(code.as_str(), error_domain::CANDOR, HashMap::new());
-    Status::with_error_details(code.grpc(), "as the test wants it", details)
+    Status::with_error_details(code.grpc(), "injected by the test", details)
 }
 
-struct Node(Arc<Mutex<Shown>>);
+struct Node(Arc<Mutex<NodeState>>);
 
 impl Node {
-    /// Who asks must be known, and an answer must be due.
-    fn enter<T>(&self, request: &Request<T>, tokens: &[&str]) -> Result<Shown, Status> {
-        let mut shown = self.0.lock().unwrap();
+    /// Authenticates a request and applies the injected failures.
+    fn enter<T>(&self, request: &Request<T>, tokens: &[&str]) -> Result<NodeState, Status> {
+        let mut state = self.0.lock().unwrap();
         let header = request.metadata().get("authorization");
         let header = header.and_then(|value| value.to_str().ok()).unwrap_or("");
         if ![TOKEN, TENANTS_TOKEN]
@@ -94,19 +93,19 @@ impl Node {
         {
             return Err(refused(ErrorCode::PermissionDenied));
         }
-        if let Some(code) = shown.broken {
+        if let Some(code) = state.broken {
             return Err(refused(code));
         }
-        if shown.refusals > 0 {
-            shown.refusals -= 1;
+        if state.refusals > 0 {
+            state.refusals -= 1;
             return Err(refused(ErrorCode::NoLeader));
         }
-        Ok(shown.clone())
+        Ok(state.clone())
     }
 }
 
-/// The methods that no auditor asks for.
-macro_rules! unasked {
+/// Implements the service, with stubs for the methods that the auditor does not call.
+macro_rules! audit_service {
     ($($name:ident($request:ident) -> $response:ident;)*) => {
         #[tonic::async_trait]
         impl AuditService for Node {
@@ -114,10 +113,10 @@ macro_rules! unasked {
                 &self,
                 rpc: Request<wire::GetCheckpointRequest>,
             ) -> Result<Response<wire::GetCheckpointResponse>, Status> {
-                let shown = self.enter(&rpc, &[TOKEN, TENANTS_TOKEN])?;
+                let state = self.enter(&rpc, &[TOKEN, TENANTS_TOKEN])?;
                 let found = match rpc.get_ref().size {
-                    0 => shown.notes.last_key_value(),
-                    size => shown.notes.get_key_value(&size),
+                    0 => state.notes.last_key_value(),
+                    size => state.notes.get_key_value(&size),
                 };
                 let (size, note) = found.ok_or_else(|| refused(ErrorCode::UnknownCheckpoint))?;
                 let checkpoint = wire::CheckpointProof {
@@ -133,9 +132,9 @@ macro_rules! unasked {
                 &self,
                 rpc: Request<wire::ListEntriesRequest>,
             ) -> Result<Response<wire::ListEntriesResponse>, Status> {
-                let shown = self.enter(&rpc, &[TOKEN])?;
+                let state = self.enter(&rpc, &[TOKEN])?;
                 let start = usize::try_from(rpc.get_ref().start).unwrap();
-                let entries = shown.lines.iter().skip(start).take(shown.page);
+                let entries = state.lines.iter().skip(start).take(state.page);
                 Ok(Response::new(wire::ListEntriesResponse {
                     entries: entries.map(|line| line.clone().into()).collect(),
                     ..wire::ListEntriesResponse::default()
@@ -146,13 +145,13 @@ macro_rules! unasked {
                 &self,
                 _: Request<wire::$request>,
             ) -> Result<Response<wire::$response>, Status> {
-                Err(Status::unimplemented("no auditor asks for it"))
+                Err(Status::unimplemented("the auditor does not call this method"))
             })*
         }
     };
 }
 
-unasked! {
+audit_service! {
     attest(AttestRequest) -> AttestResponse;
     get_consistency(GetConsistencyRequest) -> GetConsistencyResponse;
     get_entry(GetEntryRequest) -> GetEntryResponse;
@@ -164,9 +163,9 @@ unasked! {
     resolve_fingerprint(ResolveFingerprintRequest) -> ResolveFingerprintResponse;
 }
 
-/// Serves for the rest of the test.
-fn serve(shown: Shown) -> (String, Arc<Mutex<Shown>>) {
-    let shown = Arc::new(Mutex::new(shown));
+/// Starts a mock node that runs until the test ends.
+fn serve(state: NodeState) -> (String, Arc<Mutex<NodeState>>) {
+    let state = Arc::new(Mutex::new(state));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -174,152 +173,179 @@ fn serve(shown: Shown) -> (String, Arc<Mutex<Shown>>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0");
     let listener = runtime.block_on(listener).unwrap();
     let address = listener.local_addr().unwrap();
-    let service = AuditServiceServer::new(Node(Arc::clone(&shown)));
+    let service = AuditServiceServer::new(Node(Arc::clone(&state)));
     thread::spawn(move || {
         let server = tonic::transport::Server::builder().add_service(service);
         runtime.block_on(server.serve_with_incoming(TcpListenerStream::new(listener)))
     });
-    (format!("grpc://{address}"), shown)
+    (format!("grpc://{address}"), state)
 }
 
-impl Desk {
-    /// The audit of a node that changed what it shows; its first finding.
-    fn lied(&self, change: impl FnOnce(&mut Shown), more: &[&str]) -> (i32, String, Option<u64>) {
-        let mut shown = Shown::honest();
-        change(&mut shown);
-        let (url, _) = serve(shown);
-        self.lie(&url, &[&["--token-file", "token"], more].concat())
+impl Fixture {
+    /// Audits a node whose data was modified by `change`, and returns the first finding.
+    fn audit_tampered(
+        &self,
+        change: impl FnOnce(&mut NodeState),
+        more: &[&str],
+    ) -> (i32, String, Option<u64>) {
+        let mut state = NodeState::honest();
+        change(&mut state);
+        let (url, _) = serve(state);
+        self.first_finding(&url, &[&["--token-file", "token"], more].concat())
     }
 }
 
 #[test]
 fn the_audit_over_grpc_is_the_audit_of_the_folder() {
-    let desk = Desk::of(shared()).token("tenants", TENANTS_TOKEN);
-    // A node in the middle of an election is asked again.
-    let mut shown = Shown::honest();
-    shown.refusals = 2;
-    let (url, shown) = serve(shown);
+    let fixture = Fixture::of(shared()).token("tenants", TENANTS_TOKEN);
+    // Requests are retried while the node has no leader.
+    let mut state = NodeState::honest();
+    state.refusals = 2;
+    let (url, state) = serve(state);
     let reader = ["--token-file", "token"];
-    let (status, online, said) = desk.audit(&url, &reader);
-    assert_eq!(status, 0, "{online:#} {said}");
-    let folder = desk.assert_as_folder(&online);
-    // What is committed and not sealed is no part of it, and a thinned checkpoint no fault.
+    let (status, online, stderr) = fixture.audit(&url, &reader);
+    assert_eq!(status, 0, "{online:#} {stderr}");
+    let folder = fixture.assert_as_folder(&online);
+    // Unsealed entries are out of scope, and a thinned checkpoint is not a finding.
     {
-        let mut shown = shown.lock().unwrap();
-        let last = shown.lines.last().unwrap().clone();
-        shown.lines.push(last);
-        shown.notes.pop_first();
+        let mut state = state.lock().unwrap();
+        let last = state.lines.last().unwrap().clone();
+        state.lines.push(last);
+        state.notes.pop_first();
     }
-    let (status, report, _) = desk.audit(&url, &reader);
+    let (status, report, _) = fixture.audit(&url, &reader);
     assert_eq!(
         (status, &report["size"]),
         (0, &folder["size"]),
         "{report:#}"
     );
-    // Without the right nothing is said about the ledger, and who asks learns which right it takes.
+    // Without the right there is no verdict, and the error names the required right.
     for (more, code) in [
         (&["--token-file", "tenants"][..], "PERMISSION_DENIED"),
         (&[], "UNAUTHENTICATED"),
     ] {
-        let (status, report, said) = desk.audit(&url, more);
-        assert_eq!((status, report), (3, Value::Null), "{said}");
-        assert!(said.contains(code) && said.contains("audit-all"), "{said}");
+        let (status, report, stderr) = fixture.audit(&url, more);
+        assert_eq!((status, report), (3, Value::Null), "{stderr}");
+        assert!(
+            stderr.contains(code) && stderr.contains("audit-all"),
+            "{stderr}"
+        );
     }
-    shown.lock().unwrap().broken = Some(ErrorCode::EntryNotFound);
-    let (status, _, said) = desk.audit(&url, &reader);
-    assert!(status == 3 && said.contains("ENTRY_NOT_FOUND"), "{said}");
+    state.lock().unwrap().broken = Some(ErrorCode::EntryNotFound);
+    let (status, _, stderr) = fixture.audit(&url, &reader);
+    assert!(
+        status == 3 && stderr.contains("ENTRY_NOT_FOUND"),
+        "{stderr}"
+    );
 }
 
 #[test]
-fn a_node_that_changes_omits_cuts_or_shows_the_past_is_found_and_named() {
-    let desk = Desk::of(shared());
+fn modified_omitted_truncated_and_stale_data_is_detected() {
+    let fixture = Fixture::of(shared());
     let sealed = shared().sealed();
     let first = *shared().notes.keys().next().unwrap();
-    let changed = |shown: &mut Shown| {
-        let line = String::from_utf8(shown.lines[20].clone()).unwrap();
-        shown.lines[20] = line
+    let changed = |state: &mut NodeState| {
+        let line = String::from_utf8(state.lines[20].clone()).unwrap();
+        state.lines[20] = line
             .replacen("\"actor\":\"alice\"", "\"actor\":\"mallo\"", 1)
             .into();
     };
     assert_eq!(
-        desk.lied(changed, &[]),
+        fixture.audit_tampered(changed, &[]),
         (1, "chain-broken".to_owned(), Some(20))
     );
-    let omitted = |shown: &mut Shown| drop(shown.lines.remove(20));
+    let omitted = |state: &mut NodeState| drop(state.lines.remove(20));
     assert_eq!(
-        desk.lied(omitted, &[]),
+        fixture.audit_tampered(omitted, &[]),
         (1, "entry-out-of-order".to_owned(), Some(20))
     );
-    let swapped = |shown: &mut Shown| shown.lines.swap(30, 31);
+    let swapped = |state: &mut NodeState| state.lines.swap(30, 31);
     assert_eq!(
-        desk.lied(swapped, &[]),
+        fixture.audit_tampered(swapped, &[]),
         (1, "entry-out-of-order".to_owned(), Some(30))
     );
-    let cut = |shown: &mut Shown| shown.lines.truncate(33);
+    let cut = |state: &mut NodeState| state.lines.truncate(33);
     assert_eq!(
-        desk.lied(cut, &[]),
+        fixture.audit_tampered(cut, &[]),
         (1, "entries-missing".to_owned(), Some(33))
     );
-    // The very last entry is in no later one's `prev`: its own checkpoint tells.
-    let last = |shown: &mut Shown| {
-        let line = String::from_utf8(shown.lines.pop().unwrap()).unwrap();
-        shown
+    // No later entry links to the last one, so only its checkpoint reveals the change.
+    let last = |state: &mut NodeState| {
+        let line = String::from_utf8(state.lines.pop().unwrap()).unwrap();
+        state
             .lines
             .push(line.replacen("\"nonce\":\"", "\"nonce\":\"A", 1).into());
     };
-    assert_eq!(desk.lied(last, &[]).0, 1);
+    assert_eq!(fixture.audit_tampered(last, &[]).0, 1);
     let forged = |size: u64| {
-        move |shown: &mut Shown| {
-            let note = shown.notes.get_mut(&size).unwrap();
+        move |state: &mut NodeState| {
+            let note = state.notes.get_mut(&size).unwrap();
             let at = note.len() - 40;
             note[at] = if note[at] == b'A' { b'B' } else { b'A' };
         }
     };
     for size in [first, sealed.0] {
-        assert_eq!(desk.lied(forged(size), &[]).1, "signature-bad", "{size}");
+        assert_eq!(
+            fixture.audit_tampered(forged(size), &[]).1,
+            "signature-bad",
+            "{size}"
+        );
     }
-    // Another size's checkpoint in the place of one.
-    let other = |shown: &mut Shown| {
-        let newest = shown.newest().clone();
-        shown.notes.insert(first, newest);
+    // A checkpoint of another size replaces the requested one.
+    let other = |state: &mut NodeState| {
+        let newest = state.newest().clone();
+        state.notes.insert(first, newest);
     };
-    assert_eq!(desk.lied(other, &[]).1, "checkpoint-without-seal");
-    // An old state of the log, whole and well signed.
-    let stale = |shown: &mut Shown| {
-        shown.notes.retain(|size, _| *size == first);
-        shown.lines.truncate(usize::try_from(first).unwrap());
+    assert_eq!(
+        fixture.audit_tampered(other, &[]).1,
+        "checkpoint-without-seal"
+    );
+    // An old state of the log, complete and correctly signed.
+    let stale = |state: &mut NodeState| {
+        state.notes.retain(|size, _| *size == first);
+        state.lines.truncate(usize::try_from(first).unwrap());
     };
-    assert_eq!(desk.lied(stale, &[]).0, 0);
+    assert_eq!(fixture.audit_tampered(stale, &[]).0, 0);
     let since = format!("note-{sealed}");
-    assert_eq!(desk.lied(stale, &["--since", &since]).1, "rolled-back");
-    let (status, code, _) = desk.lied(stale, &["--max-age", "1d"]);
+    assert_eq!(
+        fixture.audit_tampered(stale, &["--since", &since]).1,
+        "rolled-back"
+    );
+    let (status, code, _) = fixture.audit_tampered(stale, &["--max-age", "1d"]);
     assert_eq!((status, &*code), (4, "too-old"));
-    let no_note = |shown: &mut Shown| shown.newest().clear();
-    assert_eq!(desk.lied(no_note, &[]).0, 3);
+    let no_note = |state: &mut NodeState| state.newest().clear();
+    assert_eq!(fixture.audit_tampered(no_note, &[]).0, 3);
 }
 
-/// Any bit of an entry or a note, one at a time.
+/// Flips one random bit of an entry or a note per round.
 #[test]
-fn no_flipped_bit_of_an_answer_is_accepted() {
+fn no_flipped_bit_of_a_response_is_accepted() {
     let seed = std::env::var("CANDOR_SEED").unwrap_or_else(|_| "grpc".to_owned());
     println!("CANDOR_SEED={seed}");
-    let desk = Desk::of(shared());
-    let (url, shown) = serve(Shown::honest());
+    let fixture = Fixture::of(shared());
+    let (url, state) = serve(NodeState::honest());
     for round in 0..40_u32 {
         let random = sha3_256(format!("{seed} {round}").as_bytes());
         let number = |at: usize| usize::from(u16::from_be_bytes([random[at], random[at + 1]]));
-        let mut lie = Shown::honest();
+        let mut tampered = NodeState::honest();
         let (what, bytes) = if round % 3 == 0 {
-            let size = *lie.notes.keys().nth(number(0) % lie.notes.len()).unwrap();
-            (format!("note {size}"), lie.notes.get_mut(&size).unwrap())
+            let size = *tampered
+                .notes
+                .keys()
+                .nth(number(0) % tampered.notes.len())
+                .unwrap();
+            (
+                format!("note {size}"),
+                tampered.notes.get_mut(&size).unwrap(),
+            )
         } else {
-            let seq = number(0) % lie.lines.len();
-            (format!("entry {seq}"), &mut lie.lines[seq])
+            let seq = number(0) % tampered.lines.len();
+            (format!("entry {seq}"), &mut tampered.lines[seq])
         };
         let (at, bit) = (number(2) % bytes.len(), number(4) % 8);
         bytes[at] ^= 1 << bit;
-        *shown.lock().unwrap() = lie;
-        let (status, report, _) = desk.audit(&url, &["--token-file", "token"]);
+        *state.lock().unwrap() = tampered;
+        let (status, report, _) = fixture.audit(&url, &["--token-file", "token"]);
         assert_ne!(status, 0, "{what}, byte {at}, bit {bit}: {report:#}");
         assert_ne!(report["outcome"], "proved");
     }
@@ -328,8 +354,8 @@ fn no_flipped_bit_of_an_answer_is_accepted() {
 #[test]
 fn records_are_checked_over_grpc_as_in_the_folder() {
     let sample = Sample::of_records("grpc");
-    let (desk, (url, _)) = (Desk::of(&sample), serve(Shown::of(&sample)));
-    let (_, online, _) = desk.audit(&url, &["--token-file", "token"]);
-    desk.assert_as_folder(&online);
+    let (fixture, (url, _)) = (Fixture::of(&sample), serve(NodeState::of(&sample)));
+    let (_, online, _) = fixture.audit(&url, &["--token-file", "token"]);
+    fixture.assert_as_folder(&online);
     assert_eq!(online["records"]["fit"], 286);
 }

@@ -1,4 +1,4 @@
-//! `candor-audit ledger URL`: the same audit over HTTP, from servers that lie in every part.
+//! Runs `candor-audit ledger http://...` against honest and dishonest mock servers.
 #![cfg(feature = "online")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
@@ -17,7 +17,7 @@ mod common;
 #[path = "../../../ledger/tests/common/sample.rs"]
 mod sample;
 
-use common::{Desk, TOKEN};
+use common::{Fixture, TOKEN};
 use sample::Sample;
 
 type Pages = BTreeMap<String, Vec<u8>>;
@@ -28,7 +28,7 @@ fn shared() -> &'static Sample {
     SHARED.get_or_init(|| Sample::of_hits("online", 299))
 }
 
-/// What an honest node serves.
+/// Returns the pages that an honest node serves.
 fn honest(sample: &Sample) -> Pages {
     let size = sample.sealed();
     let mut pages = Pages::new();
@@ -65,33 +65,38 @@ fn honest(sample: &Sample) -> Pages {
     pages
 }
 
-/// Serves these pages for the rest of the test; entries to the bearer of the token, and every page
-/// only after it was asked for `refusals` times.
+/// Serves the pages until the test ends. Entries require the token, and the first `refusals`
+/// requests for each page fail.
 fn serve(pages: Pages, refusals: u32) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     thread::spawn(move || {
-        let mut asked: BTreeMap<String, u32> = BTreeMap::new();
+        let mut request_counts: BTreeMap<String, u32> = BTreeMap::new();
         for stream in listener.incoming() {
-            answer(&stream.unwrap(), &pages, refusals, &mut asked);
+            respond(&stream.unwrap(), &pages, refusals, &mut request_counts);
         }
     });
     url
 }
 
-fn answer(stream: &TcpStream, pages: &Pages, refusals: u32, asked: &mut BTreeMap<String, u32>) {
+fn respond(
+    stream: &TcpStream,
+    pages: &Pages,
+    refusals: u32,
+    request_counts: &mut BTreeMap<String, u32>,
+) {
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
     let Some(first) = lines.next() else { return };
     let path = first.split(' ').nth(1).unwrap().to_owned();
     let bearer = format!("authorization: Bearer {TOKEN}").to_lowercase();
-    let known = lines
+    let is_authorized = lines
         .take_while(|line| !line.is_empty())
         .any(|line| line.to_lowercase() == bearer);
-    let times = asked.entry(path.clone()).or_default();
+    let times = request_counts.entry(path.clone()).or_default();
     *times += 1;
     let (status, body) = match pages.get(&path) {
         _ if *times <= refusals => ("503 Service Unavailable", &b"later"[..]),
-        Some(_) if path.starts_with("/tile/entries/") && !known => {
+        Some(_) if path.starts_with("/tile/entries/") && !is_authorized => {
             ("401 Unauthorized", &b"who?"[..])
         }
         Some(body) => ("200 OK", &body[..]),
@@ -107,9 +112,9 @@ fn answer(stream: &TcpStream, pages: &Pages, refusals: u32, asked: &mut BTreeMap
         .and_then(|()| stream.write_all(body));
 }
 
-impl Desk {
-    /// The audit of a server that changed one page; its first finding.
-    fn lied(
+impl Fixture {
+    /// Audits a server with one modified page, and returns the first finding.
+    fn audit_tampered(
         &self,
         path: &str,
         change: impl FnOnce(&mut Vec<u8>),
@@ -117,42 +122,42 @@ impl Desk {
     ) -> (i32, String, Option<u64>) {
         let mut pages = honest(shared());
         change(pages.get_mut(path).unwrap_or_else(|| panic!("{path}")));
-        self.lie(&serve(pages, 0), more)
+        self.first_finding(&serve(pages, 0), more)
     }
 }
 
 const READER: &[&str] = &["--token-file", "token"];
-const STRANGER: &[&str] = &["--hashes-only"];
+const ANONYMOUS: &[&str] = &["--hashes-only"];
 
 #[test]
 fn the_audit_over_tiles_is_the_audit_of_the_folder() {
-    let desk = Desk::of(shared());
-    // A node that is just starting is asked again.
-    let (status, online, _) = desk.audit(&serve(honest(shared()), 1), READER);
+    let fixture = Fixture::of(shared());
+    // Requests are retried while the node is starting.
+    let (status, online, _) = fixture.audit(&serve(honest(shared()), 1), READER);
     assert_eq!(status, 0, "{online:#}");
-    desk.assert_as_folder(&online);
-    // Older checkpoints may be thinned out by now: said, and no fault.
+    fixture.assert_as_folder(&online);
+    // Older checkpoints may have been thinned out. That is noted, but is not a finding.
     let mut thinned = honest(shared());
     assert!(thinned.remove("/checkpoint/2").is_some() || thinned.remove("/checkpoint/5").is_some());
-    let (status, report, _) = desk.audit(&serve(thinned, 0), READER);
+    let (status, report, _) = fixture.audit(&serve(thinned, 0), READER);
     assert_eq!(
         (status, &report["findings"]),
         (0, &Value::Array(Vec::new())),
         "{report:#}"
     );
-    // Without the right nothing is said about the ledger.
-    let (status, report, _) = desk.audit(&serve(honest(shared()), 0), &[]);
+    // Without the right there is no verdict.
+    let (status, report, _) = fixture.audit(&serve(honest(shared()), 0), &[]);
     assert_eq!((status, report), (3, Value::Null));
 }
 
 #[test]
-fn a_stranger_rebuilds_the_root_and_is_never_told_that_this_proves_the_entries() {
-    let desk = Desk::of(shared());
+fn hashes_only_rebuilds_the_root_but_does_not_prove_the_entries() {
+    let fixture = Fixture::of(shared());
     let url = serve(honest(shared()), 0);
     let first = shared().notes.first_key_value().unwrap().0;
     let since = ["--hashes-only", "--since", &format!("note-{first}")];
-    let (status, report, _) = desk.audit(&url, &since);
-    let (_, folder, _) = desk.audit("node", &[]);
+    let (status, report, _) = fixture.audit(&url, &since);
+    let (_, folder, _) = fixture.audit("node", &[]);
     assert_eq!(
         (status, &report["root"]),
         (3, &folder["root"]),
@@ -172,12 +177,12 @@ fn a_stranger_rebuilds_the_root_and_is_never_told_that_this_proves_the_entries()
 }
 
 #[test]
-fn whatever_a_server_changes_is_found_and_named() {
-    let desk = Desk::of(shared());
+fn every_modification_by_the_server_is_detected() {
+    let fixture = Fixture::of(shared());
     let bundle = "/tile/entries/001.p/43";
     let flip = |at: usize| move |page: &mut Vec<u8>| page[at] ^= 1;
-    // In a text of an entry: the next one names another hash.
-    let (status, code, _) = desk.lied(
+    // Modify an entry: the next entry links to a different hash.
+    let (status, code, _) = fixture.audit_tampered(
         bundle,
         |page| {
             let at = page.windows(5).position(|text| text == b"nonce").unwrap() + 10;
@@ -186,27 +191,27 @@ fn whatever_a_server_changes_is_found_and_named() {
         READER,
     );
     assert_eq!((status, &*code), (1, "chain-broken"));
-    // The stored hashes, of leaves and above.
-    let (status, code, seq) = desk.lied("/tile/0/000", flip(32 * 7), READER);
+    // Modify the stored hashes, at the leaves and above.
+    let (status, code, seq) = fixture.audit_tampered("/tile/0/000", flip(32 * 7), READER);
     assert_eq!((status, &*code, seq), (1, "derived-file-differs", Some(7)));
-    let (status, code, seq) = desk.lied("/tile/1/000.p/1", flip(0), READER);
+    let (status, code, seq) = fixture.audit_tampered("/tile/1/000.p/1", flip(0), READER);
     assert_eq!(
         (status, &*code, seq),
         (1, "derived-file-differs", Some(255))
     );
-    let (status, code, _) = desk.lied("/tile/0/001.p/43", flip(0), STRANGER);
+    let (status, code, _) = fixture.audit_tampered("/tile/0/001.p/43", flip(0), ANONYMOUS);
     assert_eq!((status, &*code), (1, "checkpoint-contradicts-ledger"));
-    let (status, code, seq) = desk.lied("/tile/1/000.p/1", flip(0), STRANGER);
+    let (status, code, seq) = fixture.audit_tampered("/tile/1/000.p/1", flip(0), ANONYMOUS);
     assert_eq!(
         (status, &*code, seq),
         (1, "derived-file-differs", Some(255))
     );
-    // A checkpoint, the newest and an older one.
+    // Modify the latest checkpoint and an older one.
     for path in [
         "/checkpoint",
         &format!("/checkpoint/{}", shared().notes.keys().next().unwrap()),
     ] {
-        let (status, code, _) = desk.lied(
+        let (status, code, _) = fixture.audit_tampered(
             path,
             |page| {
                 let at = page.len() - 40;
@@ -216,7 +221,7 @@ fn whatever_a_server_changes_is_found_and_named() {
         );
         assert_eq!((status, &*code), (1, "signature-bad"), "{path}");
     }
-    // An older ledger than the auditor knows.
+    // Serve a ledger older than the auditor's saved checkpoint.
     let mut older = honest(shared());
     let first = shared().notes.first_key_value().unwrap();
     older.insert("/checkpoint".to_owned(), first.1.clone().into());
@@ -237,10 +242,10 @@ fn whatever_a_server_changes_is_found_and_named() {
         older.insert(format!("/{leaves}"), row);
         let newest = shared().sealed();
         let since = format!("note-{newest}");
-        let who = [READER, STRANGER][index];
-        let (status, report, _) = desk.audit(
+        let caller = [READER, ANONYMOUS][index];
+        let (status, report, _) = fixture.audit(
             &serve(older.clone(), 0),
-            &[who, &["--since", &since]].concat(),
+            &[caller, &["--since", &since]].concat(),
         );
         assert_eq!(
             (status, &report["findings"][0]["code"]),
@@ -248,23 +253,23 @@ fn whatever_a_server_changes_is_found_and_named() {
             "{report:#}"
         );
     }
-    // What is no bundle, no tile or no note says nothing about the ledger.
-    for (path, who) in [
+    // A malformed bundle, tile or note yields no verdict.
+    for (path, caller) in [
         (bundle, READER),
         ("/tile/0/000", READER),
-        ("/checkpoint", STRANGER),
+        ("/checkpoint", ANONYMOUS),
     ] {
         let mut pages = honest(shared());
         pages.get_mut(path).unwrap().pop();
-        assert_eq!(desk.audit(&serve(pages, 0), who).0, 3, "{path}");
+        assert_eq!(fixture.audit(&serve(pages, 0), caller).0, 3, "{path}");
     }
 }
 
 #[test]
 fn records_are_checked_over_tiles_as_in_the_folder() {
     let sample = Sample::of_records("online");
-    let desk = Desk::of(&sample);
-    let (_, online, _) = desk.audit(&serve(honest(&sample), 0), READER);
-    desk.assert_as_folder(&online);
+    let fixture = Fixture::of(&sample);
+    let (_, online, _) = fixture.audit(&serve(honest(&sample), 0), READER);
+    fixture.assert_as_folder(&online);
     assert_eq!(online["records"]["fit"], 286);
 }
