@@ -6,9 +6,9 @@ modules:
 lint:
   use:
     - STANDARD
-    # Every message, field, enum value and rpc says what it means, its unit and its range.
+    # Every message, field, enum value and rpc documents its meaning, its unit and its range.
     - COMMENTS
-  # A talk is a row of calls: what cannot talk yet sends the same messages one by one.
+  # `Talk` streams the messages of `Call`, which peers without streaming send one by one.
   ignore_only:
     RPC_REQUEST_RESPONSE_UNIQUE: [candor/raft/v1/peer.proto]
     RPC_REQUEST_STANDARD_NAME: [candor/raft/v1/peer.proto]

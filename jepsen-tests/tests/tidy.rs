@@ -300,6 +300,40 @@ fn every_error_code_is_documented() {
     assert!(seen > 10, "no error codes were found to check");
 }
 
+/// The SDK's codes are the string literals of `Error::code`. The CLI's own are paired with an exit
+/// status, in the file that defines `USAGE`.
+#[test]
+fn every_error_code_of_the_sdk_and_the_cli_is_documented() {
+    let page = read("docs/reference/errors.md");
+    let mut codes = BTreeSet::new();
+    for (path, text) in sources("rs") {
+        let (source, prefix) = match text.split_once("pub fn code(&self) -> &str {") {
+            Some((_, rest)) if path.starts_with("client/src/") => {
+                (rest.split("\n    }\n").next().unwrap(), "\"")
+            }
+            _ if path.starts_with("client/cli/src/") && text.contains("(\"USAGE\",") => {
+                (text.split("#[cfg(test)]").next().unwrap(), "(\"")
+            }
+            _ => continue,
+        };
+        let is_code = |text: &&str| {
+            !text.is_empty() && text.bytes().all(|b| b.is_ascii_uppercase() || b == b'_')
+        };
+        let literals = source.split(prefix).filter_map(|s| s.split('"').next());
+        codes.extend(literals.filter(is_code).map(str::to_owned));
+    }
+    assert!(
+        codes.contains("UNPROVEN") && codes.contains("FAILED"),
+        "the codes of the SDK or of the CLI were not found: {codes:?}"
+    );
+    for code in codes {
+        assert!(
+            page.contains(&format!("| `{code}` |")),
+            "`{code}` is not documented: add it to CLIENT_CODES in proto/src/code.rs"
+        );
+    }
+}
+
 #[test]
 fn proto_fields_carry_their_comments() {
     let mut fields = 0;

@@ -1,17 +1,18 @@
-//! Candor's wire types: what travels between clients and nodes, and between nodes.
+//! Candor's wire types and transport, for client-to-node and node-to-node calls.
 //!
-//! The messages and services come from the `.proto` files under `proto/candor`, where every field is
-//! documented; the Rust in `src/generated` is checked in and made by `cargo codegen`. [`ErrorCode`] is
-//! the other half of the contract: the stable reasons that statuses carry.
+//! The messages and services are defined and documented in the `.proto` files under `proto/candor`.
+//! `cargo codegen` generates `src/generated` from them, and the result is checked in. [`ErrorCode`]
+//! completes the contract: it lists the stable reasons in error statuses.
 //!
-//! No rule of the product lives here. Domain types are in `candor-ledger`; the crates that own a
-//! conversion validate while converting. Protobuf bytes are never hashed or signed.
+//! This crate has no business logic. Domain types are in `candor-ledger`, and the crates that
+//! convert to them do the validation. Protobuf bytes are never hashed or signed.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-mod code;
+mod aliases;
 #[cfg(feature = "tls")]
-pub mod gathered;
+pub mod coalesce;
+mod code;
 #[allow(
     clippy::all,
     clippy::pedantic,
@@ -27,16 +28,18 @@ mod generated;
 pub mod header;
 #[cfg(feature = "tls")]
 pub mod tls;
-pub mod whole;
+pub mod unary;
 
+#[doc(hidden)]
+pub use aliases::*;
 pub use code::{Effect, ErrorCode, error_domain, error_metadata};
 /// `candor.audit.v1`: entries, lifecycles, checkpoints, proofs.
 pub use generated::candor::audit::v1 as audit_v1;
-/// `candor.cache.v1`: gets, sets and the ends of results.
+/// `candor.cache.v1`: getting, setting and invalidating cached results.
 pub use generated::candor::cache::v1 as cache_v1;
-/// `candor.cluster.v1`: operating a cluster.
+/// `candor.cluster.v1`: cluster administration.
 pub use generated::candor::cluster::v1 as cluster_v1;
-/// `candor.raft.v1`: between the nodes of one cluster; private.
+/// `candor.raft.v1`: the internal protocol between nodes.
 pub use generated::candor::raft::v1 as raft_v1;
 /// `candor.record.v1`: records of decisions.
 pub use generated::candor::record::v1 as record_v1;
@@ -44,9 +47,9 @@ pub use generated::candor::record::v1 as record_v1;
 /// Encoded `google.protobuf.FileDescriptorSet` of all packages and their imports, for reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptor.bin");
 
-/// Microseconds since the Unix epoch as a protobuf timestamp.
+/// Converts microseconds since the Unix epoch to a protobuf timestamp.
 ///
-/// Range: all of `u64`; times past the year 9999 are beyond what the protobuf type promises.
+/// Accepts any `u64`, although protobuf only defines timestamps up to the year 9999.
 pub fn timestamp(unix_us: u64) -> prost_types::Timestamp {
     let nanos = u32::try_from(unix_us % 1_000_000 * 1_000).expect("invariant: below 10^9");
     prost_types::Timestamp {
@@ -55,9 +58,9 @@ pub fn timestamp(unix_us: u64) -> prost_types::Timestamp {
     }
 }
 
-/// A protobuf timestamp as microseconds since the Unix epoch, cut to whole microseconds.
+/// Converts a protobuf timestamp to microseconds since the Unix epoch, truncating.
 ///
-/// `None` before 1970, beyond the range of `u64`, and for nanoseconds outside 0..10^9.
+/// Returns `None` before 1970, beyond the range of `u64`, and for nanoseconds outside 0..10^9.
 pub fn unix_us(timestamp: &prost_types::Timestamp) -> Option<u64> {
     let seconds = u64::try_from(timestamp.seconds).ok()?;
     let nanos = u64::try_from(timestamp.nanos)
@@ -98,14 +101,14 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_keep_microseconds_and_refuse_what_no_ledger_says() {
+    fn timestamps_keep_microseconds_and_reject_values_out_of_range() {
         for us in [0, 1, 999_999, 1_000_000, 1_747_216_801_000_001, u64::MAX] {
             assert_eq!(unix_us(&timestamp(us)), Some(us), "{us}");
         }
-        let odd = |seconds, nanos| unix_us(&prost_types::Timestamp { seconds, nanos });
-        assert_eq!(odd(-1, 0), None);
-        assert_eq!(odd(0, -1), None);
-        assert_eq!(odd(0, 1_000_000_000), None);
-        assert_eq!(odd(i64::MAX, 0), None);
+        let convert = |seconds, nanos| unix_us(&prost_types::Timestamp { seconds, nanos });
+        assert_eq!(convert(-1, 0), None);
+        assert_eq!(convert(0, -1), None);
+        assert_eq!(convert(0, 1_000_000_000), None);
+        assert_eq!(convert(i64::MAX, 0), None);
     }
 }

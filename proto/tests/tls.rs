@@ -1,4 +1,4 @@
-//! TLS between a server and its clients, with files as people have them.
+//! TLS between a server and its clients, configured from PEM files.
 #![cfg(feature = "tls")]
 #![allow(clippy::unwrap_used, reason = "test")]
 
@@ -6,12 +6,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use candor_proto::tls::{Caller, Door, News, Tls, TlsFiles};
+use candor_proto::tls::{Caller, Listener, Reload, Tls, TlsFiles};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::transport::server::Connected as _;
 
-/// An authority, and where its certificates go.
+/// A certificate authority and the directory for the certificates that it issues.
 struct Authority {
     folder: PathBuf,
     issuer: Issuer<'static, KeyPair>,
@@ -33,7 +33,7 @@ impl Authority {
         Self { folder, issuer }
     }
 
-    /// A certificate for a host, which ends so many seconds from now.
+    /// Issues a certificate for `host` that expires in `seconds`, which may be negative.
     fn issue(&self, name: &str, host: &str, seconds: i64) -> TlsFiles {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
@@ -54,16 +54,20 @@ impl Authority {
     }
 }
 
-/// What each side says of a connection to `host` through `door`.
-async fn meet(
+/// Connects to `host` on a listener of the given kind. Returns the server's result and the client's
+/// error message.
+async fn handshake(
     server: &Tls,
-    door: Door,
+    listener: Listener,
     client: &Tls,
     host: &str,
 ) -> (Result<Caller, String>, String) {
     let (near, far) = tokio::io::duplex(1 << 16);
     let serve = async {
-        let mut stream = server.accept(door, far).await.map_err(|e| e.to_string())?;
+        let mut stream = server
+            .accept(listener, far)
+            .await
+            .map_err(|e| e.to_string())?;
         stream
             .write_all(b"hello")
             .await
@@ -92,58 +96,58 @@ fn member(files: TlsFiles, host: &str) -> Tls {
 }
 
 #[tokio::test]
-async fn each_side_learns_who_the_other_is_or_says_why_it_refuses() {
+async fn a_handshake_identifies_both_sides_or_explains_the_failure() {
     let folder = tempfile::tempdir().unwrap();
     let ours = Authority::new(folder.path(), "ours");
     let theirs = Authority::new(folder.path(), "theirs");
     let one = member(ours.issue("one", "node-1", 3_600), "node-1");
     let two = member(ours.issue("two", "node-2", 3_600), "node-2");
 
-    let (caller, refused) = meet(&one, Door::Peers, &two, "node-1").await;
+    let (caller, refused) = handshake(&one, Listener::Peers, &two, "node-1").await;
     let certificate = caller.unwrap().certificate.unwrap();
     assert_eq!(refused, "");
     assert!(certificate.is_for("node-2") && !certificate.is_for("node-1"));
     assert!(certificate.names().contains(&"node-2".to_owned()));
 
-    let (_, refused) = meet(&one, Door::Peers, &two, "node-3").await;
+    let (_, refused) = handshake(&one, Listener::Peers, &two, "node-3").await;
     assert!(
         refused.contains("node-1") && refused.contains("`node-3`"),
         "{refused}"
     );
 
-    let nobody =
+    let anonymous =
         Tls::client(TlsFiles::new(ours.folder.join("ca.crt"), None, None).unwrap()).unwrap();
-    let (caller, refused) = meet(&one, Door::Clients, &nobody, "node-1").await;
+    let (caller, refused) = handshake(&one, Listener::Clients, &anonymous, "node-1").await;
     assert!(caller.unwrap().certificate.is_none() && refused.is_empty());
-    let (caller, _) = meet(&one, Door::Peers, &nobody, "node-1").await;
-    assert!(caller.unwrap_err().contains("no certificate was shown"));
+    let (caller, _) = handshake(&one, Listener::Peers, &anonymous, "node-1").await;
+    assert!(caller.unwrap_err().contains("no certificate was presented"));
 
-    let stranger = member(theirs.issue("one", "node-1", 3_600), "node-1");
-    let (_, refused) = meet(&stranger, Door::Clients, &nobody, "node-1").await;
-    assert!(refused.contains("no known authority"), "{refused}");
-    // It believes this cluster, which does not believe it.
+    let untrusted = member(theirs.issue("one", "node-1", 3_600), "node-1");
+    let (_, refused) = handshake(&untrusted, Listener::Clients, &anonymous, "node-1").await;
+    assert!(refused.contains("not signed by a trusted CA"), "{refused}");
+    // This client trusts the cluster's CA, but the cluster does not trust the client's.
     let mut files = theirs.issue("two", "node-2", 3_600);
     files.ca = ours.folder.join("ca.crt");
-    let stranger = Tls::client(files).unwrap();
-    for door in [Door::Peers, Door::Clients] {
-        let (caller, told) = meet(&one, door, &stranger, "node-1").await;
-        assert!(caller.unwrap_err().contains("no known authority"));
-        assert!(told.contains("the other side"), "{told}");
+    let untrusted = Tls::client(files).unwrap();
+    for listener in [Listener::Peers, Listener::Clients] {
+        let (caller, client_error) = handshake(&one, listener, &untrusted, "node-1").await;
+        assert!(caller.unwrap_err().contains("not signed by a trusted CA"));
+        assert!(client_error.contains("the peer"), "{client_error}");
     }
 
-    let late = Tls::client(ours.issue("late", "node-4", -60)).unwrap();
-    let (caller, _) = meet(&one, Door::Peers, &late, "node-1").await;
+    let expired = Tls::client(ours.issue("late", "node-4", -60)).unwrap();
+    let (caller, _) = handshake(&one, Listener::Peers, &expired, "node-1").await;
     assert!(caller.unwrap_err().contains("expired"));
 }
 
 #[tokio::test]
-async fn new_files_count_for_new_connections_and_bad_ones_change_nothing() {
+async fn reloaded_files_apply_to_new_connections_and_invalid_ones_are_ignored() {
     let folder = tempfile::tempdir().unwrap();
     let ours = Authority::new(folder.path(), "ours");
     let files = ours.issue("one", "node-1", 3_600);
     let node = member(files.clone(), "node-1");
     let first = node.own().unwrap();
-    assert_eq!(node.refresh(), News::None);
+    assert_eq!(node.refresh(), Reload::None);
 
     // The key is written before its certificate.
     let own = files.own.clone().unwrap();
@@ -151,31 +155,34 @@ async fn new_files_count_for_new_connections_and_bad_ones_change_nothing() {
     ours.issue("one", "node-1", 7_200);
     let renewed = fs::read(&own.certificate).unwrap();
     fs::write(&own.certificate, &certificate).unwrap();
-    let News::Refused(problem) = node.refresh() else {
-        panic!("a key that is not the certificate's was taken")
+    let Reload::Refused(error) = node.refresh() else {
+        panic!("a key that does not match the certificate was accepted")
     };
-    assert!(problem.to_string().contains("not the key"), "{problem}");
+    assert!(
+        error.to_string().contains("does not match the certificate"),
+        "{error}"
+    );
     assert_eq!(
         (node.refresh(), node.own().unwrap()),
-        (News::None, first.clone())
+        (Reload::None, first.clone())
     );
     assert!(node.problem().is_some());
 
-    // An editor on Windows saved it.
+    // The file as saved by an editor on Windows.
     let text = String::from_utf8(renewed).unwrap().replace('\n', "\r\n");
     fs::write(&own.certificate, format!("\u{feff}{text}")).unwrap();
-    assert_eq!(node.refresh(), News::Renewed);
+    assert_eq!(node.refresh(), Reload::Renewed);
     assert!(node.problem().is_none() && node.own().unwrap().not_after() > first.not_after());
 
     for (host, seconds, named) in [("node-2", 3_600, "`node-1`"), ("node-1", -60, "expired")] {
         ours.issue("one", host, seconds);
-        let News::Refused(problem) = node.refresh() else {
+        let Reload::Refused(error) = node.refresh() else {
             panic!("{named}")
         };
-        assert!(problem.to_string().contains(named), "{problem}");
+        assert!(error.to_string().contains(named), "{error}");
     }
     fs::remove_file(&own.key).unwrap();
-    assert!(matches!(node.refresh(), News::Refused(_)));
-    let (caller, refused) = meet(&node, Door::Peers, &node, "node-1").await;
+    assert!(matches!(node.refresh(), Reload::Refused(_)));
+    let (caller, refused) = handshake(&node, Listener::Peers, &node, "node-1").await;
     assert!(caller.is_ok() && refused.is_empty());
 }

@@ -1,6 +1,6 @@
-//! Writes `proto/src/generated` from the `.proto` files beside it: `cargo codegen`, from any folder
-//! of the workspace. The output is checked in, so that nobody who builds Candor needs this tool or
-//! protoc; CI runs this tool and fails when the output changes.
+//! Generates `proto/src/generated` from the `.proto` files. Run `cargo codegen` anywhere in the
+//! workspace. The output is checked in, so building Candor needs neither this tool nor protoc. CI
+//! runs this tool and fails if the output changes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ fn generate(proto: &Path, out: &Path) -> Result<()> {
         .include_source_info(true)
         .open_files(&files)?;
     let descriptors = compiler.file_descriptor_set();
-    // Only once all files could be read: what a mistake in one of them would remove is needed to build.
+    // Delete the old output only after all files have compiled: the workspace needs it to build.
     fs::remove_dir_all(out)?;
     fs::create_dir_all(out)?;
     fs::write(
@@ -37,29 +37,29 @@ fn generate(proto: &Path, out: &Path) -> Result<()> {
         .out_dir(out)
         .include_file("mod.rs")
         .compile_fds(descriptors)
-        .context("the Rust code could not be written")
+        .context("cannot write the generated code")
 }
 
-/// All `.proto` files under a folder, sorted, so that the output depends on nothing else.
+/// Lists all `.proto` files under a directory, sorted so that the output is deterministic.
 fn proto_files(dir: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
+    let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            found.extend(proto_files(&path)?);
+            files.extend(proto_files(&path)?);
         } else if path.extension().is_some_and(|ext| ext == "proto") {
-            found.push(path);
+            files.push(path);
         }
     }
-    found.sort();
-    Ok(found)
+    files.sort();
+    Ok(files)
 }
 
-/// Reflection shows no comments, and they are two thirds of the bytes.
+/// Strips comments, which reflection does not show and which make up two thirds of the bytes.
 fn without_comments(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
-    let mut bare = descriptors.clone();
-    for file in &mut bare.file {
+    let mut stripped = descriptors.clone();
+    for file in &mut stripped.file {
         file.source_code_info = None;
     }
-    bare
+    stripped
 }

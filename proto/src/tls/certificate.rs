@@ -1,4 +1,4 @@
-//! What a certificate says of its holder.
+//! The names and validity period of an X.509 certificate.
 
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -6,7 +6,7 @@ use rustls::server::ParsedCertificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// A certificate that somebody showed, or that this program shows.
+/// A parsed certificate: a peer's or this program's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     der: CertificateDer<'static>,
@@ -18,7 +18,7 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// `None` for bytes that are no certificate.
+    /// Parses a DER certificate. Returns `None` if it is invalid.
     pub(super) fn read(der: &CertificateDer<'_>) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
         let alternative = parsed.subject_alternative_name().ok().flatten();
@@ -26,12 +26,12 @@ impl Certificate {
             .map(|extension| extension.value.general_names.iter())
             .into_iter()
             .flatten()
-            .filter_map(name_of)
+            .filter_map(general_name_text)
             .collect();
         let has_alternative_names = !names.is_empty();
         let usage = parsed.extended_key_usage().ok()?;
         let allows_server_auth = usage.is_none_or(|usage| usage.value.server_auth);
-        // Client certificates often have no other name.
+        // Client certificates often have only a common name.
         let common = parsed.subject().iter_common_name();
         names.extend(common.filter_map(|name| name.as_str().ok().map(ToOwned::to_owned)));
         names.dedup();
@@ -45,22 +45,24 @@ impl Certificate {
         })
     }
 
-    /// All names of the holder: hosts, addresses, URIs, mail addresses and the common name.
+    /// Returns all of the subject's names: DNS names, IP addresses, URIs, email addresses and the
+    /// common name.
     pub fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// The first second at which it counts, since the Unix epoch.
+    /// Returns the start of the validity period, in seconds since the Unix epoch.
     pub fn not_before(&self) -> i64 {
         self.not_before
     }
 
-    /// The last one.
+    /// Returns the end of the validity period (inclusive), in seconds since the Unix epoch.
     pub fn not_after(&self) -> i64 {
         self.not_after
     }
 
-    /// Whether a server may show it for any host. Every node's certificate is like this.
+    /// Whether this is usable as a server certificate for some host, as every node's certificate
+    /// is.
     pub fn is_for_a_server(&self) -> bool {
         self.has_alternative_names && self.allows_server_auth
     }
@@ -70,7 +72,7 @@ impl Certificate {
         self.has_alternative_names
     }
 
-    /// Whether a server may show it for this host, by the rules that clients go by.
+    /// Whether clients would accept this certificate's names for `host`.
     pub fn is_for(&self, host: &str) -> bool {
         let (Ok(parsed), Ok(name)) = (
             ParsedCertificate::try_from(&self.der),
@@ -82,7 +84,7 @@ impl Certificate {
     }
 }
 
-fn name_of(name: &GeneralName<'_>) -> Option<String> {
+fn general_name_text(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(text) | GeneralName::URI(text) | GeneralName::RFC822Name(text) => {
             Some((*text).to_owned())

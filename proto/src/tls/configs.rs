@@ -1,4 +1,4 @@
-//! What rustls works with, made from the files.
+//! Builds the rustls configurations from the PEM files.
 
 use std::io;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use super::Door;
+use super::Listener;
 use super::certificate::Certificate;
-use super::explain::{without_san, words};
-use super::files::{Contents, Own, TlsError, TlsFiles};
+use super::explain::{describe, without_san};
+use super::files::{Contents, Identity, TlsError, TlsFiles};
 
-/// One state of the files, ready for connections.
+/// The rustls configurations for one version of the files.
 pub(super) struct Configs {
     pub(super) client: Arc<ClientConfig>,
     pub(super) own: Option<Certificate>,
-    /// For clients, HTTP and peers; none without an own certificate.
+    /// For the client, HTTP and peer listeners; `None` unless this is a cluster member.
     servers: Option<[Arc<ServerConfig>; 3]>,
 }
 
@@ -34,33 +34,34 @@ impl Configs {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let roots = Arc::new(contents.roots(files)?);
         let own = contents.own(files)?;
-        // What rustls still refuses after the files were read: a key that is not the certificate's.
-        let refused = |error: rustls::Error| {
+        // Once the files have parsed, rustls fails only on a key that does not match the
+        // certificate.
+        let invalid_key = |error: rustls::Error| {
             let path = files.own.as_ref().map_or(&files.ca, |own| &own.key);
-            TlsError::of(path, words(&error))
+            TlsError::new(path, describe(&error))
         };
         let client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
-            .map_err(refused)?
+            .map_err(invalid_key)?
             .with_root_certificates(Arc::clone(&roots));
-        let Some(Own { chain, key }) = own else {
+        let Some(Identity { chain, key }) = own else {
             return Ok(Self {
-                client: speaking(client.with_no_client_auth()),
+                client: with_alpn(client.with_no_client_auth()),
                 own: None,
                 servers: None,
             });
         };
         let client = client.with_client_auth_cert(chain.clone(), key.clone_key());
-        let client = speaking(client.map_err(refused)?);
-        let own = Own { chain, key };
-        let certificate = shown(files, &own)?;
+        let client = with_alpn(client.map_err(invalid_key)?);
+        let own = Identity { chain, key };
+        let certificate = leaf_certificate(files, &own)?;
         let servers = if hosts.is_empty() {
             None
         } else {
             check_member(files, &own, &certificate, &roots, &provider, hosts)?;
             let client_roots = contents.client_roots()?.map(Arc::new);
             let client_roots = client_roots.as_ref().unwrap_or(&roots);
-            Some(servers(&own, &roots, client_roots, &provider).map_err(refused)?)
+            Some(servers(&own, &roots, client_roots, &provider).map_err(invalid_key)?)
         };
         Ok(Self {
             client,
@@ -69,92 +70,101 @@ impl Configs {
         })
     }
 
-    pub(super) fn server(&self, door: Door) -> io::Result<Arc<ServerConfig>> {
+    pub(super) fn server(&self, listener: Listener) -> io::Result<Arc<ServerConfig>> {
         let [clients, http, peers] = self.servers.as_ref().ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::Unsupported,
-                "there is no certificate to show",
+                "no server certificate is configured",
             )
         })?;
-        Ok(Arc::clone(match door {
-            Door::Clients => clients,
-            Door::Http => http,
-            Door::Peers => peers,
+        Ok(Arc::clone(match listener {
+            Listener::Clients => clients,
+            Listener::Http => http,
+            Listener::Peers => peers,
         }))
     }
 }
 
-fn speaking(mut client: ClientConfig) -> Arc<ClientConfig> {
+fn with_alpn(mut client: ClientConfig) -> Arc<ClientConfig> {
     client.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Arc::new(client)
 }
 
-fn shown(files: &TlsFiles, own: &Own) -> Result<Certificate, TlsError> {
+fn leaf_certificate(files: &TlsFiles, own: &Identity) -> Result<Certificate, TlsError> {
     let path = files.own.as_ref().map_or(&files.ca, |own| &own.certificate);
     let first = own.chain.first().and_then(Certificate::read);
-    first.ok_or_else(|| TlsError::of(path, "holds no X.509 certificate"))
+    first.ok_or_else(|| TlsError::new(path, "contains no valid X.509 certificate"))
 }
 
-/// What other members will check, so that a mistake shows here and not as a node that nobody reaches.
+/// Runs the checks that other members will run, so that a bad certificate fails at startup instead
+/// of leaving the node unreachable.
 fn check_member(
     files: &TlsFiles,
-    own: &Own,
+    own: &Identity,
     certificate: &Certificate,
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
     hosts: &[String],
 ) -> Result<(), TlsError> {
     let path = files.own.as_ref().map_or(&files.ca, |own| &own.certificate);
-    let refuse = |problem: String| TlsError::of(path, problem);
+    let invalid = |message: String| TlsError::new(path, message);
     let Some((first, rest)) = own.chain.split_first() else {
-        return Err(refuse("holds no certificate in PEM".to_owned()));
+        return Err(invalid("contains no PEM certificate".to_owned()));
     };
     let now = UnixTime::now();
     let as_client =
-        client_verifier(roots, provider, true).map_err(|error| refuse(words(&error)))?;
+        client_verifier(roots, provider, true).map_err(|error| invalid(describe(&error)))?;
     as_client
         .verify_client_cert(first, rest, now)
         .map_err(|error| {
-            refuse(format!(
-                "would be refused by other members: {}",
-                words(&error)
+            invalid(format!(
+                "would be rejected by other members: {}",
+                describe(&error)
             ))
         })?;
     let as_server =
         WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
     let as_server = as_server
         .build()
-        .map_err(|error| refuse(error.to_string()))?;
+        .map_err(|error| invalid(error.to_string()))?;
     for host in hosts {
-        let name = ServerName::try_from(host.as_str())
-            .map_err(|_| refuse(format!("cannot be for `{host}`, which is no host name")))?;
+        let name = ServerName::try_from(host.as_str()).map_err(|_| {
+            invalid(format!(
+                "cannot be checked against `{host}`: invalid host name"
+            ))
+        })?;
         if !certificate.has_alternative_names() {
-            return Err(refuse(without_san(host)));
+            return Err(invalid(without_san(host)));
         }
         if !certificate.is_for(host) {
             let names = certificate.names().join("`, `");
-            return Err(refuse(format!(
-                "is for `{names}`, not for `{host}`, where others reach this node"
+            return Err(invalid(format!(
+                "is for `{names}`, not for this node's advertised host `{host}`"
             )));
         }
         as_server
             .verify_server_cert(first, rest, &name, &[], now)
-            .map_err(|error| refuse(format!("would be refused by clients: {}", words(&error))))?;
+            .map_err(|error| {
+                invalid(format!(
+                    "would be rejected by clients: {}",
+                    describe(&error)
+                ))
+            })?;
     }
     Ok(())
 }
 
 fn servers(
-    own: &Own,
+    own: &Identity,
     node_roots: &Arc<RootCertStore>,
     client_roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<[Arc<ServerConfig>; 3], rustls::Error> {
-    let server = |roots, is_needed: bool, protocol: &[u8]| {
+    let server = |roots, is_required: bool, protocol: &[u8]| {
         let builder = ServerConfig::builder_with_provider(Arc::clone(provider));
         let mut config = builder
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(client_verifier(roots, provider, is_needed)?)
+            .with_client_cert_verifier(client_verifier(roots, provider, is_required)?)
             .with_single_cert(own.chain.clone(), own.key.clone_key())?;
         config.alpn_protocols = vec![protocol.to_vec()];
         Ok::<_, rustls::Error>(Arc::new(config))
@@ -169,11 +179,11 @@ fn servers(
 fn client_verifier(
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
-    is_needed: bool,
+    is_required: bool,
 ) -> Result<Arc<dyn ClientCertVerifier>, rustls::Error> {
     let builder =
         WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
-    let builder = if is_needed {
+    let builder = if is_required {
         builder
     } else {
         builder.allow_unauthenticated()

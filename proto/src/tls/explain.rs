@@ -1,45 +1,45 @@
-//! rustls' errors in words that say what to mend.
+//! Translates rustls errors into messages that an operator can act on.
 
 use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-/// The same error, said for people.
-pub(super) fn in_words(error: io::Error) -> io::Error {
+/// Replaces a wrapped rustls error with a readable message. Other errors pass through.
+pub(super) fn describe_io_error(error: io::Error) -> io::Error {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
-    match inner.map(words) {
+    match inner.map(describe) {
         Some(text) => io::Error::new(error.kind(), text),
         None => error,
     }
 }
 
-pub(super) fn words(error: &Error) -> String {
+pub(super) fn describe(error: &Error) -> String {
     let text = match error {
-        Error::InvalidCertificate(problem) => return certificate(problem),
-        Error::NoCertificatesPresented => "no certificate was shown",
-        Error::AlertReceived(alert) => return told(*alert),
-        Error::InvalidMessage(_) => "the other side does not speak TLS",
-        Error::PeerIncompatible(_) => "the other side does not speak TLS 1.3",
-        Error::InconsistentKeys(_) => "is not the key of the certificate",
+        Error::InvalidCertificate(error) => return describe_certificate_error(error),
+        Error::NoCertificatesPresented => "no certificate was presented",
+        Error::AlertReceived(alert) => return describe_alert(*alert),
+        Error::InvalidMessage(_) => "the peer does not speak TLS",
+        Error::PeerIncompatible(_) => "the peer does not support TLS 1.3",
+        Error::InconsistentKeys(_) => "does not match the certificate",
         other => return other.to_string(),
     };
     text.to_owned()
 }
 
-fn certificate(problem: &CertificateError) -> String {
-    let text = match problem {
+fn describe_certificate_error(error: &CertificateError) -> String {
+    let text = match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "the certificate has expired"
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "the certificate is not valid yet"
         }
-        // Two authorities often have one name.
+        // `BadSignature` occurs when two CAs have the same name, which is common.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "no known authority signed the certificate"
+            "the certificate is not signed by a trusted CA"
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "the certificate may not be used for this"
+            "the certificate's extended key usage does not allow this use"
         }
         CertificateError::NotValidForNameContext {
             expected,
@@ -57,7 +57,7 @@ fn certificate(problem: &CertificateError) -> String {
                 expected.to_str()
             );
         }
-        other => return format!("the certificate is refused: {other}"),
+        other => return format!("invalid certificate: {other}"),
     };
     text.to_owned()
 }
@@ -69,16 +69,18 @@ pub(super) fn without_san(host: &str) -> String {
     )
 }
 
-fn told(alert: AlertDescription) -> String {
+fn describe_alert(alert: AlertDescription) -> String {
     let text = match alert {
-        AlertDescription::CertificateRequired => "the other side wants a certificate",
-        AlertDescription::UnknownCA => "the other side knows no authority of this certificate",
-        AlertDescription::CertificateExpired => "the other side says this certificate has expired",
-        // The last one where two authorities have one name.
+        AlertDescription::CertificateRequired => "the peer requires a client certificate",
+        AlertDescription::UnknownCA => "the peer does not trust this certificate's CA",
+        AlertDescription::CertificateExpired => {
+            "the peer reports that this certificate has expired"
+        }
+        // `DecryptError` occurs when two CAs have the same name.
         AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
-        | AlertDescription::DecryptError => "the other side refuses this certificate",
-        other => return format!("the other side ended the connection: {other:?}"),
+        | AlertDescription::DecryptError => "the peer rejected this certificate",
+        other => return format!("the peer closed the connection with the alert {other:?}"),
     };
     text.to_owned()
 }

@@ -1,4 +1,4 @@
-//! The files behind a TLS identity.
+//! Reads and parses the PEM files of a TLS identity.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,41 +7,41 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// Where a program's certificate, its key and the authorities lie; all PEM.
+/// Paths of the PEM files with a program's trusted CAs, certificate and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Certificates of the authorities that are believed.
+    /// The trusted CA certificates.
     pub ca: PathBuf,
-    /// The program's own, when it has one.
+    /// The program's own certificate and key, if it has them.
     pub own: Option<OwnFiles>,
 }
 
-/// A certificate and its secret key.
+/// Paths of a certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnFiles {
-    /// The certificate, and after it those that lead to the authority.
+    /// The certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
-    /// The key.
+    /// The private key.
     pub key: PathBuf,
 }
 
-/// A file that cannot be used.
+/// A TLS file that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{}` {problem}", path.display())]
 pub struct TlsError {
-    /// Which.
+    /// The file's path.
     pub path: PathBuf,
-    /// Why.
+    /// The reason, worded to follow the path.
     pub problem: String,
-    /// Whether it could not be read at all, and may be back unchanged.
+    /// True if the file could not be read, in which case it may reappear unchanged.
     pub(super) is_missing: bool,
 }
 
 impl TlsFiles {
-    /// From three settings, of which the second and third go together.
+    /// Builds the paths from three settings.
     ///
     /// # Errors
-    /// When one of those two stands alone.
+    /// Fails if only one of `certificate` and `key` is given.
     pub fn new(
         ca: PathBuf,
         certificate: Option<PathBuf>,
@@ -50,9 +50,17 @@ impl TlsFiles {
         let own = match (certificate, key) {
             (Some(certificate), Some(key)) => Some(OwnFiles { certificate, key }),
             (None, None) => None,
-            (Some(alone), None) => return Err(TlsError::of(&alone, "needs its key beside it")),
-            (None, Some(alone)) => {
-                return Err(TlsError::of(&alone, "needs its certificate beside it"));
+            (Some(path), None) => {
+                return Err(TlsError::new(
+                    &path,
+                    "is configured without its private key: set both",
+                ));
+            }
+            (None, Some(path)) => {
+                return Err(TlsError::new(
+                    &path,
+                    "is configured without its certificate: set both",
+                ));
             }
         };
         Ok(Self { ca, own })
@@ -60,20 +68,20 @@ impl TlsFiles {
 }
 
 impl TlsFiles {
-    /// The same where even the authorities may be left out, and nothing is then.
+    /// Like [`TlsFiles::new`], but returns `None` if none of the settings is given.
     ///
     /// # Errors
-    /// When a certificate or a key stands without them.
-    pub fn given(
+    /// Also fails if a certificate or key is given without a CA file.
+    pub fn from_optional(
         ca: Option<PathBuf>,
         certificate: Option<PathBuf>,
         key: Option<PathBuf>,
     ) -> Result<Option<Self>, TlsError> {
         match (ca, certificate, key) {
             (None, None, None) => Ok(None),
-            (None, Some(alone), _) | (None, None, Some(alone)) => Err(TlsError::of(
-                &alone,
-                "needs the file of the authorities beside it",
+            (None, Some(path), _) | (None, None, Some(path)) => Err(TlsError::new(
+                &path,
+                "is configured without a CA file: set that too",
             )),
             (Some(ca), certificate, key) => Self::new(ca, certificate, key).map(Some),
         }
@@ -81,7 +89,7 @@ impl TlsFiles {
 }
 
 impl TlsError {
-    pub(super) fn of(path: &Path, problem: impl Into<String>) -> Self {
+    pub(super) fn new(path: &Path, problem: impl Into<String>) -> Self {
         Self {
             path: path.to_owned(),
             problem: problem.into(),
@@ -98,14 +106,14 @@ impl TlsError {
     }
 }
 
-pub(super) fn no_own(ca: &Path) -> TlsError {
-    TlsError::of(
+pub(super) fn missing_identity(ca: &Path) -> TlsError {
+    TlsError::new(
         ca,
-        "is not enough: a member needs a certificate and a key too",
+        "is not sufficient: a cluster member also needs a certificate and a key",
     )
 }
 
-/// What the files hold, as they were read together.
+/// The bytes of all the files, read together.
 #[derive(Hash)]
 pub(super) struct Contents {
     ca: Vec<u8>,
@@ -129,7 +137,7 @@ impl Contents {
         })
     }
 
-    /// The authorities.
+    /// Parses the trusted CAs.
     pub(super) fn roots(&self, files: &TlsFiles) -> Result<RootCertStore, TlsError> {
         roots(&files.ca, &self.ca)
     }
@@ -140,48 +148,52 @@ impl Contents {
         client_ca.map(|(path, pem)| roots(path, pem)).transpose()
     }
 
-    /// The own certificate with its chain, and the key.
-    pub(super) fn own(&self, files: &TlsFiles) -> Result<Option<Own>, TlsError> {
+    /// Parses the program's own certificate chain and key.
+    pub(super) fn own(&self, files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
         let (Some((certificate, key)), Some(paths)) = (&self.own, &files.own) else {
             return Ok(None);
         };
         let chain = certificates(&paths.certificate, certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(as_saved(&paths.key, key)?).map_err(|error| {
-            TlsError::of(&paths.key, format!("holds no secret key in PEM: {error}"))
+        let key = PrivateKeyDer::from_pem_slice(strip_bom(&paths.key, key)?).map_err(|error| {
+            TlsError::new(&paths.key, format!("contains no PEM private key: {error}"))
         })?;
-        Ok(Some(Own { chain, key }))
+        Ok(Some(Identity { chain, key }))
     }
 }
 
 fn roots(path: &Path, bytes: &[u8]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path, bytes)? {
-        roots
-            .add(certificate)
-            .map_err(|error| TlsError::of(path, format!("holds no authority: {error}")))?;
+        roots.add(certificate).map_err(|error| {
+            TlsError::new(path, format!("contains an invalid CA certificate: {error}"))
+        })?;
     }
     Ok(roots)
 }
 
-/// A certificate that can be shown.
-pub(super) struct Own {
+/// A certificate chain and its private key.
+pub(super) struct Identity {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
 }
 
 fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(as_saved(path, bytes)?).collect();
-    match found {
-        Ok(found) if found.is_empty() => Err(TlsError::of(path, "holds no certificate in PEM")),
-        Ok(found) => Ok(found),
-        Err(error) => Err(TlsError::of(path, format!("is no PEM file: {error}"))),
+    let parsed: Result<Vec<_>, _> =
+        CertificateDer::pem_slice_iter(strip_bom(path, bytes)?).collect();
+    match parsed {
+        Ok(parsed) if parsed.is_empty() => Err(TlsError::new(path, "contains no PEM certificate")),
+        Ok(parsed) => Ok(parsed),
+        Err(error) => Err(TlsError::new(
+            path,
+            format!("is not a valid PEM file: {error}"),
+        )),
     }
 }
 
-/// The bytes without an editor's byte order mark.
-fn as_saved<'a>(path: &Path, bytes: &'a [u8]) -> Result<&'a [u8], TlsError> {
+/// Strips a UTF-8 byte order mark, and rejects UTF-16.
+fn strip_bom<'a>(path: &Path, bytes: &'a [u8]) -> Result<&'a [u8], TlsError> {
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        return Err(TlsError::of(path, "is UTF-16: save it as UTF-8"));
+        return Err(TlsError::new(path, "is UTF-16: save it as UTF-8"));
     }
     Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))
 }

@@ -1,7 +1,7 @@
-//! TLS 1.3 for both ends of a connection: from files that are read again when they change.
+//! TLS 1.3 for clients and servers, with certificates that are reloaded when their files change.
 //!
-//! [`Tls`] holds a program's own certificate and the authorities that it believes. It secures streams that
-//! somebody else opened, so that a node's listeners, its calls to other nodes and the SDK all use it.
+//! [`Tls`] holds a program's certificate and trusted CAs. It wraps streams that the caller has
+//! opened, so a node's listeners, its calls to peers and the SDK can all use it.
 
 mod certificate;
 mod configs;
@@ -9,6 +9,8 @@ mod explain;
 mod files;
 mod stream;
 
+#[doc(hidden)]
+pub use self::{Listener as Door, Reload as News};
 pub use certificate::Certificate;
 pub use files::{OwnFiles, TlsError, TlsFiles};
 pub use stream::{Caller, Stream};
@@ -27,59 +29,59 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use configs::Configs;
 use files::Contents;
 
-/// Who calls at a listener, which says what is asked of them.
+/// The kind of listener, which determines how callers are authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
-    /// gRPC clients; a certificate may stand for a token.
+pub enum Listener {
+    /// gRPC clients. A client certificate is optional and can replace a token.
     Clients,
-    /// Browsers, monitoring and other speakers of HTTP/1.1; as clients.
+    /// HTTP/1.1 clients such as browsers and monitoring. Authenticated like gRPC clients.
     Http,
-    /// Members of the cluster: none comes in without a certificate.
+    /// Cluster members. A client certificate is required.
     Peers,
 }
 
-/// What a look at the files brought.
+/// The outcome of reloading the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
-    /// Nothing since the last look.
+pub enum Reload {
+    /// Nothing changed since the last reload.
     None,
-    /// New connections use what the files say.
+    /// New connections use the changed files.
     Renewed,
-    /// The new files cannot be used: connections go on with the former ones.
+    /// The changed files are unusable; the previous configuration stays in use.
     Refused(TlsError),
 }
 
-/// A program's certificate and the authorities that it believes.
+/// A program's certificate and trusted CAs.
 pub struct Tls {
     files: TlsFiles,
     /// The CA for client certificates, if it is a separate one.
     client_ca: Option<PathBuf>,
-    /// Hosts that the own certificate must be for: those under which others reach a member.
+    /// The member's advertised hosts, which its certificate must cover.
     hosts: Vec<String>,
     current: ArcSwap<Configs>,
-    seen: Mutex<Seen>,
+    state: Mutex<ReloadState>,
 }
 
-/// The files at the last look.
-struct Seen {
+/// The state of the files at the last reload.
+struct ReloadState {
     hash: u64,
     problem: Option<TlsError>,
 }
 
 impl Tls {
-    /// For a program that calls nodes.
+    /// Loads the files for a client.
     ///
     /// # Errors
-    /// [`TlsError`] names the file.
+    /// Fails if a file is unusable.
     pub fn client(files: TlsFiles) -> Result<Self, TlsError> {
         Self::open(files, None, Vec::new())
     }
 
-    /// For a member of a cluster, which others reach under these hosts: it has a certificate for them, by an
-    /// authority that it believes itself, because the other members believe the same.
+    /// Loads the files for a cluster member. Its certificate must cover `hosts` and be signed by a
+    /// CA in its own CA file, since the other members trust the same CAs.
     ///
     /// # Errors
-    /// [`TlsError`] names the file.
+    /// Fails if a file is unusable.
     pub fn member(files: TlsFiles, hosts: Vec<String>) -> Result<Self, TlsError> {
         Self::member_with_client_ca(files, None, hosts)
     }
@@ -88,14 +90,14 @@ impl Tls {
     /// not trusted on the peer port.
     ///
     /// # Errors
-    /// [`TlsError`] names the file.
+    /// Fails if a file is unusable.
     pub fn member_with_client_ca(
         files: TlsFiles,
         client_ca: Option<PathBuf>,
         hosts: Vec<String>,
     ) -> Result<Self, TlsError> {
         if files.own.is_none() {
-            return Err(files::no_own(&files.ca));
+            return Err(files::missing_identity(&files.ca));
         }
         Self::open(files, client_ca, hosts)
     }
@@ -113,74 +115,75 @@ impl Tls {
             client_ca,
             hosts,
             current: ArcSwap::from_pointee(configs),
-            seen: Mutex::new(Seen {
+            state: Mutex::new(ReloadState {
                 hash,
                 problem: None,
             }),
         })
     }
 
-    /// Looks at the files again. Connections that are open stay as they are.
-    pub fn refresh(&self) -> News {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Reloads the files. Open connections are not affected.
+    pub fn refresh(&self) -> Reload {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let contents = match Contents::read(&self.files, self.client_ca.as_deref()) {
             Ok(contents) => contents,
-            Err(problem) => return seen.refuse(problem),
+            Err(problem) => return state.refuse(problem),
         };
         let hash = hash_of(&contents);
-        if hash == seen.hash {
-            // Files that were gone for a moment are back as they were.
-            seen.problem = seen.problem.take().filter(|problem| !problem.is_missing);
-            return News::None;
+        if hash == state.hash {
+            // Clear the error if the files were briefly missing and are back unchanged.
+            state.problem = state.problem.take().filter(|problem| !problem.is_missing);
+            return Reload::None;
         }
-        seen.hash = hash;
+        state.hash = hash;
         match Configs::new(&self.files, &contents, &self.hosts) {
             Ok(configs) => {
                 self.current.store(Arc::new(configs));
-                seen.problem = None;
-                News::Renewed
+                state.problem = None;
+                Reload::Renewed
             }
-            Err(problem) => seen.refuse(problem),
+            Err(problem) => state.refuse(problem),
         }
     }
 
-    /// Why the files as they are cannot be used, while the former ones are.
+    /// Returns the reason why the current files are unusable, if the previous ones are still in
+    /// use.
     pub fn problem(&self) -> Option<TlsError> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.problem.clone()
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.problem.clone()
     }
 
-    /// The own certificate.
+    /// Returns the program's own certificate.
     pub fn own(&self) -> Option<Certificate> {
         self.current.load().own.clone()
     }
 
-    /// Secures a connection that came in.
+    /// Performs the server handshake on an incoming connection.
     ///
     /// # Errors
-    /// What the other side did wrong, in words.
-    pub async fn accept<S>(&self, door: Door, stream: S) -> io::Result<Stream<S>>
+    /// Returns a readable description of the handshake failure.
+    pub async fn accept<S>(&self, listener: Listener, stream: S) -> io::Result<Stream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = self.current.load().server(door)?;
+        let config = self.current.load().server(listener)?;
         let secured = TlsAcceptor::from(config).accept(stream).await;
-        let secured = secured.map_err(explain::in_words)?;
+        let secured = secured.map_err(explain::describe_io_error)?;
         Ok(Stream::Secured(Box::new(TlsStream::Server(secured))))
     }
 
-    /// Secures a connection to a host, which has to show a certificate for it.
+    /// Performs the client handshake. The server's certificate must be valid for `host`.
     ///
     /// # Errors
-    /// What the other side did wrong, in words.
+    /// Returns a readable description of the handshake failure.
     pub async fn connect<S>(&self, host: &str, stream: S) -> io::Result<Stream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        secure(Arc::clone(&self.current.load().client), host, stream).await
+        client_handshake(Arc::clone(&self.current.load().client), host, stream).await
     }
 
-    /// The same for a port that speaks HTTP/1.1.
+    /// Like [`Tls::connect`], but negotiates HTTP/1.1.
     ///
     /// # Errors
     /// As [`Tls::connect`].
@@ -190,20 +193,24 @@ impl Tls {
     {
         let mut config = ClientConfig::clone(&self.current.load().client);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        secure(Arc::new(config), host, stream).await
+        client_handshake(Arc::new(config), host, stream).await
     }
 }
 
-async fn secure<S>(config: Arc<ClientConfig>, host: &str, stream: S) -> io::Result<Stream<S>>
+async fn client_handshake<S>(
+    config: Arc<ClientConfig>,
+    host: &str,
+    stream: S,
+) -> io::Result<Stream<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let name = ServerName::try_from(host.to_owned()).map_err(|_| {
-        let problem = format!("`{host}` is no host name");
-        io::Error::new(io::ErrorKind::InvalidInput, problem)
+        let message = format!("invalid host name `{host}`");
+        io::Error::new(io::ErrorKind::InvalidInput, message)
     })?;
     let secured = TlsConnector::from(config).connect(name, stream).await;
-    let secured = secured.map_err(explain::in_words)?;
+    let secured = secured.map_err(explain::describe_io_error)?;
     Ok(Stream::Secured(Box::new(TlsStream::Client(secured))))
 }
 
@@ -215,17 +222,17 @@ impl std::fmt::Debug for Tls {
     }
 }
 
-impl Seen {
-    fn refuse(&mut self, problem: TlsError) -> News {
+impl ReloadState {
+    fn refuse(&mut self, problem: TlsError) -> Reload {
         if self.problem.as_ref() == Some(&problem) {
-            return News::None;
+            return Reload::None;
         }
         self.problem = Some(problem.clone());
-        News::Refused(problem)
+        Reload::Refused(problem)
     }
 }
 
-/// The host of `host:port`, without the brackets of an IPv6 address.
+/// Returns the host of `host:port`, without the brackets of an IPv6 address.
 pub fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let bare = host
@@ -234,7 +241,7 @@ pub fn host_of(address: &str) -> &str {
     bare.unwrap_or(host)
 }
 
-/// Tells contents apart; nothing is decided by it but whether to read them again.
+/// Computes a non-cryptographic hash, used only to detect changed files.
 fn hash_of(contents: &Contents) -> u64 {
     let mut hasher = DefaultHasher::new();
     contents.hash(&mut hasher);

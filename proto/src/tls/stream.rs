@@ -1,4 +1,4 @@
-//! A connection that may be secured.
+//! A connection with or without TLS.
 
 use std::io;
 use std::pin::Pin;
@@ -10,25 +10,25 @@ use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::Certificate;
-use super::explain::in_words;
+use super::explain::describe_io_error;
 
-/// What a server's handlers learn of whoever is connected.
+/// The connection information that a server's handlers receive.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
-    /// What they showed, checked; `None` over plain text, or when they showed nothing.
+    /// The caller's verified certificate; `None` without TLS or if it presented none.
     pub certificate: Option<Arc<Certificate>>,
 }
 
 /// Plain text on loopback, TLS elsewhere.
 pub enum Stream<S> {
-    /// As it came.
+    /// A connection without TLS.
     Plain(S),
-    /// Boxed: its buffers are large.
+    /// A TLS connection, boxed because its buffers are large.
     Secured(Box<TlsStream<S>>),
 }
 
 impl<S> Stream<S> {
-    /// What the other side showed.
+    /// Returns the certificate that the peer presented.
     pub fn certificate(&self) -> Option<Certificate> {
         let Self::Secured(stream) = self else {
             return None;
@@ -46,10 +46,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-            // The other side's word on our certificate comes after the handshake.
+            // In TLS 1.3, the peer's rejection of our certificate arrives after the handshake.
             Self::Secured(stream) => Pin::new(stream)
                 .poll_read(context, buffer)
-                .map_err(in_words),
+                .map_err(describe_io_error),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A connection whose small writes leave together.
+//! A stream wrapper that coalesces small writes.
 
 use std::io;
 use std::pin::Pin;
@@ -7,40 +7,40 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-/// Larger writes are not copied.
-const HELD_MAX: usize = 8 << 10;
+/// The buffer's capacity. Larger writes bypass it.
+const BUFFER_MAX: usize = 8 << 10;
 
-/// Holds what is written for a flush or two.
+/// Buffers writes across one or two flushes.
 ///
-/// HTTP/2 flushes the head of a message, the message and what ends it one by one, and the other end wakes up for each.
-/// Whatever else is to be sent comes at once, in the same poll of the connection or in the next ones, which this asks
-/// for; so nothing waits for longer than that.
+/// HTTP/2 flushes a message's headers, body and trailers separately, and each flush wakes the peer.
+/// The remaining parts follow in the same poll of the connection or in the next ones, which this
+/// wrapper schedules, so no write is delayed longer than that.
 #[derive(Debug)]
-pub struct Gathered<S> {
+pub struct CoalescingStream<S> {
     stream: S,
-    held: Vec<u8>,
-    /// Of `held`, what has left.
+    buffer: Vec<u8>,
+    /// Bytes of `buffer` that were already written.
     sent: usize,
-    /// How often it was flushed in vain, and may be.
+    /// The number of flushes deferred so far, and its limit.
     flushes: u8,
     flushes_max: u8,
 }
 
-impl<S> Gathered<S> {
-    /// For a server: it has a whole answer when it begins to write.
-    pub fn answers(stream: S) -> Self {
+impl<S> CoalescingStream<S> {
+    /// Wraps a server's stream. The complete response is ready when the server starts writing.
+    pub fn server(stream: S) -> Self {
         Self::new(stream, 1)
     }
 
-    /// For a client: another task brings the message, once the head was flushed.
-    pub fn requests(stream: S) -> Self {
+    /// Wraps a client's stream. Another task supplies the body after the headers are flushed.
+    pub fn client(stream: S) -> Self {
         Self::new(stream, 2)
     }
 
     fn new(stream: S, flushes_max: u8) -> Self {
         Self {
             stream,
-            held: Vec::new(),
+            buffer: Vec::new(),
             sent: 0,
             flushes: 0,
             flushes_max,
@@ -48,32 +48,36 @@ impl<S> Gathered<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathered<S> {
+impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
     fn send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while let Some(left) = self.held.get(self.sent..).filter(|left| !left.is_empty()) {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, left))? {
+        while let Some(remaining) = self
+            .buffer
+            .get(self.sent..)
+            .filter(|remaining| !remaining.is_empty())
+        {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, remaining))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 sent => self.sent += sent,
             }
         }
-        self.held.clear();
+        self.buffer.clear();
         self.sent = 0;
         self.flushes = 0;
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
+        destination: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        Pin::new(&mut self.stream).poll_read(context, destination)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -88,14 +92,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let len = bytes.iter().map(|bytes| bytes.len()).sum::<usize>();
-        if self.held.len() + len > HELD_MAX {
+        if self.buffer.len() + len > BUFFER_MAX {
             ready!(self.send(context))?;
         }
-        if len > HELD_MAX {
+        if len > BUFFER_MAX {
             return Pin::new(&mut self.stream).poll_write_vectored(context, bytes);
         }
         for bytes in bytes {
-            self.held.extend_from_slice(bytes);
+            self.buffer.extend_from_slice(bytes);
         }
         Poll::Ready(Ok(len))
     }
@@ -105,7 +109,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.held.is_empty() && self.flushes < self.flushes_max {
+        if !self.buffer.is_empty() && self.flushes < self.flushes_max {
             self.flushes += 1;
             context.waker().wake_by_ref();
             return Poll::Ready(Ok(()));
@@ -120,7 +124,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
     }
 }
 
-impl<S: Connected> Connected for Gathered<S> {
+impl<S: Connected> Connected for CoalescingStream<S> {
     type ConnectInfo = S::ConnectInfo;
 
     fn connect_info(&self) -> Self::ConnectInfo {
@@ -135,12 +139,12 @@ mod tests {
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
-    use super::{Gathered, HELD_MAX};
+    use super::{BUFFER_MAX, CoalescingStream};
 
     #[tokio::test]
-    async fn a_head_and_its_message_leave_together_and_all_arrives_in_its_order() {
+    async fn headers_and_message_are_sent_together_and_order_is_preserved() {
         let (near, mut far) = duplex(1 << 20);
-        let mut near = Gathered::answers(near);
+        let mut near = CoalescingStream::server(near);
         near.write_all(b"head ").await.unwrap();
         near.flush().await.unwrap();
         let mut read = [0; 64];
@@ -150,14 +154,14 @@ mod tests {
                 tokio::io::AsyncRead::poll_read(std::pin::Pin::new(&mut far), context, &mut buffer);
             std::task::Poll::Ready(read.is_ready())
         });
-        assert!(!early.await, "the head left alone");
+        assert!(!early.await, "the headers were sent without the message");
         near.write_all(b"message").await.unwrap();
         near.flush().await.unwrap();
         let len = far.read(&mut read).await.unwrap();
         assert_eq!(read.get(..len), Some(&b"head message"[..]));
 
-        // Small ones before and after one that is not held.
-        let large = vec![b'x'; HELD_MAX + 1];
+        // Small writes before and after one that bypasses the buffer.
+        let large = vec![b'x'; BUFFER_MAX + 1];
         for part in [&b"before"[..], &large, b"after"] {
             near.write_all(part).await.unwrap();
         }

@@ -1,4 +1,4 @@
-//! Requests that end with their message.
+//! A channel that sends a unary request's message and end-of-stream flag in one frame.
 
 use std::mem;
 use std::pin::Pin;
@@ -10,14 +10,14 @@ use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Bytes, Service, StdError, http};
 use tonic::transport::Channel;
 
-/// A channel for calls with one message each.
+/// A channel for unary calls.
 ///
-/// Tonic ends every request with an empty frame, in a packet of its own. The other end waits for it, and wakes up for
-/// it. Here the message itself ends the request.
+/// Tonic ends every request with an empty frame in a separate packet, which costs the server an
+/// extra wait and wake-up. This channel sets the end-of-stream flag on the message itself.
 #[derive(Clone, Debug)]
-pub struct Whole(pub Channel);
+pub struct UnaryChannel(pub Channel);
 
-impl Service<http::Request<Body>> for Whole {
+impl Service<http::Request<Body>> for UnaryChannel {
     type Response = http::Response<Body>;
     type Error = StdError;
     type Future = BoxFuture<Self::Response, StdError>;
@@ -27,22 +27,22 @@ impl Service<http::Request<Body>> for Whole {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        // The one that is ready makes the call.
+        // Call the instance that `poll_ready` was called on, and keep the clone.
         let next = self.0.clone();
         let mut channel = mem::replace(&mut self.0, next);
         Box::pin(async move {
             let (head, body) = request.into_parts();
-            let message = Message(Some(body.collect().await?.to_bytes()));
+            let message = SingleFrame(Some(body.collect().await?.to_bytes()));
             let request = http::Request::from_parts(head, Body::new(message));
             Ok(channel.call(request).await?)
         })
     }
 }
 
-/// One frame, which says that it is the last.
-struct Message(Option<Bytes>);
+/// A body with a single frame that ends the stream.
+struct SingleFrame(Option<Bytes>);
 
-impl http_body::Body for Message {
+impl http_body::Body for SingleFrame {
     type Data = Bytes;
     type Error = std::convert::Infallible;
 
