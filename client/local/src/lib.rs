@@ -1,42 +1,45 @@
-//! Clusters of real node processes on this machine, and load for them.
+//! Runs clusters of real node processes on this machine, and generates load for them.
 //!
-//! `candor dev` and the fault tests run their nodes by this, and whatever else needs a cluster can.
-//! What a user sees is what an operator would: processes, folders, ports. Any other program that is to
-//! run beside the nodes is a [`Service`] in a [`Process`] of its own.
+//! `candor dev` and the fault tests use this crate. A cluster consists of the same processes,
+//! directories and ports as a real deployment. To run another program beside the nodes, implement
+//! [`Service`] and wrap it in a [`Process`].
 //!
 //! ```no_run
 //! # #[cfg(feature = "cluster")]
-//! # async fn story() -> anyhow::Result<()> {
+//! # async fn example() -> anyhow::Result<()> {
 //! use candor_local::Setup;
 //!
-//! let mut cluster = Setup::new("target/debug/candor").found().await?;
+//! let mut cluster = Setup::new("target/debug/candor").bootstrap().await?;
 //! let client = cluster.client("service-a")?;
 //! // ... load ...
 //! let leader = cluster.leader().await?;
 //! cluster.kill(leader)?;
 //! cluster.start(leader).await?;
 //! cluster.settle().await?;
-//! let same = cluster.same_ledgers()?;
+//! let same = cluster.compare_ledgers()?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Feature `cluster` brings all of this; without it there are [`load`] and [`found()`], which a client
-//! without a server needs as well.
+//! Running clusters requires the feature `cluster`. Without it, the crate has only [`load`] and
+//! [`bootstrap()`], which client-only builds also need.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 use std::time::Duration;
 
-mod found;
+mod aliases;
+mod bootstrap;
 pub mod load;
 #[cfg(feature = "cluster")]
 mod nodes;
 
-pub use found::{found, found_after, node_of};
+#[doc(hidden)]
+pub use aliases::*;
+pub use bootstrap::{bootstrap, bootstrap_replacing, member_from_identity};
 #[cfg(feature = "cluster")]
 pub use nodes::*;
 
-/// Whatever a cluster is waited for takes less, on the slowest machine: a hang, not a slow step,
-/// becomes a failure.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+/// The timeout for every wait on a cluster. It is long enough for the slowest machine, so that only
+/// a hang causes a failure.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);

@@ -1,7 +1,7 @@
-//! Load: clients at work until they are told to stop, and how long their calls took.
+//! Load generation: concurrent workers, pacing and latency percentiles.
 //!
-//! [`Workers`] are tasks with one end. A [`Load`] is workers that do the same over and over, each by its
-//! [`Work`]; that says what is asked and how answers are judged.
+//! [`Workers`] is a set of tasks with a shared stop signal. A [`Load`] is a set of workers that
+//! repeat a [`Workload`], which defines the requests and checks the responses.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,26 +12,31 @@ use candor_client::{Client, Error, Fault};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::PATIENCE;
+#[doc(hidden)]
+pub use self::{
+    Pacer as Pace, RoundContext as Turn, StopSignal as Stop, Workload as Work,
+    is_transient as is_excused,
+};
+use super::WAIT_TIMEOUT;
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// After a failed call, so that a cluster that is down is not asked in a tight loop.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The pause after a failed call, so that a cluster that is down is not retried in a tight loop.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Tasks that one word ends, each with what it brings. Dropping them ends them where they are.
+/// A set of tasks with a shared stop signal, each returning a `T`. Dropping it aborts them.
 #[derive(Debug)]
 pub struct Workers<T> {
     tasks: JoinSet<anyhow::Result<T>>,
-    stop: Stop,
+    stop: StopSignal,
 }
 
-/// The word that ends workers, as these hear it.
+/// A flag that tells workers to stop.
 #[derive(Clone, Debug, Default)]
-pub struct Stop(Arc<AtomicBool>);
+pub struct StopSignal(Arc<AtomicBool>);
 
-impl Stop {
-    /// Whether it was said.
-    pub fn is_asked(&self) -> bool {
+impl StopSignal {
+    /// Whether the workers should stop.
+    pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -40,35 +45,35 @@ impl<T> Default for Workers<T> {
     fn default() -> Self {
         Self {
             tasks: JoinSet::new(),
-            stop: Stop::default(),
+            stop: StopSignal::default(),
         }
     }
 }
 
 impl<T: Send + 'static> Workers<T> {
-    /// What a worker looks at between two requests.
-    pub fn stop(&self) -> Stop {
+    /// Returns the signal that workers check between requests.
+    pub fn stop(&self) -> StopSignal {
         self.stop.clone()
     }
 
-    /// Starts one more.
+    /// Starts another worker.
     pub fn spawn(&mut self, work: impl Future<Output = anyhow::Result<T>> + Send + 'static) {
         self.tasks.spawn(work);
     }
 
-    /// Whether all still work.
+    /// Checks that all workers are still running.
     ///
     /// # Errors
-    /// Why one does not.
+    /// Fails if a worker has failed, panicked or exited.
     pub fn check(&mut self) -> anyhow::Result<()> {
-        let Some(ended) = self.tasks.try_join_next() else {
+        let Some(result) = self.tasks.try_join_next() else {
             return Ok(());
         };
-        ended.context("a worker panicked")??;
-        bail!("a worker ended by itself")
+        result.context("a worker panicked")??;
+        bail!("a worker exited unexpectedly")
     }
 
-    /// Stops them after the requests they are at; what each has brought.
+    /// Stops the workers after their current requests and returns their results.
     ///
     /// # Errors
     /// The first failure of a worker.
@@ -77,50 +82,50 @@ impl<T: Send + 'static> Workers<T> {
         self.join().await
     }
 
-    /// Waits until all have ended by themselves; what each has brought.
+    /// Waits for all workers to exit on their own and returns their results.
     ///
     /// # Errors
     /// The first failure of a worker.
     pub async fn join(mut self) -> anyhow::Result<Vec<T>> {
         let mut all = Vec::new();
-        while let Some(ended) = self.tasks.join_next().await {
-            all.push(ended.context("a worker panicked")??);
+        while let Some(result) = self.tasks.join_next().await {
+            all.push(result.context("a worker panicked")??);
         }
         Ok(all)
     }
 }
 
-/// What the workers of a load do over and over.
-pub trait Work: Send + Sync + 'static {
-    /// What is kept of an answer.
+/// The operation that the workers of a [`Load`] repeat.
+pub trait Workload: Send + Sync + 'static {
+    /// The data retained from each response.
     type Answer: Send + 'static;
 
-    /// One round of a worker.
+    /// Runs one round of one worker.
     ///
-    /// A call that a crash or an election explains is counted, and the worker goes on; any other failure
-    /// ends the load.
+    /// If a call fails with a transient error (see [`is_transient`]), the round is counted as
+    /// failed and the worker continues. Any other error ends the load.
     fn round(
         &self,
-        turn: Turn<'_, Self::Answer>,
+        context: RoundContext<'_, Self::Answer>,
     ) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
-/// Whose round it is, and which.
+/// The context of one round of one worker.
 #[derive(Debug)]
-pub struct Turn<'a, A> {
-    /// Who asks.
+pub struct RoundContext<'a, A> {
+    /// The client to send requests with.
     pub client: &'a Client,
-    /// The worker, from 0.
+    /// The worker's index, from 0.
     pub worker: u64,
-    /// Its round, from 0.
+    /// The worker's round number, from 0.
     pub round: u64,
-    /// Where each answer goes at once: a later call of the round may fail.
+    /// Push each response here immediately, since a later call in the round may fail.
     pub answers: &'a mut Vec<A>,
 }
 
-/// Workers under way.
+/// A running workload.
 #[derive(Debug)]
-pub struct Load<W: Work> {
+pub struct Load<W: Workload> {
     workers: Workers<Vec<W::Answer>>,
     progress: Arc<Progress<W>>,
 }
@@ -128,19 +133,19 @@ pub struct Load<W: Work> {
 #[derive(Debug)]
 struct Progress<W> {
     work: W,
-    answered: AtomicU64,
-    unanswered: AtomicU64,
+    responses: AtomicU64,
+    failed_rounds: AtomicU64,
 }
 
-impl<W: Work> Load<W> {
-    /// Starts so many workers, in turn on each client.
+impl<W: Workload> Load<W> {
+    /// Starts `workers` workers, assigned to the clients round-robin.
     pub fn start(clients: &[Client], workers: usize, work: W) -> Self {
         let mut load = Self {
             workers: Workers::default(),
             progress: Arc::new(Progress {
                 work,
-                answered: AtomicU64::new(0),
-                unanswered: AtomicU64::new(0),
+                responses: AtomicU64::new(0),
+                failed_rounds: AtomicU64::new(0),
             }),
         };
         for (worker, client) in (0..).zip(clients.iter().cycle().take(workers)) {
@@ -152,85 +157,86 @@ impl<W: Work> Load<W> {
         load
     }
 
-    /// What they do.
+    /// Returns the workload.
     pub fn work(&self) -> &W {
         &self.progress.work
     }
 
-    /// Answers so far.
-    pub fn answered(&self) -> u64 {
-        self.progress.answered.load(Ordering::Relaxed)
+    /// Returns the number of responses so far.
+    pub fn responses(&self) -> u64 {
+        self.progress.responses.load(Ordering::Relaxed)
     }
 
-    /// Rounds so far that a call without an answer has ended: no leader, no connection, outcome unknown.
-    pub fn unanswered(&self) -> u64 {
-        self.progress.unanswered.load(Ordering::Relaxed)
+    /// Returns the number of rounds that ended in a transient error, such as no leader, no
+    /// connection or an unknown outcome.
+    pub fn failed_rounds(&self) -> u64 {
+        self.progress.failed_rounds.load(Ordering::Relaxed)
     }
 
-    /// Waits until there are so many more answers than now.
+    /// Waits for `more` additional responses.
     ///
     /// # Errors
-    /// When there are not, or a worker met what no crash explains.
+    /// Fails on timeout, or if a worker hit a non-transient error.
     pub async fn wait_for(&mut self, more: u64) -> anyhow::Result<()> {
-        let want = self.answered() + more;
-        let deadline = Instant::now() + PATIENCE;
-        while self.answered() < want {
+        let target = self.responses() + more;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while self.responses() < target {
             self.check()?;
             ensure!(
                 Instant::now() < deadline,
                 "fewer than {more} requests were acknowledged in {} s",
-                PATIENCE.as_secs()
+                WAIT_TIMEOUT.as_secs()
             );
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Whether all still work.
+    /// Checks that all workers are still running.
     ///
     /// # Errors
-    /// When one met what no crash explains.
+    /// Fails if a worker hit a non-transient error.
     pub fn check(&mut self) -> anyhow::Result<()> {
         self.workers.check()
     }
 
-    /// Stops the workers after the rounds they are at; returns all that was answered.
+    /// Stops the workers after their current rounds and returns all responses.
     ///
     /// # Errors
-    /// When a worker met what no crash explains.
+    /// Fails if a worker hit a non-transient error.
     pub async fn finish(self) -> anyhow::Result<Vec<W::Answer>> {
-        let each = self.workers.finish().await?;
-        Ok(each.into_iter().flatten().collect())
+        let results = self.workers.finish().await?;
+        Ok(results.into_iter().flatten().collect())
     }
 }
 
-impl<W: Work> Progress<W> {
+impl<W: Workload> Progress<W> {
     async fn work(
         &self,
         client: &Client,
         worker: u64,
-        stop: &Stop,
+        stop: &StopSignal,
     ) -> anyhow::Result<Vec<W::Answer>> {
         let mut answers = Vec::new();
         for round in 0.. {
-            if stop.is_asked() {
+            if stop.is_set() {
                 break;
             }
             let before = answers.len();
-            let turn = Turn {
+            let context = RoundContext {
                 client,
                 worker,
                 round,
                 answers: &mut answers,
             };
-            let done = self.work.round(turn).await;
+            let result = self.work.round(context).await;
             let more = u64::try_from(answers.len() - before)?;
-            self.answered.fetch_add(more, Ordering::Relaxed);
-            if let Err(error) = done {
-                if !error.downcast_ref::<Error>().is_some_and(is_excused) {
+            self.responses.fetch_add(more, Ordering::Relaxed);
+            if let Err(error) = result {
+                if !error.downcast_ref::<Error>().is_some_and(is_transient) {
                     return Err(error.context(format!("worker {worker}, round {round}")));
                 }
-                self.unanswered.fetch_add(1, Ordering::Relaxed);
+                self.failed_rounds.fetch_add(1, Ordering::Relaxed);
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -238,41 +244,41 @@ impl<W: Work> Progress<W> {
     }
 }
 
-/// Whether crashes and elections explain it. An answer without a good proof is no such thing.
-pub fn is_excused(error: &Error) -> bool {
+/// Whether a crash or an election can explain the error. An invalid proof is never transient.
+pub fn is_transient(error: &Error) -> bool {
     error.fault() == Fault::World || matches!(error, Error::Stale { .. })
 }
 
-/// Starts at an even pace, whoever asks.
+/// Spaces out operations evenly across all callers.
 #[derive(Debug)]
-pub struct Pace {
-    each: Duration,
-    /// When the next may start; held for one addition.
+pub struct Pacer {
+    interval: Duration,
+    /// The earliest start of the next operation. The lock is held only to advance it.
     next: Mutex<Instant>,
 }
 
-impl Pace {
-    /// One start in so long.
-    pub fn new(each: Duration) -> Self {
+impl Pacer {
+    /// Allows one operation per `interval`.
+    pub fn new(interval: Duration) -> Self {
         Self {
-            each,
+            interval,
             next: Mutex::new(Instant::now()),
         }
     }
 
-    /// Until it is the caller's turn.
+    /// Waits for the caller's slot.
     pub async fn wait(&self) {
         let start = {
             let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
             let start = (*next).max(Instant::now());
-            *next = start + self.each;
+            *next = start + self.interval;
             start
         };
         tokio::time::sleep_until(start).await;
     }
 }
 
-/// The nearest rank in ascending durations; nothing of none.
+/// Returns the nearest-rank percentile of sorted durations, or zero if there are none.
 pub fn percentile(sorted: &[Duration], percent: usize) -> Duration {
     let rank = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(rank).copied().unwrap_or_default()

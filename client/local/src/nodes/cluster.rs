@@ -1,4 +1,4 @@
-//! One cluster: its files, and its nodes as processes.
+//! A local cluster: its files and its node processes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,40 +14,40 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::http;
-use super::node::{Hosts, Node, around};
+use super::node::{Hosts, Node, client_environment};
 use super::ports::Ports;
-use super::process::{LOOK_EVERY, Process};
-use super::secret::{fill_random, random_name, write_secret};
+use super::process::{POLL_INTERVAL, Process};
+use super::random::{fill_random, random_name, write_secret};
 use super::setup::{Principal, Setup};
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 
-/// A cluster in its folder. Nodes are numbered from 1.
+/// A local cluster and its directory. Node IDs start at 1.
 ///
 /// ```text
-/// node-1.toml ..   configurations; node-1/ .. the nodes' folders, unless they lie elsewhere
-/// logs/            what they say; node-1.pid .. their process ids, while they run
-/// log.key          the log's secret keys, as installed in every node's folder
+/// node-1.toml ..   configurations; node-1/ .. data directories, unless placed elsewhere
+/// logs/            the nodes' logs; node-1.pid .. their process IDs while they run
+/// log.key          the secret log keys, as installed on every node
 /// tokens           hashes; operator.token, service-a.token .. the tokens themselves
-/// policy           the public keys: what clients and auditors need; since the cluster was founded
-/// client.toml      for the commands of `candor`, and for the SDK, as `service-a`; since then
+/// policy           the trust policy for clients and auditors (after initialization)
+/// client.toml      CLI and SDK configuration for `service-a` (after initialization)
 /// ```
 ///
-/// Dropping it kills every node and deletes the folder if it is a temporary one; in a test that fails, the
-/// ends of the nodes' logs are shown and the folder stays.
+/// Dropping it kills every node and deletes the directory if it is temporary. During a panic, it
+/// prints the tail of each node's log and keeps the directory.
 pub struct Cluster {
-    // Fields are dropped in this order: no process writes into a folder that is being deleted.
+    // Fields are dropped in this order, so no process writes to a directory that is being deleted.
     processes: BTreeMap<u64, Process<Node>>,
-    /// Nodes made so far.
-    made: u64,
+    /// The number of nodes created so far.
+    created: u64,
     program: PathBuf,
     hosts: Arc<dyn Hosts>,
     ports: Ports,
     principals: Vec<Principal>,
     sections: String,
     pub(crate) keys: SigningKeys,
-    /// Trust policy text; empty before founding.
+    /// The trust policy; empty until the cluster is initialized.
     pub(crate) policy: String,
-    /// What clients check the nodes by, where they speak TLS.
+    /// The CA that clients verify the nodes with, if TLS is enabled.
     tls: Option<TlsFiles>,
     has_access_trail: bool,
     folders_in: PathBuf,
@@ -56,66 +56,79 @@ pub struct Cluster {
 }
 
 impl Setup {
-    /// Makes the cluster, starts its nodes, founds it and waits until every node has its first checkpoint.
+    /// Creates, starts and initializes the cluster, and waits until every node has its first
+    /// checkpoint.
     ///
     /// # Errors
-    /// Says which step failed; the nodes' logs are shown.
-    pub async fn found(self) -> anyhow::Result<Cluster> {
-        let mut cluster = self.make()?;
+    /// Reports the step that failed, with the log of a node that did not start.
+    pub async fn bootstrap(self) -> anyhow::Result<Cluster> {
+        let mut cluster = self.create()?;
         cluster.start_all().await?;
-        cluster.found().await?;
+        cluster.bootstrap().await?;
         Ok(cluster)
     }
 
-    /// Writes all files and starts nothing.
+    /// Writes all files without starting any node.
     ///
     /// # Errors
-    /// The disk's word.
-    pub fn make(self) -> anyhow::Result<Cluster> {
-        // Two clusters must not share an origin: a client that knew one would call the other a liar.
+    /// Fails on an I/O error.
+    pub fn create(self) -> anyhow::Result<Cluster> {
+        // Origins must be unique: a client would treat a second cluster with the same one as a
+        // fork.
         let origin = format!("candor-dev.local/{}", random_name());
         let keys = SigningKeys::generate(&origin, &mut fill_random)?;
         let nodes = self.nodes;
-        let mut cluster = Cluster::of(self, keys)?;
+        let mut cluster = Cluster::empty(self, keys)?;
         let root = &cluster.root;
         fs::create_dir_all(root.join("logs"))
-            .with_context(|| format!("cannot make `{}`", root.display()))?;
+            .with_context(|| format!("cannot create `{}`", root.display()))?;
         write_secret(&root.join("log.key"), &cluster.keys.to_secret_text())?;
         let mut lines = String::new();
-        for one in &cluster.principals {
-            lines += &token_line(&one.token, &one.tenant, &one.actor, &one.rights);
-            write_secret(&token_file(root, one), &one.token)?;
+        for principal in &cluster.principals {
+            lines += &token_line(
+                &principal.token,
+                &principal.tenant,
+                &principal.actor,
+                &principal.rights,
+            );
+            write_secret(&token_file(root, principal), &principal.token)?;
         }
         write_secret(&root.join("tokens"), &lines)?;
         if let Some(files) = &cluster.tls {
             let hosts = ["127.0.0.1".to_owned(), "localhost".to_owned()];
-            let made = rcgen::generate_simple_self_signed(hosts)?;
-            fs::write(&files.ca, made.cert.pem())?;
-            write_secret(&root.join("tls.key"), &made.signing_key.serialize_pem())?;
+            let certified = rcgen::generate_simple_self_signed(hosts)?;
+            fs::write(&files.ca, certified.cert.pem())?;
+            write_secret(
+                &root.join("tls.key"),
+                &certified.signing_key.serialize_pem(),
+            )?;
         }
         for _ in 0..nodes {
-            cluster.make_node()?;
+            cluster.create_node()?;
         }
         Ok(cluster)
     }
 
-    /// Takes over what an earlier run has made and founded in the same folder, and starts nothing.
+    /// Opens a cluster that an earlier run initialized in the same directory, without starting it.
     ///
     /// # Errors
-    /// The file that cannot be read.
+    /// Fails if a file cannot be read.
     pub fn reopen(mut self) -> anyhow::Result<Cluster> {
-        let root = self.folder.clone().context("no folder to reopen")?;
+        let root = self
+            .folder
+            .clone()
+            .context("cannot reopen a cluster without a directory")?;
         let read = |path: &Path| {
             fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))
         };
-        for one in &mut self.principals {
-            read(&token_file(&root, one))?
+        for principal in &mut self.principals {
+            read(&token_file(&root, principal))?
                 .trim()
-                .clone_into(&mut one.token);
+                .clone_into(&mut principal.token);
         }
         let keys = SigningKeys::parse_secret_text(&read(&root.join("log.key"))?)?;
         let nodes = self.nodes;
-        let mut cluster = Cluster::of(self, keys)?;
+        let mut cluster = Cluster::empty(self, keys)?;
         cluster.policy = read(&root.join("policy"))?;
         for _ in 0..nodes {
             cluster.next_node()?;
@@ -125,21 +138,21 @@ impl Setup {
 }
 
 impl Cluster {
-    /// Without any node.
-    fn of(setup: Setup, keys: SigningKeys) -> anyhow::Result<Self> {
+    /// Creates a cluster that has no nodes yet.
+    fn empty(setup: Setup, keys: SigningKeys) -> anyhow::Result<Self> {
         let sections = setup.toml();
         let (root, temporary) = if let Some(folder) = setup.folder {
             (folder, None)
         } else {
-            let below = setup.below.unwrap_or_else(std::env::temp_dir);
-            let made = tempfile::Builder::new()
+            let parent = setup.below.unwrap_or_else(std::env::temp_dir);
+            let directory = tempfile::Builder::new()
                 .prefix("candor-")
-                .tempdir_in(below)?;
-            (made.path().to_owned(), Some(made))
+                .tempdir_in(parent)?;
+            (directory.path().to_owned(), Some(directory))
         };
         Ok(Self {
             processes: BTreeMap::new(),
-            made: 0,
+            created: 0,
             sections,
             program: setup.program,
             hosts: setup.hosts,
@@ -160,21 +173,24 @@ impl Cluster {
         })
     }
 
-    /// Writes the files of one more node, which is no member and does not run; returns its number.
+    /// Writes the files for another node and returns its ID. The node is not started or added.
     ///
     /// # Errors
-    /// The disk's word.
-    pub fn make_node(&mut self) -> anyhow::Result<u64> {
+    /// Fails on an I/O error.
+    pub fn create_node(&mut self) -> anyhow::Result<u64> {
         let id = self.next_node()?;
         self.node(id).write(&self.sections, &self.keys)?;
         Ok(id)
     }
 
     fn next_node(&mut self) -> anyhow::Result<u64> {
-        // No number is given twice, whatever became of its node.
-        let id = self.made + 1;
+        // IDs are never reused, even after a node is removed.
+        let id = self.created + 1;
         let host = self.hosts.address(id)?;
-        let [client, peer, http] = self.ports.of(id)?.map(|port| format!("{host}:{port}"));
+        let [client, peer, http] = self
+            .ports
+            .allocate(id)?
+            .map(|port| format!("{host}:{port}"));
         let node = Node {
             id,
             config: self.root.join(format!("node-{id}.toml")),
@@ -189,37 +205,37 @@ impl Cluster {
             has_access_trail: self.has_access_trail,
         };
         self.processes.insert(id, Process::new(node, &self.root));
-        self.made = id;
+        self.created = id;
         Ok(id)
     }
 
-    /// A node is of no use any more: its process ends, and nothing here speaks of it again. Its files stay.
+    /// Kills a node and stops tracking it. Its files are kept.
     pub fn forget(&mut self, node: u64) {
         self.processes.remove(&node);
     }
 
-    /// Takes all that a node had, but for the log's keys, as after its disk was replaced. It must not run.
+    /// Deletes all of a stopped node's data except the log keys, as if its disk had been replaced.
     ///
     /// # Errors
-    /// The disk's word.
+    /// Fails if the node is running, or on an I/O error.
     pub fn wipe(&self, node: u64) -> anyhow::Result<()> {
-        ensure!(self.pid(node).is_none(), "node {node} runs");
+        ensure!(self.pid(node).is_none(), "node {node} is still running");
         fs::remove_dir_all(self.folder(node))?;
         self.node(node).write_keys(&self.keys)
     }
 
-    /// All nodes that were made, running or not.
+    /// Returns the IDs of all nodes, running or not.
     pub fn nodes(&self) -> impl Iterator<Item = u64> + use<> {
         let nodes: Vec<u64> = self.processes.keys().copied().collect();
         nodes.into_iter()
     }
 
-    /// The cluster's folder.
+    /// Returns the cluster's directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Has the cluster's folder stay when the cluster is dropped; returns it.
+    /// Keeps the cluster's directory when the cluster is dropped, and returns it.
     pub fn keep_folder(&mut self) -> &Path {
         if let Some(temporary) = &mut self.temporary {
             temporary.disable_cleanup(true);
@@ -227,52 +243,53 @@ impl Cluster {
         &self.root
     }
 
-    /// A node's own folder.
+    /// Returns a node's data directory.
     ///
     /// # Panics
-    /// When there is no such node.
+    /// If there is no such node.
     pub fn folder(&self, node: u64) -> PathBuf {
         self.node(node).folder.clone()
     }
 
-    /// Where clients reach a node, `host:port`.
+    /// Returns a node's client address, `host:port`.
     ///
     /// # Panics
-    /// When there is no such node.
+    /// If there is no such node.
     pub fn client_address(&self, node: u64) -> &str {
         &self.node(node).client_address
     }
 
-    /// Where a node serves HTTP, `host:port`.
+    /// Returns a node's HTTP address, `host:port`.
     ///
     /// # Panics
-    /// When there is no such node.
+    /// If there is no such node.
     pub fn http_address(&self, node: u64) -> &str {
         &self.node(node).http_address
     }
 
-    /// What a node's HTTP port answers to a GET, head and body.
+    /// Sends a GET to a node's HTTP port and returns the response's headers and body.
     ///
     /// # Errors
-    /// When nothing answers.
+    /// Fails if the node is unreachable.
     pub fn http_get(&self, node: u64, path: &str) -> anyhow::Result<String> {
-        Ok(http::get(self.http_address(node), path, PATIENCE)?)
+        Ok(http::get(self.http_address(node), path, WAIT_TIMEOUT)?)
     }
 
-    /// All that a node has logged, over all of its lives.
+    /// Returns a node's complete log, across restarts.
     ///
     /// # Panics
-    /// When there is no such node.
+    /// If there is no such node.
     pub fn log_text(&self, node: u64) -> String {
         self.process(node).log_text()
     }
 
-    /// No node that ever was has panicked: a task of one may, and its process go on.
+    /// Checks the logs of all current and former nodes for panics. A task can panic without ending
+    /// its process.
     ///
     /// # Errors
-    /// Names the log, and the line.
-    pub fn no_panics(&self) -> anyhow::Result<()> {
-        for id in 1..=self.made {
+    /// Reports the log and the line with the panic.
+    pub fn check_no_panics(&self) -> anyhow::Result<()> {
+        for id in 1..=self.created {
             let log = self.root.join(format!("logs/node-{id}.log"));
             let text = fs::read_to_string(&log).unwrap_or_default();
             let panicked = text.lines().find(|line| line.contains("panicked at"));
@@ -281,33 +298,33 @@ impl Cluster {
         Ok(())
     }
 
-    /// The trust policy: what clients and auditors are given.
+    /// Returns the trust policy for clients and auditors.
     pub fn policy(&self) -> &str {
         &self.policy
     }
 
-    /// A principal by its actor.
+    /// Looks up a principal by actor name.
     ///
     /// # Errors
-    /// When there is none.
+    /// If there is none.
     pub fn principal(&self, actor: &str) -> anyhow::Result<&Principal> {
         let mut principals = self.principals.iter();
-        let found = principals.find(|principal| principal.actor == actor);
-        found.with_context(|| format!("no principal has the actor `{actor}`"))
+        let principal = principals.find(|principal| principal.actor == actor);
+        principal.with_context(|| format!("no principal has the actor `{actor}`"))
     }
 
-    /// A client of this principal with all nodes as endpoints, in order.
+    /// Creates a client for this principal with all nodes as endpoints, in order.
     ///
     /// # Errors
-    /// When there is no such principal.
+    /// If there is no such principal.
     pub fn client(&self, actor: &str) -> anyhow::Result<Client> {
         Ok(self.client_builder(actor, 1)?.build()?)
     }
 
-    /// Settings of such a client, which asks this node first and the others after it.
+    /// Returns a client builder for this principal whose first endpoint is the node `first`.
     ///
     /// # Errors
-    /// When there is no such principal.
+    /// If there is no such principal.
     pub fn client_builder(&self, actor: &str, first: u64) -> anyhow::Result<ClientBuilder> {
         let principal = self.principal(actor)?;
         let builder = Client::builder()
@@ -315,7 +332,7 @@ impl Cluster {
             .token(&principal.token)
             .policy(&self.policy)
             .misbehaviour_dir(&self.root)
-            .surroundings(around(self.tls.as_ref())?);
+            .surroundings(client_environment(self.tls.as_ref())?);
         let order = self.nodes().filter(|node| *node >= first);
         let order = order.chain(self.nodes().filter(|node| *node < first));
         Ok(order.fold(builder, |builder, node| {
@@ -323,43 +340,39 @@ impl Cluster {
         }))
     }
 
-    /// Starts a node and waits until it answers; returns how long that took.
+    /// Starts a node and waits until it is ready. Returns the time taken.
     ///
     /// # Errors
-    /// When it ends first, with what it said; or does not answer.
+    /// Fails, with the tail of the node's log, if it exits or is not ready in time.
     pub async fn start(&mut self, node: u64) -> anyhow::Result<Duration> {
-        self.start_within(node, PATIENCE).await
+        self.start_within(node, WAIT_TIMEOUT).await
     }
 
-    /// The same for a node whose ledger takes longer to check than those of tests.
+    /// Like [`Cluster::start`] with a custom timeout, for nodes that have a large ledger to verify.
     ///
     /// # Errors
     /// As [`Cluster::start`].
-    pub async fn start_within(
-        &mut self,
-        node: u64,
-        patience: Duration,
-    ) -> anyhow::Result<Duration> {
-        self.process_mut(node).start(patience).await
+    pub async fn start_within(&mut self, node: u64, timeout: Duration) -> anyhow::Result<Duration> {
+        self.process_mut(node).start(timeout).await
     }
 
-    /// Starts a node and waits for nothing.
+    /// Starts a node without waiting for it.
     ///
     /// # Errors
-    /// When it runs already, or cannot be started.
+    /// Fails if it is already running or cannot be started.
     pub fn spawn(&mut self, node: u64) -> anyhow::Result<()> {
         self.process_mut(node).spawn()
     }
 
-    /// Has a node run another program from its next start on.
+    /// Sets the program that a node runs from its next start on.
     ///
     /// # Panics
-    /// When there is no such node.
+    /// If there is no such node.
     pub fn replace_program(&mut self, node: u64, program: impl Into<PathBuf>) {
         self.process_mut(node).service_mut().program = program.into();
     }
 
-    /// Starts every node that does not run, and waits until all answer.
+    /// Starts every stopped node and waits until all are ready.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -370,37 +383,37 @@ impl Cluster {
             }
         }
         for process in self.processes.values_mut() {
-            process.answers(PATIENCE).await?;
+            process.wait_until_ready(WAIT_TIMEOUT).await?;
         }
         Ok(())
     }
 
-    /// The process id of a node, if it runs.
+    /// Returns a node's process ID if it is running.
     ///
     /// # Panics
-    /// When there is no such node.
+    /// If there is no such node.
     pub fn pid(&self, node: u64) -> Option<u32> {
         self.process(node).pid()
     }
 
-    /// The nodes that were started and have not ended, as far as was looked.
+    /// Returns the nodes that were started and have not been seen to exit.
     pub fn running(&self) -> Vec<u64> {
         let running = self.nodes().filter(|node| self.pid(*node).is_some());
         running.collect()
     }
 
-    /// Ends a node with SIGKILL: no handler of it runs, nothing it has in memory is written.
+    /// Kills a node with SIGKILL, so that no handler runs and nothing in memory is written.
     ///
     /// # Errors
-    /// When it does not run.
+    /// If it is not running.
     pub fn kill(&mut self, node: u64) -> anyhow::Result<()> {
         self.kill_each(&[node])
     }
 
-    /// Ends every running node with SIGKILL, all before the first one is waited for.
+    /// Sends SIGKILL to all running nodes, then waits for them to exit.
     ///
     /// # Errors
-    /// The system's word.
+    /// Fails if a process cannot be killed or waited for.
     pub fn kill_all(&mut self) -> anyhow::Result<()> {
         self.kill_each(&self.running())
     }
@@ -415,86 +428,86 @@ impl Cluster {
         Ok(())
     }
 
-    /// Has a node drain, hand leadership over and end.
+    /// Stops a node gracefully: it drains requests, transfers leadership and exits.
     ///
     /// # Errors
-    /// When it ends in another way.
+    /// Fails if it does not exit cleanly.
     pub async fn stop(&mut self, node: u64) -> anyhow::Result<()> {
-        self.stop_each(&[node], PATIENCE).await
+        self.stop_each(&[node], WAIT_TIMEOUT).await
     }
 
-    /// Stops every running node, all at once.
+    /// Stops all running nodes at the same time.
     ///
     /// # Errors
     /// As [`Cluster::stop`].
     pub async fn stop_all(&mut self) -> anyhow::Result<()> {
-        self.stop_all_within(PATIENCE).await
+        self.stop_all_within(WAIT_TIMEOUT).await
     }
 
-    /// The same; what takes longer than this is killed.
+    /// Like [`Cluster::stop_all`], but kills the nodes that take longer than `timeout`.
     ///
     /// # Errors
-    /// As [`Cluster::stop`], after all have ended.
-    pub async fn stop_all_within(&mut self, patience: Duration) -> anyhow::Result<()> {
-        self.stop_each(&self.running(), patience).await
+    /// As [`Cluster::stop`], reported after all nodes have exited.
+    pub async fn stop_all_within(&mut self, timeout: Duration) -> anyhow::Result<()> {
+        self.stop_each(&self.running(), timeout).await
     }
 
-    async fn stop_each(&mut self, nodes: &[u64], patience: Duration) -> anyhow::Result<()> {
+    async fn stop_each(&mut self, nodes: &[u64], timeout: Duration) -> anyhow::Result<()> {
         for node in nodes {
-            self.ask_to_stop(*node)?;
+            self.request_stop(*node)?;
         }
-        let deadline = Instant::now() + patience;
-        let mut all = Ok(());
+        let deadline = Instant::now() + timeout;
+        let mut result = Ok(());
         for node in nodes {
-            all = all.and(self.process_mut(*node).stops(deadline).await);
+            result = result.and(self.process_mut(*node).wait_for_stop(deadline).await);
         }
-        all
+        result
     }
 
-    /// Asks a node to stop, and does not wait for its end: [`Cluster::ended`] tells.
+    /// Requests a graceful stop without waiting. Poll [`Cluster::exit_status`] for the outcome.
     ///
     /// # Errors
-    /// When it does not run.
-    pub fn ask_to_stop(&mut self, node: u64) -> anyhow::Result<()> {
-        self.process_mut(node).ask_to_stop()
+    /// If it is not running.
+    pub fn request_stop(&mut self, node: u64) -> anyhow::Result<()> {
+        self.process_mut(node).request_stop()
     }
 
-    /// Waits until a node ends by itself; returns its exit code and the end of its log.
+    /// Waits for a node to exit on its own. Returns its exit code and the tail of its log.
     ///
     /// # Errors
-    /// When it goes on.
-    pub async fn ends(&mut self, node: u64) -> anyhow::Result<(Option<i32>, String)> {
-        let deadline = Instant::now() + PATIENCE;
+    /// Fails if it is still running after the timeout.
+    pub async fn wait_for_exit(&mut self, node: u64) -> anyhow::Result<(Option<i32>, String)> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            if let Some(ended) = self.ended(node)? {
-                return Ok(ended);
+            if let Some(status) = self.exit_status(node)? {
+                return Ok(status);
             }
-            ensure!(Instant::now() < deadline, "node {node} still runs");
-            tokio::time::sleep(LOOK_EVERY).await;
+            ensure!(Instant::now() < deadline, "node {node} is still running");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The same of a node that may have ended; `None` while it runs.
+    /// Returns a node's exit code and the tail of its log, or `None` while it is running.
     ///
     /// # Errors
-    /// When it was not started.
-    pub fn ended(&mut self, node: u64) -> anyhow::Result<Option<(Option<i32>, String)>> {
+    /// If it was not started.
+    pub fn exit_status(&mut self, node: u64) -> anyhow::Result<Option<(Option<i32>, String)>> {
         let process = self.process_mut(node);
-        let status = process.ended()?;
-        Ok(status.map(|status| (status.code(), process.log_end().join("\n"))))
+        let status = process.exit_status()?;
+        Ok(status.map(|status| (status.code(), process.log_tail().join("\n"))))
     }
 
-    /// Shows the ends of the nodes' logs and lets the cluster's folder stay, for whoever looks into it.
-    pub fn keep(&mut self) {
+    /// Prints the tail of each node's log and keeps the cluster's directory.
+    pub fn keep_for_debugging(&mut self) {
         for (node, process) in &self.processes {
-            let end = process.log_end().join("\n");
+            let end = process.log_tail().join("\n");
             eprintln!("--- end of node {node}'s log\n{end}");
         }
         let root = self.keep_folder().display();
-        eprintln!("--- the cluster's folder stays: {root}");
+        eprintln!("--- the cluster's directory is kept: {root}");
     }
 
-    /// The processes of all nodes, for whoever looks after them.
+    /// Returns the processes of all nodes, for supervision.
     pub fn processes(&mut self) -> impl Iterator<Item = &mut Process<Node>> {
         self.processes.values_mut()
     }
@@ -517,7 +530,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.keep();
+            self.keep_for_debugging();
         }
     }
 }

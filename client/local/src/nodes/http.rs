@@ -1,23 +1,26 @@
-//! An HTTP port, asked as plainly as by a probe.
+//! A minimal HTTP client for probing a node.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// What is answered to a GET, head and body. Each part of the answer is waited for so long.
+#[doc(hidden)]
+pub use self::get_request as question;
+
+/// Sends a GET and returns the response's headers and body. `timeout` applies to each read.
 ///
 /// # Errors
-/// When nothing answers, or not in time.
-pub fn get(address: &str, path: &str, within: Duration) -> io::Result<String> {
+/// Fails if the server is unreachable or a read times out.
+pub fn get(address: &str, path: &str, timeout: Duration) -> io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(within))?;
-    stream.write_all(question(path).as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    stream.set_read_timeout(Some(timeout))?;
+    stream.write_all(get_request(path).as_bytes())?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
-/// What is sent to ask for a path.
-pub fn question(path: &str) -> String {
+/// Formats a GET request for `path`.
+pub fn get_request(path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: n\r\nConnection: close\r\n\r\n")
 }

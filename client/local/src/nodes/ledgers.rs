@@ -1,25 +1,25 @@
-//! The nodes' ledgers, read from their files.
+//! Reads the nodes' ledgers directly from their files.
 
 use anyhow::Context as _;
 use candor_ledger::entry::Entry;
 
 use super::cluster::Cluster;
-use super::folders::{self, Same};
+use super::directories::{self, DirectorySize};
 
 impl Cluster {
-    /// Compares all nodes' `ledger/` folders byte by byte. It holds once they are settled.
+    /// Compares all nodes' `ledger/` directories byte by byte. Call [`Cluster::settle`] first.
     ///
     /// # Errors
-    /// Names the first file that differs.
-    pub fn same_ledgers(&self) -> anyhow::Result<Same> {
+    /// Reports the first file that differs.
+    pub fn compare_ledgers(&self) -> anyhow::Result<DirectorySize> {
         let ledgers = self.nodes().map(|node| self.folder(node).join("ledger"));
-        folders::same(&ledgers.collect::<Vec<_>>())
+        directories::compare(&ledgers.collect::<Vec<_>>())
     }
 
-    /// All entries in a node's files, in order. What is not settled may be cut off.
+    /// Parses all entries in a node's files, in order. Entries that are not settled may be missing.
     ///
     /// # Errors
-    /// When a file cannot be read or holds something else.
+    /// Fails if a file cannot be read or contains an invalid entry.
     pub fn entries(&self, node: u64) -> anyhow::Result<Vec<Entry>> {
         let lines = self.lines(node)?;
         let parse = |(seq, line): (usize, &Vec<u8>)| {
@@ -28,25 +28,25 @@ impl Cluster {
         lines.iter().enumerate().map(parse).collect()
     }
 
-    /// The bytes of these entries: lines without their LF.
+    /// Returns the entries in a node's files as raw lines, without their LF.
     ///
     /// # Errors
-    /// When a file cannot be read.
+    /// If a file cannot be read.
     pub fn lines(&self, node: u64) -> anyhow::Result<Vec<Vec<u8>>> {
         let folder = self.folder(node).join("ledger/entries");
-        let mut found = Vec::new();
-        for name in folders::files_below(&folder)? {
-            if name.extension().is_some_and(|found| found == "jsonl") {
+        let mut lines = Vec::new();
+        for name in directories::list_files(&folder)? {
+            if name.extension().is_some_and(|lines| lines == "jsonl") {
                 let bytes = std::fs::read(folder.join(&name))?;
-                found.extend(lines_of(&bytes).map(<[u8]>::to_vec));
+                lines.extend(complete_lines(&bytes).map(<[u8]>::to_vec));
             }
         }
-        Ok(found)
+        Ok(lines)
     }
 }
 
-/// The whole lines of a file of entries, without their LF; what is cut off at its end is left out.
-pub fn lines_of(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// Splits an entry file into lines without their LF, omitting an incomplete last line.
+pub fn complete_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
     lines.filter_map(|line| line.strip_suffix(b"\n"))
 }

@@ -1,20 +1,20 @@
-//! Nodes as processes: what they need, how they are run, and the cluster that they are.
+//! Node processes and the cluster that they form.
 
 mod cluster;
-pub mod folders;
+pub mod directories;
 pub mod http;
 mod ledgers;
 mod node;
 mod operate;
 mod ports;
 mod process;
-mod secret;
+mod random;
 mod setup;
 
 pub use cluster::Cluster;
-pub use folders::Same;
-pub use ledgers::lines_of;
+pub use directories::DirectorySize;
+pub use ledgers::complete_lines;
 pub use node::{Hosts, Node};
-pub use process::{NotServing, Process, Service};
-pub use secret::random_name;
+pub use process::{Process, Service, StartupError};
+pub use random::random_name;
 pub use setup::{Principal, Setup};

@@ -1,4 +1,4 @@
-//! One node: its files, its addresses, and how its program is started.
+//! One node: its files, its addresses and its command line.
 
 use std::fmt::Debug;
 use std::fs::{self, File, Permissions};
@@ -15,27 +15,27 @@ use candor_node::config::Config;
 use candor_node::keys::LOG_KEY_PATH;
 
 use super::process::Service;
-use super::secret::write_secret;
+use super::random::write_secret;
 
-/// One question to a node that may be down.
-pub(crate) const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for one request to a node that may be down.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What nodes run on.
+/// The hosts that nodes run on, such as the loopback interface or network namespaces.
 pub trait Hosts: Debug + Send + Sync {
-    /// Where a node listens.
+    /// Returns the address that a node listens on.
     ///
     /// # Errors
-    /// When there is no place for it.
+    /// Fails if there is no host for this node.
     fn address(&self, node: u64) -> anyhow::Result<String>;
 
-    /// What starts a node's program, to be given its arguments.
+    /// Returns the command that runs `program` on the node's host. The caller adds the arguments.
     ///
     /// # Errors
-    /// What is missing.
+    /// Fails if the host cannot run the program.
     fn command(&self, node: u64, program: &Path) -> anyhow::Result<Command>;
 }
 
-/// This machine, as it is.
+/// Runs all nodes directly on this machine.
 #[derive(Debug)]
 pub(crate) struct Loopback;
 
@@ -49,18 +49,15 @@ impl Hosts for Loopback {
     }
 }
 
-/// A node as a program to run.
+/// A node, as a [`Service`] that a process can run.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) id: u64,
     pub(crate) config: PathBuf,
-    /// All that it keeps.
+    /// The data directory.
     pub(crate) folder: PathBuf,
-    /// Where clients reach it.
     pub(crate) client_address: String,
-    /// Where the other nodes reach it.
     pub(crate) peer_address: String,
-    /// Where it serves HTTP.
     pub(crate) http_address: String,
     pub(crate) program: PathBuf,
     pub(crate) hosts: Arc<dyn Hosts>,
@@ -70,11 +67,12 @@ pub struct Node {
 }
 
 impl Node {
-    /// Writes what it needs to start: its configuration and the log's keys.
+    /// Writes the node's configuration and the log keys.
     pub(crate) fn write(&self, sections: &str, keys: &SigningKeys) -> anyhow::Result<()> {
-        let (id, beside) = (self.id, self.config.parent());
-        // A cluster's folder can be moved as a whole.
-        let folder = beside.and_then(|beside| self.folder.strip_prefix(beside).ok());
+        let (id, config_directory) = (self.id, self.config.parent());
+        // Use a relative path, so that the cluster's directory can be moved.
+        let folder = config_directory
+            .and_then(|config_directory| self.folder.strip_prefix(config_directory).ok());
         let text = format!(
             "# Written for a local cluster; `candor config example` shows every key.\n\n\
              [node]\nid = {id}\nfolder = \"{}\"\n\n\
@@ -85,46 +83,49 @@ impl Node {
             self.peer_address,
             self.http_address,
         );
-        Config::parse(&text).with_context(|| format!("the configuration of node {id}:\n{text}"))?;
+        Config::parse(&text)
+            .with_context(|| format!("invalid configuration for node {id}:\n{text}"))?;
         fs::write(&self.config, text)?;
         self.write_keys(keys)
     }
 
-    /// Makes its folder, with nothing but the log's keys.
+    /// Creates the data directory with only the log keys in it.
     pub(crate) fn write_keys(&self, keys: &SigningKeys) -> anyhow::Result<()> {
         let key = self.folder.join(LOG_KEY_PATH);
-        let key_folder = key.parent().context("a key lies in a folder")?;
+        let key_folder = key
+            .parent()
+            .context("the key's path has no parent directory")?;
         fs::create_dir_all(key_folder)?;
         fs::set_permissions(key_folder, Permissions::from_mode(0o700))?;
         write_secret(&key, &keys.to_secret_text())?;
-        let above = self.folder.parent();
-        let above = above.context("a node's folder lies in one")?;
-        for folder in [key_folder, &self.folder, above] {
+        let parent = self.folder.parent();
+        let parent = parent.context("the node's directory has no parent")?;
+        for folder in [key_folder, &self.folder, parent] {
             File::open(folder)?.sync_all()?;
         }
         Ok(())
     }
 
-    /// The node as its operator reaches it.
+    /// Creates an operator client for this node.
     pub(crate) fn operator(&self, timeout: Duration) -> anyhow::Result<Operator> {
-        let around = around(self.tls.as_ref())?;
+        let environment = client_environment(self.tls.as_ref())?;
         let (uri, token) = (self.uri(), Some(self.operator_token.as_str()));
-        Ok(Operator::within(around, &uri, token, timeout)?)
+        Ok(Operator::within(environment, &uri, token, timeout)?)
     }
 
-    /// Where clients reach it.
+    /// Returns the URI that clients connect to.
     pub(crate) fn uri(&self) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.client_address)
     }
 }
 
-/// What a client of such a cluster needs around it.
-pub(crate) fn around(tls: Option<&TlsFiles>) -> anyhow::Result<Surroundings> {
-    let around = Surroundings::real();
+/// Builds the client environment for a local cluster.
+pub(crate) fn client_environment(tls: Option<&TlsFiles>) -> anyhow::Result<Surroundings> {
+    let environment = Surroundings::real();
     Ok(match tls {
-        Some(files) => around.with_tls(files.clone())?,
-        None => around,
+        Some(files) => environment.with_tls(files.clone())?,
+        None => environment,
     })
 }
 
@@ -150,7 +151,7 @@ impl Service for Node {
     }
 
     async fn answers(&self) -> bool {
-        match self.operator(LOOK_TIMEOUT) {
+        match self.operator(PROBE_TIMEOUT) {
             Ok(operator) => operator.identity().await.is_ok(),
             Err(_) => false,
         }

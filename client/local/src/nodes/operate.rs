@@ -1,4 +1,4 @@
-//! A cluster as its operator has it: founded, asked, changed, settled.
+//! Operator actions on a local cluster: initialization, status, membership changes and settling.
 
 use std::fs;
 use std::time::Duration;
@@ -12,39 +12,44 @@ use candor_ledger::policy::Policy;
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
-use super::node::LOOK_TIMEOUT;
-use super::process::LOOK_EVERY;
-use super::secret::random;
-use crate::{PATIENCE, found, node_of};
+use super::node::PROBE_TIMEOUT;
+use super::process::POLL_INTERVAL;
+use super::random::random;
+use crate::{WAIT_TIMEOUT, bootstrap, member_from_identity};
 
-/// One request of an operator; below the longest deadline that nodes accept, 60 s.
+/// The timeout for one operator request. Nodes accept deadlines of at most 60 s.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Cluster {
-    /// Founds the cluster, all of whose nodes run, waits until every node has its first checkpoint, and
-    /// writes what clients need.
+    /// Initializes the cluster, waits until every node has its first checkpoint, and writes the
+    /// trust policy and client configuration. All nodes must be running.
     ///
     /// # Errors
-    /// What a node refused.
-    pub async fn found(&mut self) -> anyhow::Result<ClusterId> {
+    /// Fails if a node rejects a step.
+    pub async fn bootstrap(&mut self) -> anyhow::Result<ClusterId> {
         let operators = self.nodes().map(|node| self.operator(node));
         let operators = operators.collect::<anyhow::Result<Vec<_>>>()?;
         let id = ClusterId(random());
-        found(&operators, self.keys.key_set(), id).await?;
-        let deadline = Instant::now() + PATIENCE;
+        bootstrap(&operators, self.keys.key_set(), id).await?;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         for operator in &operators {
             while operator.status().await?.sealed_size == 0 {
-                ensure!(Instant::now() < deadline, "no first checkpoint came");
-                tokio::time::sleep(LOOK_EVERY).await;
+                ensure!(
+                    Instant::now() < deadline,
+                    "timed out waiting for the first checkpoint"
+                );
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        let first = operators.first().context("a cluster needs a node")?;
+        let first = operators
+            .first()
+            .context("a cluster needs at least one node")?;
         self.policy = first.policy().await?;
-        let stated = Policy::parse(&self.policy)?;
-        let mut stated = stated.keysets().iter();
+        let reported = Policy::parse(&self.policy)?;
+        let mut reported = reported.keysets().iter();
         ensure!(
-            stated.any(|set| set.id() == self.keys.key_set().id()),
-            "the nodes state another key set than the one installed"
+            reported.any(|set| set.id() == self.keys.key_set().id()),
+            "the nodes report a different key set than the one installed"
         );
         fs::write(self.root().join("policy"), &self.policy)?;
         fs::write(self.root().join("client.toml"), self.client_config()?)?;
@@ -56,12 +61,12 @@ impl Cluster {
         let endpoints: Vec<_> = uris.map(|uri| format!("\"{uri}\"")).collect();
         let principal = self.principal("service-a")?;
         Ok(format!(
-            "# Written for a local cluster: for the commands of `candor`, and for the SDK.\n\
+            "# Written for a local cluster: configuration for the `candor` CLI and the SDK.\n\
              endpoints = [{}]\n\
              tenant = \"{}\"\n\
              token_file = \"{}.token\"\n\
              policy_file = \"policy\"\n\
-             # The newest checkpoint verified: what the log shows later must continue it.\n\
+             # The latest verified checkpoint. Later ones must be consistent with it.\n\
              checkpoint_file = \"checkpoint.note\"\n\
              misbehaviour_dir = \".\"\n",
             endpoints.join(", "),
@@ -70,39 +75,39 @@ impl Cluster {
         ))
     }
 
-    /// A node as its operator reaches it.
+    /// Creates an operator client for a node.
     ///
     /// # Errors
-    /// None that a test could cause.
+    /// Fails if the client cannot be configured.
     pub fn operator(&self, node: u64) -> anyhow::Result<Operator> {
         self.node(node).operator(OPERATOR_TIMEOUT)
     }
 
-    /// Where a node's operator reaches it: what [`Cluster::operator`] takes, for whoever goes on without the cluster.
+    /// Returns a node's URI and the operator's token, for use after the `Cluster` is gone.
     ///
     /// # Errors
-    /// When there is no operator.
-    pub fn operator_of(&self, node: u64) -> anyhow::Result<(String, String)> {
+    /// Fails if there is no operator principal.
+    pub fn operator_credentials(&self, node: u64) -> anyhow::Result<(String, String)> {
         let uri = self.node(node).uri();
         Ok((uri, self.principal("operator")?.token.clone()))
     }
 
-    /// What a node says of itself and the cluster.
+    /// Returns a node's view of itself and the cluster.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// Fails if the node is unreachable.
     pub async fn status(&self, node: u64) -> anyhow::Result<GetStatusResponse> {
-        Ok(self.node(node).operator(LOOK_TIMEOUT)?.status().await?)
+        Ok(self.node(node).operator(PROBE_TIMEOUT)?.status().await?)
     }
 
-    /// The node that leads by its own word, waiting out an election.
+    /// Returns the node that reports itself as leader, waiting for an election if necessary.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if no leader is elected in time.
     pub async fn leader(&self) -> anyhow::Result<u64> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            // Two may believe it for a moment: the greater term is right.
+            // Two nodes may briefly both claim to lead; the higher term wins.
             let mut leader = None;
             for node in self.running() {
                 if let Ok(status) = self.status(node).await
@@ -114,73 +119,77 @@ impl Cluster {
             if let Some((_, node)) = leader {
                 return Ok(node);
             }
-            ensure!(Instant::now() < deadline, "nobody leads");
-            tokio::time::sleep(LOOK_EVERY).await;
+            ensure!(Instant::now() < deadline, "timed out waiting for a leader");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Adds a node that was made and runs: the ledger names it, it catches up, it votes.
+    /// Adds a running node as a learner and promotes it once it has caught up.
     ///
     /// # Errors
-    /// When the cluster refuses, or the node does not catch up.
+    /// If the cluster refuses, or the node does not catch up.
     pub async fn add(&self, node: u64) -> anyhow::Result<()> {
-        self.admit(node).await?;
+        self.add_learner(node).await?;
         self.promote(node).await
     }
 
-    /// The first half of [`Cluster::add`]: the ledger names it, and it begins to catch up.
+    /// Adds a running node as a learner: the first step of [`Cluster::add`].
     ///
     /// # Errors
-    /// When the cluster refuses.
-    pub async fn admit(&self, node: u64) -> anyhow::Result<()> {
+    /// If the cluster refuses.
+    pub async fn add_learner(&self, node: u64) -> anyhow::Result<()> {
         let joining = self.operator(node)?;
-        let identity = node_of(joining.identity().await?)?;
+        let identity = member_from_identity(joining.identity().await?)?;
         let leader = self.operator(self.leader().await?)?;
-        let told = leader.identity().await?;
+        let leader_identity = leader.identity().await?;
         let members = leader.status().await?.members.into_iter();
         let members = members.filter_map(|member| member.node).collect();
         let stored = joining
-            .prepare_to_join(told.genesis.to_vec(), members)
+            .prepare_to_join(leader_identity.genesis.to_vec(), members)
             .await?;
-        ensure!(stored == told.genesis_digest, "another genesis was stored");
+        ensure!(
+            stored == leader_identity.genesis_digest,
+            "the new node stored a different genesis body"
+        );
         leader.add_node(identity).await?;
         Ok(())
     }
 
-    /// The second half: once it has caught up it votes.
+    /// Promotes a learner once it has caught up: the second step of [`Cluster::add`].
     ///
     /// # Errors
-    /// When it does not catch up.
+    /// If it does not catch up.
     pub async fn promote(&self, node: u64) -> anyhow::Result<()> {
         let leader = self.operator(self.leader().await?)?;
-        let deadline = Instant::now() + PATIENCE;
-        while let Err(problem) = leader.promote_node(node).await {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while let Err(error) = leader.promote_node(node).await {
             ensure!(
                 Instant::now() < deadline,
-                "node {node} is no voter: {problem}"
+                "cannot promote node {node}: {error}"
             );
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Brings all members to one place: markers at one index, one size, one head. All must run.
+    /// Waits until all members' markers have the same index, size and head. All members must be
+    /// running.
     ///
     /// # Errors
-    /// When they do not get there.
+    /// Fails if they do not converge in time.
     pub async fn settle(&self) -> anyhow::Result<Vec<SettledNode>> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let leader = self.operator(self.leader().await?)?;
             let last = match leader.settle().await {
                 Ok(nodes) if is_settled(&nodes) => return Ok(nodes),
                 Ok(nodes) => format!("{nodes:?}"),
-                Err(problem) => problem.to_string(),
+                Err(error) => error.to_string(),
             };
             if Instant::now() > deadline {
                 bail!("the nodes did not settle: {last}");
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -195,11 +204,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_by_nodes_and_clients_and_taken_over_later() {
+    fn generated_files_are_valid_for_nodes_and_clients_and_can_be_reopened() {
         let outside = tempfile::tempdir().unwrap();
         let root = outside.path().join("cluster");
         let setup = || Setup::plain("candor").folder(&root).base_port(7_400);
-        let cluster = setup().make().unwrap();
+        let cluster = setup().create().unwrap();
         let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
         for node in cluster.nodes() {
             let config = Config::parse(&read(&format!("node-{node}.toml"))).unwrap();
@@ -218,8 +227,8 @@ mod tests {
         assert_eq!(again.client_address(3), "127.0.0.1:7407");
         assert_eq!(again.keys.key_set().id(), cluster.keys.key_set().id());
         assert_eq!(
-            again.operator_of(1).unwrap(),
-            cluster.operator_of(1).unwrap()
+            again.operator_credentials(1).unwrap(),
+            cluster.operator_credentials(1).unwrap()
         );
     }
 }

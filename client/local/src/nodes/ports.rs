@@ -1,32 +1,32 @@
-//! Ports of nodes: fixed ones, or such as no other cluster of this machine takes while this one lives.
+//! Allocates node ports: either fixed, or reserved against other clusters on this machine.
 
 use std::net::{TcpListener, UdpSocket};
 
 use anyhow::Context as _;
 
-/// For clients, for other nodes, for HTTP.
+/// The client, peer and HTTP ports.
 pub(crate) const PER_NODE: u16 = 3;
-/// Below the range from which the system serves outgoing connections: one of these could take the
-/// port of a node that is down.
+/// The range lies below the ephemeral ports, because an outgoing connection could otherwise take
+/// the port of a node that is down.
 const FIRST: u16 = 12_000;
 const COUNT: u16 = 20_000;
 
-/// Where nodes listen.
+/// The port allocation strategy.
 #[derive(Debug)]
 pub(crate) enum Ports {
-    /// Those after this one, in the order of the nodes.
+    /// Consecutive ports after this one, in node order.
     After(u16),
-    /// Free ones, each claimed by a UDP socket on the same number. Nodes do not use UDP, so the claim
-    /// lasts while nodes start and stop.
+    /// Free ports, each reserved by a UDP socket with the same number. Nodes do not use UDP, so the
+    /// reservation survives their restarts.
     Claimed(Vec<UdpSocket>),
 }
 
 impl Ports {
-    /// The three ports of a node, which are asked for once.
+    /// Allocates a node's three ports. Call it once per node.
     ///
     /// # Errors
-    /// When all are taken.
-    pub(crate) fn of(&mut self, node: u64) -> anyhow::Result<[u16; 3]> {
+    /// Fails if no ports are left.
+    pub(crate) fn allocate(&mut self, node: u64) -> anyhow::Result<[u16; 3]> {
         match self {
             Self::After(base) => {
                 let first = u16::try_from(node - 1)
@@ -42,7 +42,7 @@ impl Ports {
     }
 }
 
-/// A port on the loopback address that nobody listens on.
+/// Reserves a free port on the loopback address.
 fn claim(claims: &mut Vec<UdpSocket>) -> anyhow::Result<u16> {
     let start = rand::random_range(0..COUNT);
     let (port, claim) = (0..COUNT)

@@ -1,4 +1,4 @@
-//! Programs that run beside this one: started, waited for, asked to stop, killed.
+//! Supervises child processes: start, wait for readiness, stop and kill.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::process::CommandExt as _;
@@ -9,56 +9,57 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use tokio::time::Instant;
 
-/// What is waited for is looked at this often.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// After this long a person is told what is waited for.
-const SAY_AFTER: Duration = Duration::from_secs(3);
-/// Lines of a log that are shown when something went wrong.
+/// The polling interval of all waits.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The delay before printing a message about a slow start.
+const ANNOUNCE_AFTER: Duration = Duration::from_secs(3);
+/// The number of log lines to show after a failure.
 const LOG_LINES: usize = 40;
 
-/// What runs in a [`Process`].
+/// A program that runs in a [`Process`].
 pub trait Service {
-    /// As people call it: `node 1`. Its files are named after it.
+    /// Returns the display name, such as `node 1`. The log and PID files are named after it.
     fn name(&self) -> String;
 
-    /// The program with its arguments. It stops when its standard input ends.
+    /// Returns the command to run. The program must exit when its standard input closes.
     ///
     /// # Errors
-    /// What is missing.
+    /// Fails if the command cannot be built.
     fn command(&self) -> anyhow::Result<Command>;
 
-    /// Where it is reached, for a person.
+    /// Returns the service's address, for messages.
     fn address(&self) -> &str;
 
-    /// Whether it answers by now.
+    /// Probes whether the service is ready.
     fn answers(&self) -> impl Future<Output = bool> + Send;
 }
 
-/// A program beside this one, running or not.
+/// A child process, running or not.
 ///
-/// None outlives this program: dropping it kills it, and its standard input ends when this program
-/// does, in whatever way.
+/// It never outlives this program: dropping it kills the child, and the child's standard input
+/// closes however this program exits.
 #[derive(Debug)]
 pub struct Process<S> {
     service: S,
     log: PathBuf,
-    /// Its process id while it runs, for whoever wants to see what happens when it is killed.
+    /// Contains the process ID while it runs, so that a user can try killing it.
     pid_file: PathBuf,
     child: Option<Child>,
 }
 
-/// A program was started and does not serve.
+/// A program was started but did not become ready.
 #[derive(Debug, thiserror::Error)]
-#[error("{problem}; its log ends so:\n{}", .lines.join("\n"))]
-pub struct NotServing {
-    /// Who, and what it did instead.
+#[error("{problem}; its log ends with:\n{}", .lines.join("\n"))]
+pub struct StartupError {
+    /// The message, which names the program and what happened.
     pub problem: String,
-    /// The end of its log.
+    /// The last lines of its log.
     pub lines: Vec<String>,
 }
 
 impl<S: Service> Process<S> {
-    /// Starts nothing yet. Below the folder lie `logs/<name>.log`, and `<name>.pid` while it runs.
+    /// Prepares a process without starting it. It logs to `logs/<name>.log` under `folder`, and has
+    /// a `<name>.pid` there while it runs.
     pub fn new(service: S, folder: &Path) -> Self {
         let name = service.name().replace(' ', "-");
         Self {
@@ -69,34 +70,34 @@ impl<S: Service> Process<S> {
         }
     }
 
-    /// What runs in it.
+    /// Returns the service.
     pub fn service(&self) -> &S {
         &self.service
     }
 
-    /// The same, to be changed before it is started again.
+    /// Returns the service, to change it before the next start.
     pub fn service_mut(&mut self) -> &mut S {
         &mut self.service
     }
 
-    /// Starts it and waits until it answers; returns how long that took.
+    /// Starts the process and waits until it is ready. Returns the time taken.
     ///
     /// # Errors
-    /// As [`Process::spawn`]; [`NotServing`] when it ends first, or does not answer in time.
-    pub async fn start(&mut self, within: Duration) -> anyhow::Result<Duration> {
+    /// As [`Process::spawn`] and [`Process::wait_until_ready`].
+    pub async fn start(&mut self, timeout: Duration) -> anyhow::Result<Duration> {
         let started = Instant::now();
         self.spawn()?;
-        self.answers(within).await?;
+        self.wait_until_ready(timeout).await?;
         Ok(started.elapsed())
     }
 
-    /// Starts it and waits for nothing.
+    /// Starts the process without waiting for it.
     ///
     /// # Errors
-    /// When it runs already, or cannot be started.
+    /// Fails if it is already running or cannot be started.
     pub fn spawn(&mut self) -> anyhow::Result<()> {
         let name = self.service.name();
-        ensure!(self.child.is_none(), "{name} runs already");
+        ensure!(self.child.is_none(), "{name} is already running");
         let mut log = OpenOptions::new();
         let log = log.create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("cannot write `{}`", self.log.display()))?;
@@ -105,9 +106,10 @@ impl<S: Service> Process<S> {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)
-            // Its log shall end with the error by which it ended, not with where that arose.
+            // The log should end with the fatal error, not with a backtrace.
             .env("RUST_LIB_BACKTRACE", "0")
-            // A Ctrl-C in the terminal is for us; what runs beside us is stopped in our own order.
+            // Keep Ctrl-C from reaching the child, so that this program controls the shutdown
+            // order.
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {name}"))?;
@@ -116,43 +118,45 @@ impl<S: Service> Process<S> {
             .with_context(|| format!("cannot write `{}`", self.pid_file.display()))
     }
 
-    /// Waits until it answers.
+    /// Waits until the service is ready.
     ///
     /// # Errors
-    /// [`NotServing`] when it ends first, or does not answer in time.
-    pub async fn answers(&mut self, within: Duration) -> anyhow::Result<()> {
-        let (started, mut said) = (Instant::now(), false);
+    /// Returns [`StartupError`] if it exits or is not ready in time.
+    pub async fn wait_until_ready(&mut self, timeout: Duration) -> anyhow::Result<()> {
+        let (started, mut announced) = (Instant::now(), false);
         let name = self.service.name();
         while !self.service.answers().await {
-            let problem = match self.ended()? {
-                Some(status) => format!("{name} ended by itself ({status})"),
-                None if started.elapsed() > within => format!("{name} does not answer"),
+            let problem = match self.exit_status()? {
+                Some(status) => format!("{name} exited unexpectedly ({status})"),
+                None if started.elapsed() > timeout => {
+                    format!("{name} did not become ready in time")
+                }
                 None => {
-                    if started.elapsed() > SAY_AFTER && !said {
+                    if started.elapsed() > ANNOUNCE_AFTER && !announced {
                         let address = self.service.address();
-                        eprintln!("waiting for {name} to answer on {address}");
-                        said = true;
+                        eprintln!("waiting for {name} to respond on {address}");
+                        announced = true;
                     }
-                    tokio::time::sleep(LOOK_EVERY).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                     continue;
                 }
             };
-            let lines = self.log_end();
-            return Err(NotServing { problem, lines }.into());
+            let lines = self.log_tail();
+            return Err(StartupError { problem, lines }.into());
         }
         Ok(())
     }
 
-    /// Its process id, if it runs.
+    /// Returns the process ID if it is running.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// How it ended, if it did; then it no longer counts as running.
+    /// Returns the exit status if the process has exited. It then no longer counts as running.
     ///
     /// # Errors
-    /// When it was not started.
-    pub fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
+    /// If it was not started.
+    pub fn exit_status(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         let status = self.child()?.try_wait()?;
         if status.is_some() {
             self.forget();
@@ -160,23 +164,24 @@ impl<S: Service> Process<S> {
         Ok(status)
     }
 
-    /// Asks it to stop, and waits for nothing.
+    /// Requests a graceful stop by closing standard input, without waiting.
     ///
     /// # Errors
-    /// When it does not run.
-    pub fn ask_to_stop(&mut self) -> anyhow::Result<()> {
+    /// If it is not running.
+    pub fn request_stop(&mut self) -> anyhow::Result<()> {
         drop(self.child()?.stdin.take());
         Ok(())
     }
 
-    /// Waits for the clean end of what was asked to stop; what takes longer is killed.
+    /// Waits for a clean exit after [`Process::request_stop`], and kills the process at the
+    /// deadline.
     ///
     /// # Errors
-    /// When it ends in another way.
-    pub async fn stops(&mut self, deadline: Instant) -> anyhow::Result<()> {
+    /// Fails if it does not exit cleanly.
+    pub async fn wait_for_stop(&mut self, deadline: Instant) -> anyhow::Result<()> {
         let name = self.service.name();
         let status = loop {
-            if let Some(status) = self.ended()? {
+            if let Some(status) = self.exit_status()? {
                 break status;
             }
             if Instant::now() > deadline {
@@ -184,39 +189,40 @@ impl<S: Service> Process<S> {
                 self.wait()?;
                 bail!("{name} did not stop in time; killed");
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         ensure!(status.success(), "{name} stopped with {status}");
         Ok(())
     }
 
-    /// Sends SIGKILL: no handler of it runs, nothing it has in memory is written. [`Process::wait`] follows.
+    /// Sends SIGKILL, so that no handler runs and nothing in memory is written. Call
+    /// [`Process::wait`] next.
     ///
     /// # Errors
-    /// When it does not run.
+    /// If it is not running.
     pub fn kill(&mut self) -> anyhow::Result<()> {
         let name = self.service.name();
         let killed = self.child()?.kill();
         killed.with_context(|| format!("cannot kill {name}"))
     }
 
-    /// Waits for its end, in whatever way.
+    /// Waits for the process to exit with any status.
     ///
     /// # Errors
-    /// When it does not run.
+    /// If it is not running.
     pub fn wait(&mut self) -> anyhow::Result<()> {
         self.child()?.wait()?;
         self.forget();
         Ok(())
     }
 
-    /// All that it has logged, over all of its lives.
+    /// Returns the complete log, across restarts.
     pub fn log_text(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// The last lines of that.
-    pub fn log_end(&self) -> Vec<String> {
+    /// Returns the last lines of the log.
+    pub fn log_tail(&self) -> Vec<String> {
         let text = self.log_text();
         let lines: Vec<&str> = text.lines().collect();
         let from = lines.len().saturating_sub(LOG_LINES);
@@ -224,19 +230,19 @@ impl<S: Service> Process<S> {
         end.map(ToString::to_string).collect()
     }
 
-    /// Where its process id stands while it runs.
+    /// Returns the path of the PID file.
     pub fn pid_file(&self) -> &Path {
         &self.pid_file
     }
 
     fn child(&mut self) -> anyhow::Result<&mut Child> {
         let child = self.child.as_mut();
-        child.with_context(|| format!("{} does not run", self.service.name()))
+        child.with_context(|| format!("{} is not running", self.service.name()))
     }
 }
 
 impl<S> Process<S> {
-    /// Whoever reads a number that stands there must not hit somebody else's process.
+    /// Marks the process as exited and removes the PID file, since the ID may be reused.
     fn forget(&mut self) {
         self.child = None;
         let _ = fs::remove_file(&self.pid_file);

@@ -1,4 +1,4 @@
-//! What a cluster shall be like, said before it is made.
+//! The builder for a local cluster.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,34 +6,34 @@ use std::sync::Arc;
 use candor_node::principal::{Right, new_token};
 
 use super::node::{Hosts, Loopback};
-use super::secret::random;
+use super::random::random;
 
-/// Timers for machines that build and test other things meanwhile.
-const PATIENT: &str = "heartbeat_ms = 200\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
-/// The certificate is its own authority.
+/// Relaxed Raft timers, for machines that are busy with builds and other tests.
+const RELAXED_TIMERS: &str = "heartbeat_ms = 200\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
+/// The certificate is self-signed and serves as its own CA.
 const TLS: &str = "[tls]\ncertificate = \"tls.crt\"\nkey = \"tls.key\"\nca = \"tls.crt\"\n";
 const LOG: &str = "[log]\nfilter = \"info,openraft=warn\"\n";
 
-/// Who may ask, and what for.
+/// An identity that can call the cluster, with its rights.
 #[derive(Clone, Debug)]
 pub struct Principal {
-    /// Whose results it works on.
+    /// The tenant that it belongs to.
     pub tenant: String,
-    /// Its name on entries, by which its client is asked for; unique here.
+    /// Its name in entries. Unique within the cluster, and used to select its client.
     pub actor: String,
-    /// What it may do.
+    /// Its rights.
     pub rights: Vec<Right>,
     /// Its bearer token.
     pub token: String,
 }
 
-/// A cluster that is not made yet.
+/// A builder for a [`Cluster`](crate::Cluster).
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub(crate) program: PathBuf,
     pub(crate) nodes: u64,
     pub(crate) principals: Vec<Principal>,
-    /// Of the configuration's section `[raft]`.
+    /// Timer keys for the `[raft]` section.
     timers: &'static str,
     raft: String,
     sections: String,
@@ -47,10 +47,10 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// A cluster for tests: patient timers; `service-a`, `service-b` and `auditor` of tenant `acme`,
-    /// `service-g` of tenant `globex`, and `operator`.
+    /// Configures a cluster for tests, with relaxed timers. The principals are `service-a`,
+    /// `service-b` and `auditor` of tenant `acme`, `service-g` of tenant `globex`, and `operator`.
     ///
-    /// Nodes run this program: in a test `env!("CARGO_BIN_EXE_..")`, in the program itself
+    /// The nodes run `program`: typically `env!("CARGO_BIN_EXE_..")` in a test, or
     /// `std::env::current_exe()`.
     pub fn new(program: impl Into<PathBuf>) -> Self {
         let service = &[Right::Read, Right::Write, Right::Audit];
@@ -58,12 +58,12 @@ impl Setup {
             .principal("acme", "service-b", service)
             .principal("acme", "auditor", &[Right::Read, Right::Audit])
             .principal("globex", "service-g", service);
-        setup.timers = PATIENT;
+        setup.timers = RELAXED_TIMERS;
         setup
     }
 
-    /// A cluster as an operator has it: three nodes with the usual timers; `service-a` of tenant `acme`,
-    /// and `operator`.
+    /// Configures three nodes with the default timers. The principals are `service-a` of tenant
+    /// `acme`, and `operator`.
     pub fn plain(program: impl Into<PathBuf>) -> Self {
         let setup = Self {
             program: program.into(),
@@ -88,14 +88,14 @@ impl Setup {
         )
     }
 
-    /// So many nodes at first.
+    /// Sets the initial number of nodes.
     #[must_use]
     pub fn nodes(mut self, nodes: u64) -> Self {
         self.nodes = nodes;
         self
     }
 
-    /// One more principal.
+    /// Adds a principal.
     #[must_use]
     pub fn principal(mut self, tenant: &str, actor: &str, rights: &[Right]) -> Self {
         self.principals.push(Principal {
@@ -107,78 +107,79 @@ impl Setup {
         self
     }
 
-    /// More TOML for every node, such as a `[sealing]` section; `[raft]` and `[log]` are there.
+    /// Appends TOML, such as a `[sealing]` section, to every node's configuration. `[raft]` and
+    /// `[log]` are already present.
     #[must_use]
     pub fn sections(mut self, toml: &str) -> Self {
         self.sections.push_str(toml);
         self
     }
 
-    /// All speak TLS, with one certificate for the loopback address.
+    /// Enables TLS, with one certificate for the loopback address.
     #[must_use]
-    pub fn secured(mut self) -> Self {
+    pub fn tls(mut self) -> Self {
         self.is_secured = true;
         self.sections(TLS)
     }
 
-    /// Nodes record the access trail, as they do by default. Without this, every entry is one that
-    /// the caller asked for.
+    /// Enables the access trail, which is on by default in production. Without it, the caller's
+    /// requests are the only source of entries.
     #[must_use]
     pub fn access_trail(mut self) -> Self {
         self.has_access_trail = true;
         self
     }
 
-    /// More keys of every node's `[raft]` section.
+    /// Adds keys to every node's `[raft]` section.
     #[must_use]
     pub fn raft(mut self, toml: &str) -> Self {
         self.raft = format!("{}{toml}\n", self.raft);
         self
     }
 
-    /// Nodes keep the timers that they have by themselves: for a machine that does nothing else.
+    /// Uses the nodes' default Raft timers, which suit an otherwise idle machine.
     #[must_use]
-    pub fn usual_timers(mut self) -> Self {
+    pub fn default_timers(mut self) -> Self {
         self.timers = "";
         self
     }
 
-    /// The cluster lies in this folder and stays there, and not in a temporary one that goes with it.
+    /// Puts the cluster in this directory and keeps it, instead of using a temporary one.
     #[must_use]
     pub fn folder(mut self, path: impl Into<PathBuf>) -> Self {
         self.folder = Some(path.into());
         self
     }
 
-    /// The ports of the nodes follow this one, three for each, and are not any that are free.
+    /// Uses consecutive ports after this one, three per node, instead of random free ports.
     #[must_use]
     pub fn base_port(mut self, port: u16) -> Self {
         self.base_port = Some(port);
         self
     }
 
-    /// The nodes' folders lie here, and not beside their configurations.
+    /// Puts the nodes' data directories here instead of beside their configurations.
     #[must_use]
     pub fn folders_in(mut self, path: impl Into<PathBuf>) -> Self {
         self.folders_in = Some(path.into());
         self
     }
 
-    /// Makes a temporary folder in this one instead of the system's.
+    /// Creates the temporary directory in this one instead of the system's.
     #[must_use]
-    pub fn below(mut self, folder: impl Into<PathBuf>) -> Self {
+    pub fn temp_dir_in(mut self, folder: impl Into<PathBuf>) -> Self {
         self.below = Some(folder.into());
         self
     }
 
-    /// The nodes run on these hosts, and not simply on this machine.
+    /// Runs the nodes on these hosts instead of the loopback interface.
     #[must_use]
     pub fn hosts(mut self, hosts: impl Hosts + 'static) -> Self {
         self.hosts = Arc::new(hosts);
         self
     }
 
-    /// What every node's configuration says beside its place.
+    /// Returns the configuration sections that all nodes share.
     pub(crate) fn toml(&self) -> String {
         let (timers, raft, sections) = (self.timers, &self.raft, &self.sections);
         format!("[raft]\n{timers}{raft}\n{LOG}{sections}")

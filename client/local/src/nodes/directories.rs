@@ -1,4 +1,4 @@
-//! Folders compared byte by byte, copied and put in place of each other.
+//! Compares, copies and replaces directory trees.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,65 +7,65 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 
-/// What equal folders hold.
+/// The size of each of several identical directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Same {
-    /// Files in each.
+pub struct DirectorySize {
+    /// The number of files.
     pub files: usize,
-    /// Bytes in each.
+    /// Their total size in bytes.
     pub bytes: u64,
 }
 
-/// Compares folders with the first of them: names and contents of all files below.
+/// Checks that all directories contain the same file names and contents, recursively.
 ///
 /// # Errors
-/// Names the first file that differs or that one of them lacks.
-pub fn same(folders: &[PathBuf]) -> anyhow::Result<Same> {
-    let (first, others) = folders.split_first().context("no folder to compare")?;
-    let names = files_below(first)?;
+/// Reports the first file that differs or is missing from one of them.
+pub fn compare(folders: &[PathBuf]) -> anyhow::Result<DirectorySize> {
+    let (first, others) = folders.split_first().context("no directories to compare")?;
+    let names = list_files(first)?;
     let mut bytes = 0;
     for name in &names {
         bytes += u64::try_from(read(&first.join(name))?.len())?;
     }
     for other in others {
-        let of_other = files_below(other)?;
-        if let Some(odd) = names.symmetric_difference(&of_other).next() {
+        let other_names = list_files(other)?;
+        if let Some(unmatched) = names.symmetric_difference(&other_names).next() {
             bail!(
-                "`{}` is in one of `{}` and `{}` only",
-                odd.display(),
+                "`{}` exists in only one of `{}` and `{}`",
+                unmatched.display(),
                 first.display(),
                 other.display()
             );
         }
         for name in &names {
             let (one, two) = (first.join(name), other.join(name));
-            same_file(&one, &two)?;
+            compare_files(&one, &two)?;
         }
     }
     let files = names.len();
-    Ok(Same { files, bytes })
+    Ok(DirectorySize { files, bytes })
 }
 
-/// Changes one bit of a file in place, as a bad device would: open handles see it.
+/// Flips one bit of a file in place, like a faulty device, so that open handles see the change.
 ///
 /// # Errors
-/// The disk's word; a file that ends before.
-pub fn flip(file: &Path, at: usize) -> anyhow::Result<()> {
+/// Fails on an I/O error, or if the offset is beyond the end of the file.
+pub fn flip_bit(file: &Path, offset: usize) -> anyhow::Result<()> {
     let open = fs::File::options().read(true).write(true).open(file);
     let open = open.with_context(|| format!("cannot open `{}`", file.display()))?;
-    let at = u64::try_from(at)?;
+    let offset = u64::try_from(offset)?;
     let mut byte = [0];
-    open.read_exact_at(&mut byte, at)?;
-    open.write_all_at(&byte.map(|byte| byte ^ 1), at)?;
+    open.read_exact_at(&mut byte, offset)?;
+    open.write_all_at(&byte.map(|byte| byte ^ 1), offset)?;
     Ok(())
 }
 
-/// Copies a folder with everything below to a place where nothing is yet.
+/// Copies a directory recursively to a path that does not exist yet.
 ///
 /// # Errors
-/// The disk's word, with the file.
+/// Fails on an I/O error.
 pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    fs::create_dir(to).with_context(|| format!("cannot make `{}`", to.display()))?;
+    fs::create_dir(to).with_context(|| format!("cannot create `{}`", to.display()))?;
     for entry in fs::read_dir(from).with_context(|| format!("cannot read `{}`", from.display()))? {
         let entry = entry?;
         let target = to.join(entry.file_name());
@@ -80,10 +80,10 @@ pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(fs::set_permissions(to, permissions)?)
 }
 
-/// Puts a copy of one folder in the place of another, which is deleted.
+/// Deletes `folder` and replaces it with a copy of `with`.
 ///
 /// # Errors
-/// The disk's word.
+/// Fails on an I/O error.
 pub fn replace(folder: &Path, with: &Path) -> anyhow::Result<()> {
     if folder.is_dir() {
         fs::remove_dir_all(folder)
@@ -92,14 +92,14 @@ pub fn replace(folder: &Path, with: &Path) -> anyhow::Result<()> {
     copy(with, folder)
 }
 
-/// Names of all files below a folder, relative to it.
+/// Lists all files under `root` recursively, as relative paths.
 ///
 /// # Errors
-/// The disk's word.
-pub fn files_below(root: &Path) -> anyhow::Result<BTreeSet<PathBuf>> {
-    let mut found = BTreeSet::new();
-    let mut left = vec![PathBuf::new()];
-    while let Some(folder) = left.pop() {
+/// Fails on an I/O error.
+pub fn list_files(root: &Path) -> anyhow::Result<BTreeSet<PathBuf>> {
+    let mut files = BTreeSet::new();
+    let mut pending = vec![PathBuf::new()];
+    while let Some(folder) = pending.pop() {
         let path = root.join(&folder);
         let entries =
             fs::read_dir(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
@@ -107,16 +107,16 @@ pub fn files_below(root: &Path) -> anyhow::Result<BTreeSet<PathBuf>> {
             let entry = entry?;
             let name = folder.join(entry.file_name());
             if entry.file_type()?.is_dir() {
-                left.push(name);
+                pending.push(name);
             } else {
-                found.insert(name);
+                files.insert(name);
             }
         }
     }
-    Ok(found)
+    Ok(files)
 }
 
-fn same_file(one: &Path, other: &Path) -> anyhow::Result<()> {
+fn compare_files(one: &Path, other: &Path) -> anyhow::Result<()> {
     let (left, right) = (read(one)?, read(other)?);
     if left == right {
         return Ok(());
@@ -149,16 +149,22 @@ mod tests {
         fs::write(path("a/empty"), []).unwrap();
         copy(&path("a"), &path("b")).unwrap();
         let both = [path("a"), path("b")];
-        assert_eq!(same(&both).unwrap(), Same { files: 2, bytes: 3 });
+        assert_eq!(
+            compare(&both).unwrap(),
+            DirectorySize { files: 2, bytes: 3 }
+        );
 
         fs::write(path("b/tree/00-000000000000"), [1, 2, 4]).unwrap();
-        assert!(same(&both).unwrap_err().to_string().contains("byte 2"));
+        assert!(compare(&both).unwrap_err().to_string().contains("byte 2"));
         fs::write(path("b/tree/00-000000000000"), [1, 2]).unwrap();
-        assert!(same(&both).unwrap_err().to_string().contains("byte 2"));
+        assert!(compare(&both).unwrap_err().to_string().contains("byte 2"));
         fs::write(path("b/tree/00-000000000000"), [1, 2, 3]).unwrap();
         fs::write(path("b/more"), []).unwrap();
-        assert!(same(&both).unwrap_err().to_string().contains("more"));
+        assert!(compare(&both).unwrap_err().to_string().contains("more"));
         replace(&path("b"), &path("a")).unwrap();
-        assert_eq!(same(&both).unwrap(), Same { files: 2, bytes: 3 });
+        assert_eq!(
+            compare(&both).unwrap(),
+            DirectorySize { files: 2, bytes: 3 }
+        );
     }
 }

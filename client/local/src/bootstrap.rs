@@ -1,4 +1,4 @@
-//! Founding: one genesis body, on every first member's disk before consensus starts.
+//! Cluster initialization: every initial member stores the same genesis body before Raft starts.
 
 use anyhow::{Context as _, ensure};
 use candor_client::Operator;
@@ -9,23 +9,23 @@ use candor_ledger::ids::NodeId;
 use candor_ledger::rules::RULES_V2;
 use candor_ledger::signature::KeySet;
 
-/// Has every node store one genesis body, then starts consensus on the first.
+/// Stores the genesis body on every node, then starts Raft on the first.
 ///
 /// # Errors
-/// What a node refused.
-pub async fn found(
+/// Fails if a node rejects a step.
+pub async fn bootstrap(
     operators: &[Operator],
     keys: &KeySet,
     cluster_id: ClusterId,
 ) -> anyhow::Result<()> {
-    found_after(operators, keys, cluster_id, None).await
+    bootstrap_replacing(operators, keys, cluster_id, None).await
 }
 
-/// As [`found`], of a ledger that may name the one that it replaces.
+/// Like [`bootstrap`], but the genesis body can reference the ledger that this one replaces.
 ///
 /// # Errors
-/// What a node refused.
-pub async fn found_after(
+/// Fails if a node rejects a step.
+pub async fn bootstrap_replacing(
     operators: &[Operator],
     keys: &KeySet,
     cluster_id: ClusterId,
@@ -33,7 +33,7 @@ pub async fn found_after(
 ) -> anyhow::Result<()> {
     let mut members = Vec::new();
     for operator in operators {
-        members.push(node_of(operator.identity().await?)?);
+        members.push(member_from_identity(operator.identity().await?)?);
     }
     let genesis = genesis(&members, keys, cluster_id, former)?;
     let mut genesis_digest = String::new();
@@ -42,7 +42,9 @@ pub async fn found_after(
             .prepare_to_join(genesis.clone(), members.clone())
             .await?;
     }
-    let first = operators.first().context("a cluster needs a node")?;
+    let first = operators
+        .first()
+        .context("a cluster needs at least one node")?;
     let request = InitializeRequest {
         members,
         genesis_digest,
@@ -51,16 +53,16 @@ pub async fn found_after(
     Ok(())
 }
 
-/// What a node says of itself, if it can be a member.
+/// Extracts the node from its identity and checks that it can be a member.
 ///
 /// # Errors
-/// What it lacks.
-pub fn node_of(identity: GetIdentityResponse) -> anyhow::Result<Node> {
+/// Fails if the node has no ID or no log keys.
+pub fn member_from_identity(identity: GetIdentityResponse) -> anyhow::Result<Node> {
     let node = identity.node.filter(|node| node.node_id > 0);
-    let node = node.context("a node does not say its number")?;
+    let node = node.context("a node did not report its ID")?;
     ensure!(
         identity.has_log_keys,
-        "node {} holds no log keys: `candor keys install`, then restart it",
+        "node {} has no log keys: run `candor keys install`, then restart it",
         node.node_id
     );
     Ok(node)
@@ -73,8 +75,9 @@ fn genesis(
     former: Option<Former>,
 ) -> anyhow::Result<Vec<u8>> {
     let member = |node: &Node| {
-        let cosigner = <[u8; 32]>::try_from(&node.cosigner_key[..])
-            .with_context(|| format!("node {} shows no cosigner key", node.node_id))?;
+        let cosigner = <[u8; 32]>::try_from(&node.cosigner_key[..]).with_context(|| {
+            format!("node {} did not report a valid cosigner key", node.node_id)
+        })?;
         anyhow::Ok(Member {
             node: NodeId(node.node_id),
             cosigner,
