@@ -1,21 +1,31 @@
-//! Candor under faults: what tests and tools need to run clusters and to be cruel to them.
+//! Candor's fault tests and benchmarks.
 //!
-//! [`real`] runs clusters of real node processes, and [`workload`] puts load on them. [`trial`] breaks such a cluster
-//! while clients ask; [`recorded`] takes down what they saw, [`history`] says it, and [`check`] judges it. [`volume`] ends many results at once
-//! under load; [`long`] grows a cluster under it and has nodes catch up; [`power`] cuts the power under all of
-//! them; [`full`] fills their disk; [`upgrade`] gives them another release. The binary beside this library is the program that those processes run
-//! (`candor-jepsen node`), and does each of these.
+//! - [`harness`] runs clusters of real node processes and injects faults into them.
+//! - [`workload`] and [`sustained`] generate load.
+//! - [`recording`] records what clients observe as a [`history`], which the checkers in [`check`]
+//!   verify. The simulation uses these three as well.
+//! - [`faults`] has the fault tests, and [`benchmarks`] the benchmarks.
+//!
+//! The `candor-jepsen` program runs each of these, and is also the node program of their clusters.
 #![forbid(unsafe_code)]
 
+pub mod benchmarks;
 pub mod check;
-pub mod full;
+pub mod faults;
+pub mod harness;
 pub mod history;
-pub mod long;
-pub mod power;
-pub mod real;
-pub mod recorded;
-pub mod trial;
-pub mod upgrade;
-pub mod volume;
+pub mod recording;
+pub mod sustained;
 pub mod wire;
 pub mod workload;
+
+/// Runs a command's future on a new multi-threaded runtime.
+///
+/// # Errors
+/// Fails if the runtime cannot be built or the command fails.
+pub fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()?
+        .block_on(command)
+}

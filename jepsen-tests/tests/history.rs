@@ -6,7 +6,7 @@ use std::time::Duration;
 use candor_client::{
     ChangeOptions, Client, Error, FingerprintFields, GetOptions, Moment, PastTrail,
 };
-use candor_jepsen::real::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
 use candor_jepsen::workload::{TTL, fields};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Entry, Model, Op, State, Subject};

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_client::operator::is_settled;
 use candor_client::{Client, Operator, Surroundings};
-use candor_jepsen::real::found;
-use candor_jepsen::recorded::{
-    Ask, Clients, Leaders, Membership, Recorder, TIMEOUT, TRY_TIMEOUT, carry_out, shown,
+use candor_jepsen::harness::found;
+use candor_jepsen::recording::{
+    Ask, Clients, Leaders, Membership, Recorder, TIMEOUT, TRY_TIMEOUT, carry_out, served_checkpoint,
 };
 use candor_ledger::entry::ClusterId;
 use candor_ledger::signature::KeySet;
@@ -380,12 +380,14 @@ impl Look {
     }
 
     async fn note(&self) -> anyhow::Result<String> {
-        shown::note_of(&self.get(shown::PATH).await?)
+        served_checkpoint::note_of(&self.get(served_checkpoint::PATH).await?)
     }
 
     async fn get(&self, path: &str) -> anyhow::Result<String> {
         let mut stream = connect(&address(self.node, HTTP_PORT)).await?;
-        stream.write_all(shown::question(path).as_bytes()).await?;
+        stream
+            .write_all(served_checkpoint::question(path).as_bytes())
+            .await?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await?;
         Ok(answer)

@@ -17,14 +17,14 @@
 //! | `meta`, `sweep`, `shrink` | one seed twice; many seeds; fewer faults |
 #![forbid(unsafe_code)]
 
+mod agreement;
 mod calls;
-mod canon;
 mod clock;
 mod cluster;
 mod damage;
+mod determinism;
 mod host;
 mod machine;
-mod meta;
 mod nemesis;
 mod raft;
 mod run;
@@ -55,7 +55,7 @@ struct Program {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Runs seeds twice and compares all that they say, trace and history, byte by byte.
-    Meta(meta::Arguments),
+    Meta(determinism::Arguments),
     /// Is now `cargo run -p candor-jepsen -- mutants`.
     Mutants,
     /// Runs many seeds, each in a process of its own.
@@ -70,7 +70,7 @@ fn main() -> ExitCode {
         _ if !cfg!(tokio_unstable) => Err(anyhow!(
             "run it with `cargo sim`: without `--cfg tokio_unstable`, tokio makes choices that no seed decides"
         )),
-        Some(Command::Meta(arguments)) => meta::run(arguments),
+        Some(Command::Meta(arguments)) => determinism::run(arguments),
         Some(Command::Mutants) => Err(anyhow!("it is now `cargo run -p candor-jepsen -- mutants`")),
         Some(Command::Sweep(arguments)) => sweep::run(arguments),
         Some(Command::Shrink(arguments)) => shrink::run(arguments),

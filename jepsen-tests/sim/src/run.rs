@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, ensure};
 use candor_jepsen::check::{self, Covered, Demands, Judgement, Run, Verdict};
-use candor_jepsen::recorded::{Recorder, Stored, TIMEOUT, Taken, lines_of};
+use candor_jepsen::recording::{Recorder, Stored, TIMEOUT, Taken, lines_of};
 use candor_ledger::signature::SigningKeys;
 use candor_node::config::Config;
 use candor_node::env::Disk as _;
@@ -25,8 +25,8 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 use turmoil::Sim;
 
+use crate::agreement::{self, Canon};
 use crate::calls::{Calls, lock};
-use crate::canon::{self, Canon};
 use crate::clock::{Clock, EPOCH};
 use crate::cluster::{self, ACTOR, CLIENT_PORT, HTTP_PORT, NAME, Outside, PEER_PORT, Progress};
 use crate::host::{Host, address, name};
@@ -334,7 +334,7 @@ fn look(nemesis: &Nemesis, progress: &Progress, always: &mut Always) -> anyhow::
         let machines = nemesis.machines.iter();
         let members = machines.filter(|(node, _)| members.contains(node));
         let disks = members.map(|(node, machine)| (*node, &machine.disk));
-        *lock(&progress.compared) = Some(canon::compare(disks));
+        *lock(&progress.compared) = Some(agreement::compare(disks));
     }
     Ok(())
 }
@@ -442,7 +442,7 @@ fn stored(
 
 fn chain(disk: &SimDisk) -> anyhow::Result<Vec<Vec<u8>>> {
     let mut lines = Vec::new();
-    for file in canon::files(disk)? {
+    for file in agreement::files(disk)? {
         let bytes = disk.read(&file)?.unwrap_or_default();
         lines.extend(lines_of(&bytes).map(<[u8]>::to_vec));
     }

@@ -4,7 +4,7 @@
 //! the SDK keeps them from the caller, so no other checker would see them. Where another node gave a good answer
 //! not even the history has them: then each client says whom it did not believe.
 
-use super::words;
+use super::describe;
 use super::{Judgement, Notes, Run};
 use crate::history::{Outcome, is_alarm};
 
@@ -17,7 +17,7 @@ pub(super) fn judge(run: &Run) -> Judgement {
     for operation in run.all() {
         notes.saw();
         if let Outcome::Failed(trouble) | Outcome::Unknown(Some(trouble)) = &operation.outcome {
-            notes.demand(!is_alarm(&trouble.error), || words::operation(operation));
+            notes.demand(!is_alarm(&trouble.error), || describe::operation(operation));
         }
     }
     for blamed in &run.blamed {

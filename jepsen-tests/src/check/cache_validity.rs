@@ -13,8 +13,8 @@
 
 use std::collections::BTreeMap;
 
-use super::best::Best;
-use super::words;
+use super::describe;
+use super::prefix_max::Best;
 use super::{Judgement, Notes, Run};
 use crate::history::{Asked, Found, Operation, Outcome};
 
@@ -39,7 +39,7 @@ pub(super) fn judge(run: &Run) -> Judgement {
             .get(key)
             .and_then(|facts| facts.forbid(operation, output));
         if let Some(problem) = problem {
-            notes.violated(format!("{}: {problem}", words::operation(operation)));
+            notes.violated(format!("{}: {problem}", describe::operation(operation)));
         }
     }
     notes.close(NAME, "values served")
@@ -104,7 +104,7 @@ impl<'a> Facts<'a> {
         if let Some(ended) = self.superseded.filter(|ended| *ended < asked) {
             return Some(format!(
                 "its key was superseded, answered at {} ms",
-                words::millis(ended)
+                describe::millis(ended)
             ));
         }
         // The revocation that was asked for last is the hardest to undo.
@@ -114,7 +114,7 @@ impl<'a> Facts<'a> {
         if let Some(since) = revoked.filter(|since| back < Some(*since)) {
             return Some(format!(
                 "it was revoked, by what was asked for at {} ms and answered before",
-                words::millis(since)
+                describe::millis(since)
             ));
         }
         uncovered(hit)

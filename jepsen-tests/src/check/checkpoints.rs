@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use candor_ledger::digest::sha3_256;
 
+use super::describe;
 use super::merkle::{Hash, Tree, leaf};
 use super::note::{Shown, Stated};
-use super::words;
 use super::{Judgement, Notes, Record, Run};
 
 /// As named in results.
@@ -83,7 +83,7 @@ fn told(run: &Run, notes: &mut Notes) {
         let last = size.checked_sub(1).and_then(|at| usize::try_from(at).ok());
         let last = last.and_then(|at| run.ledger().get(at));
         notes.demand(last.is_some_and(|last| last.op() == "ledger.seal"), || {
-            let told = words::operation(operation);
+            let told = describe::operation(operation);
             format!("{told}: showed a checkpoint of size {size}, where no seal stands")
         });
     }

@@ -12,9 +12,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::best::Best;
+use super::describe;
+use super::prefix_max::Best;
 use super::record::Record;
-use super::words;
 use super::{Judgement, Notes, Run};
 use crate::history::{Asked, F, Operation, Outcome};
 
@@ -104,7 +104,7 @@ fn answers(all: &[Operation], notes: &mut Notes) {
         let first = *told.entry(id).or_insert(operation);
         let same = first.answer().is_some_and(|one| one.seq == answer.seq);
         notes.demand(same, || {
-            let (one, other) = (words::operation(first), words::operation(operation));
+            let (one, other) = (describe::operation(first), describe::operation(operation));
             format!("one request, two entries: {one} and {other}")
         });
     }
@@ -118,7 +118,7 @@ fn entries(once: &[Operation], notes: &mut Notes) {
             continue;
         };
         if let Some(first) = told.insert(answer.seq, operation) {
-            let (first, second) = (words::operation(first), words::operation(operation));
+            let (first, second) = (describe::operation(first), describe::operation(operation));
             notes.violated(format!("two questions, one entry: {first} and {second}"));
         }
     }
@@ -131,7 +131,7 @@ fn questions(all: &[Operation], requests: &Requests<'_>, notes: &mut Notes) {
         let records = operation.request().and_then(|id| requests.get(id));
         let mut others = records.into_iter().flatten();
         if let Some(other) = others.find(|record| !record.is_of(&operation.asked)) {
-            let told = words::operation(operation);
+            let told = describe::operation(operation);
             notes.violated(format!(
                 "{told}: its id stands for something else: {}",
                 other.line
@@ -153,7 +153,7 @@ fn failures(all: &[Operation], requests: &Requests<'_>, notes: &mut Notes) {
             || {
                 format!(
                     "{}: it failed, and has an entry",
-                    words::operation(operation)
+                    describe::operation(operation)
                 )
             },
         );

@@ -13,9 +13,9 @@
 
 use std::collections::BTreeMap;
 
+use super::describe::{self, brief};
 use super::model::{Life, Standing, agrees};
 use super::record::Record;
-use super::words::{self, brief};
 use super::{Judgement, Notes, Run};
 use crate::history::{Answer, Asked, F, Found, Operation, Outcome};
 
@@ -49,7 +49,7 @@ fn compare_answers(run: &Run, notes: &mut Notes) {
             Some(record) => difference(operation, answer, record),
         };
         if let Some(problem) = problem {
-            let told = words::operation(operation);
+            let told = describe::operation(operation);
             notes.violated(format!("entry {} of {told}: {problem}", answer.seq));
         }
     }
@@ -68,7 +68,7 @@ fn difference(operation: &Operation, answer: &Answer, record: &Record) -> Option
         return Some(format!("it answers another question: {}", record.line));
     }
     if !is_answer(&answer.found, &found) {
-        return Some(format!("it says {}", words::found(&found)));
+        return Some(format!("it says {}", describe::found(&found)));
     }
     let time = answer.time_us.is_some() && answer.time_us != record.time_us();
     time.then(|| "it has another time".to_owned())
@@ -178,7 +178,7 @@ fn take(
         _ => found.clone(),
     };
     if !agrees(&demanded, &held) {
-        let (demanded, found) = (words::found(&demanded), words::found(found));
+        let (demanded, found) = (describe::found(&demanded), describe::found(found));
         return Some(format!(
             "it says {found}, but the result is {before}: {demanded}"
         ));
@@ -273,7 +273,7 @@ fn sweep(run: &Run, notes: &mut Notes) {
         if let Some(place) = place(operation).filter(|place| Some(*place) <= greatest) {
             notes.violated(format!(
                 "{} stands at {place}, though [{of}] was answered before with {}",
-                words::operation(operation),
+                describe::operation(operation),
                 greatest.unwrap_or_default()
             ));
         }

@@ -3,8 +3,8 @@
 //! A call may take its timeout and a second. After the last fault ended a change must be answered within the
 //! plan's bound; without faults, after the history begins. Nothing is said about the time while a fault lasts.
 
+use super::describe;
 use super::faults::Lasting;
-use super::words;
 use super::{Judgement, Notes, Run};
 use crate::history::{Outcome, What};
 
@@ -23,11 +23,11 @@ pub(super) fn judge(run: &Run) -> Judgement {
         let allowed_ns = millis.saturating_mul(1_000_000);
         let took = operation.completed_ns.map(|at| at - operation.invoked_ns);
         notes.demand(took.is_some_and(|took| took <= allowed_ns), || {
-            format!("{}: not within {millis} ms", words::operation(operation))
+            format!("{}: not within {millis} ms", describe::operation(operation))
         });
         if let Outcome::Failed(trouble) | Outcome::Unknown(Some(trouble)) = &operation.outcome {
             notes.demand(!trouble.error.is_empty(), || {
-                format!("{}: has no reason", words::operation(operation))
+                format!("{}: has no reason", describe::operation(operation))
             });
         }
     }
@@ -60,7 +60,7 @@ fn recovers(run: &Run, notes: &mut Notes) {
         format!(
             "no change was answered within {} ms of the last fault's end at {} ms",
             run.plan.recovery_ms,
-            words::millis(healed_ns)
+            describe::millis(healed_ns)
         )
     });
 }

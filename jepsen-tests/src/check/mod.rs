@@ -23,24 +23,25 @@
 //! `README.md`, which also says what each outcome claims.
 
 mod alarms;
-mod best;
 mod cache_validity;
 mod chain;
 mod checkpoints;
 mod coverage;
-mod covered;
+mod coverage_matrix;
+mod describe;
 mod exactly_once;
 mod faults;
 mod ledger_order;
-mod linear;
 mod liveness;
 mod merkle;
 mod model;
 mod note;
+mod prefix_max;
 mod receipts;
 mod record;
 mod register;
 mod run;
+mod search;
 mod session;
 mod set_full;
 mod signatures;
@@ -48,13 +49,12 @@ mod ttl;
 mod verdict;
 mod well_formed;
 mod wgl;
-mod words;
 
-pub use covered::Covered;
-pub use linear::{Call, Search, Stuck, search};
+pub use coverage_matrix::Covered;
 pub use record::Record;
 pub use register::{Register, Touch};
 pub use run::{Blamed, Demands, Given, Plan, Run, RunError, Seen};
+pub use search::{Call, Search, Stuck, search};
 pub use verdict::{FINDINGS_MAX, Judgement, Verdict};
 
 use verdict::Notes;

@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::describe;
 use super::merkle::{leaf, root_of_path};
 use super::note::{Shown, Stated};
-use super::words;
 use super::{Given, Judgement, Notes, Run};
 use crate::history::{Answer, Asked, F, Operation};
 
@@ -39,7 +39,7 @@ pub(super) fn judge(run: &Run) -> Judgement {
     }
     for operation in run.all() {
         if let (Asked::Receipt { seq }, Some(answer)) = (&operation.asked, operation.answer()) {
-            let told = || words::operation(operation);
+            let told = || describe::operation(operation);
             notes.demand(*seq == answer.seq, || {
                 format!("{}: it was shown entry {}", told(), answer.seq)
             });
@@ -48,7 +48,7 @@ pub(super) fn judge(run: &Run) -> Judgement {
             || operation.answer().is_none()
             || given_to.contains(&operation.index);
         if !is_kept {
-            let told = words::operation(operation);
+            let told = describe::operation(operation);
             notes.doubted(format!("{told}: the receipt was not kept"));
         }
     }

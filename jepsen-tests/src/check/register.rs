@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::linear::Call;
+use super::search::Call;
 use super::wgl::{Ask, by_key};
 use crate::history::{Asked, Found, Miss, Operation};
 

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::words;
+use super::describe;
 use super::{Judgement, Notes, Run};
 use crate::history::Answer;
 
@@ -28,7 +28,7 @@ pub(super) fn judge(run: &Run) -> Judgement {
         let shown = sessions.entry(run.thread(operation.process)).or_default();
         let is_own = operation.asked.f().makes_entry() && !is_again;
         if let Some(problem) = shown.take(is_own, answer) {
-            notes.violated(format!("{}: {problem}", words::operation(operation)));
+            notes.violated(format!("{}: {problem}", describe::operation(operation)));
         }
     }
     notes.close(NAME, "answers")

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::words;
+use super::describe;
 use super::{Judgement, Notes, Record, Run};
 use crate::history::Operation;
 
@@ -19,7 +19,7 @@ pub(super) fn judge(run: &Run) -> Judgement {
     let held = held(run);
     for operation in run.all().iter().filter(|one| one.asked.f().makes_entry()) {
         let missing = missing(&held, operation);
-        let told = || words::operation(operation);
+        let told = || describe::operation(operation);
         match (operation.answer(), operation.request()) {
             (Some(_), _) => {
                 notes.saw();

@@ -11,8 +11,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::best::Best;
-use super::words;
+use super::describe;
+use super::prefix_max::Best;
 use super::{Judgement, Notes, Run};
 use crate::history::{Asked, Found, Miss, Operation, Outcome};
 
@@ -38,7 +38,7 @@ pub(super) fn judge(run: &Run) -> Judgement {
             Found::Hit { output, .. } => {
                 notes.saw();
                 if let Some(problem) = facts.late(operation, output, error_ns) {
-                    notes.violated(format!("{}: {problem}", words::operation(operation)));
+                    notes.violated(format!("{}: {problem}", describe::operation(operation)));
                 }
             }
             Found::Missed(Miss::Expired) => facts.missed.push(operation),
@@ -76,7 +76,7 @@ fn clocks(run: &Run, error_ns: u64, notes: &mut Notes) {
     }
     if let (Some((least, first)), Some((most, last))) = (ahead, late) {
         notes.demand(least - most <= i128::from(error_ns), || {
-            let (first, last) = (words::operation(first), words::operation(last));
+            let (first, last) = (describe::operation(first), describe::operation(last));
             format!(
                 "the ledger's time is {} ms further at {first} than at {last}",
                 (least - most) / 1_000_000
@@ -142,7 +142,12 @@ impl<'a> Facts<'a> {
         // Without any set, `cache_validity` has it.
         let last = self.deadlines.get(output)?.upto(answered)?;
         let last = last.saturating_add(error_ns);
-        let told = || format!("its deadline was {} ms at the latest", words::millis(last));
+        let told = || {
+            format!(
+                "its deadline was {} ms at the latest",
+                describe::millis(last)
+            )
+        };
         (last < hit.invoked_ns).then(told)
     }
 
@@ -169,7 +174,7 @@ impl<'a> Facts<'a> {
             let first = last.saturating_add(ttl_ns).saturating_sub(error_ns);
             let is_back = self.reinstated.upto(answered) >= Some(last);
             notes.demand(answered >= first || is_back, || {
-                let (miss, first) = (words::operation(miss), words::millis(first));
+                let (miss, first) = (describe::operation(miss), describe::millis(first));
                 format!("{miss}: its deadline was {first} ms at the earliest")
             });
         }

@@ -10,9 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::linear::{Call, Search, Stuck, search};
+use super::describe::{brief, operation};
 use super::model::{Life, agrees, is_about_successor};
-use super::words::{brief, operation};
+use super::search::{Call, Search, Stuck, search};
 use super::{Judgement, Notes, Run};
 use crate::history::{Asked, F, Found, Operation, Outcome, once_each};
 

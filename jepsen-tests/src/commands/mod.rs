@@ -1,31 +1,92 @@
-//! One command each: its arguments, and the figures of a run as `docs/internals/benchmarks.md` has them.
+//! The fault-test subcommands: each module has one command's arguments and prints its report.
 
-pub(crate) mod bench;
-pub(crate) mod check;
-pub(crate) mod full;
-pub(crate) mod gateways;
-pub(crate) mod grow;
-mod laps;
-pub(crate) mod ledger;
-pub(crate) mod long;
-pub(crate) mod mutants;
-pub(crate) mod power;
-pub(crate) mod race;
-pub(crate) mod smoke;
-pub(crate) mod start;
-pub(crate) mod state;
-pub(crate) mod upgrade;
-pub(crate) mod volume;
+mod catch_up;
+mod check;
+mod disk_full;
+mod mass_invalidation;
+mod mutants;
+mod power_loss;
+mod smoke;
+mod upgrade;
 
-use candor_client::FingerprintFields;
-use candor_jepsen::long::Spread;
-use candor_ledger::digest::{TaggedDigest, sha3_256};
-use clap::Args;
+use candor_jepsen::block_on;
+use candor_jepsen::harness::namespaces::{self, Own};
+use clap::{Args, Subcommand};
 
-/// What random choices begin from.
+#[derive(Subcommand)]
+pub(crate) enum FaultTest {
+    /// Run all faults against a real cluster and check the history (needs root)
+    ///
+    /// Clients send every kind of request for about 90 seconds while a nemesis injects faults. The
+    /// history is stored and checked. Fails unless every verdict is `true`. Needs loop devices.
+    Smoke(smoke::Arguments),
+    /// Run the checkers on a stored run, without a cluster
+    ///
+    /// Fails unless every verdict is `true`.
+    Check(check::Arguments),
+    /// Repeatedly cut the power of all nodes at once (needs root)
+    ///
+    /// The cuts hit while the nodes purge the Raft log, install a snapshot, roll over to a new file
+    /// or write their state. Fails if an acknowledged entry is lost or the ledger forks. Needs loop
+    /// devices.
+    #[command(alias = "power")]
+    PowerLoss(power_loss::Arguments),
+    /// Repeatedly fill the disk of all nodes (needs root)
+    ///
+    /// Fills it both almost and completely. Fails if an acknowledged entry is lost or a node exits
+    /// in an unexpected way. Needs loop devices.
+    #[command(alias = "full")]
+    DiskFull(disk_full::Arguments),
+    /// Catch up lagging and new nodes from peers that serve forged data
+    ///
+    /// Runs sustained load until the Raft log has been purged many times. Then a node that was down
+    /// and a new node catch up, while leaders are killed. Fails if a guarantee is violated.
+    #[command(alias = "long")]
+    CatchUp(catch_up::Arguments),
+    /// Supersede or expire many results at once, under load
+    ///
+    /// Kills the leader partway through and prints the effect on other requests. Fails if a
+    /// guarantee is violated.
+    #[command(alias = "volume")]
+    MassInvalidation(mass_invalidation::Arguments),
+    /// Run a rolling upgrade to this program, under load
+    ///
+    /// Upgrades the leader last. Fails if a response is wrong or an acknowledged entry is lost.
+    Upgrade(upgrade::Arguments),
+    /// Check that the simulation or the tests detect each planted bug
+    ///
+    /// Applies known bugs to a copy of the sources and enables one at a time. Fails if one is missed.
+    Mutants(mutants::Arguments),
+}
+
+impl FaultTest {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        match self {
+            Self::Smoke(arguments) => {
+                namespaces::enter(Own::MountsAndNetwork)?;
+                block_on(smoke::run(arguments))
+            }
+            Self::Check(arguments) => check::run(arguments),
+            Self::PowerLoss(arguments) => {
+                namespaces::enter(Own::Mounts)?;
+                block_on(power_loss::run(arguments))
+            }
+            Self::DiskFull(arguments) => {
+                namespaces::enter(Own::Mounts)?;
+                block_on(disk_full::run(arguments))
+            }
+            Self::CatchUp(arguments) => block_on(catch_up::run(arguments)),
+            Self::MassInvalidation(arguments) => block_on(mass_invalidation::run(arguments)),
+            Self::Upgrade(arguments) => block_on(upgrade::run(arguments)),
+            Self::Mutants(arguments) => mutants::run(arguments),
+        }
+    }
+}
+
+/// The `--seed` flag.
 #[derive(Args)]
 pub(crate) struct Seed {
-    /// Chooses the moments; random if absent, and printed.
+    /// Seed for the timing of faults. Random by default, and printed.
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -33,34 +94,5 @@ pub(crate) struct Seed {
 impl Seed {
     pub(crate) fn choose(&self) -> u64 {
         self.seed.unwrap_or_else(rand::random)
-    }
-}
-
-/// The conditions of a benchmark's result: one of a lane.
-pub(crate) fn fields(lane: &str, number: impl std::fmt::Display) -> FingerprintFields {
-    let prompt = TaggedDigest::sha3(sha3_256(format!("{lane}/{number}").as_bytes()));
-    FingerprintFields {
-        model_name: "bench".to_owned(),
-        model_version: "1".to_owned(),
-        prompt_hash: prompt.to_string(),
-        temperature: "0".to_owned(),
-        top_p: "1".to_owned(),
-        system_prompt_hash: String::new(),
-        hardware_class: "bench".to_owned(),
-    }
-}
-
-pub(crate) fn mib(bytes: u64) -> u64 {
-    bytes >> 20
-}
-
-/// A row for each node: its Raft log on disk, and its memory.
-pub(crate) fn print_spreads(nodes: &[(u64, Spread, Spread)]) {
-    for (node, log, memory) in nodes {
-        let [log, memory] = [log, memory].map(|of| {
-            let [min, median, max] = [of.min, of.median, of.max].map(mib);
-            format!("{min} / {median} / {max} MiB")
-        });
-        println!("| node {node}: Raft log on disk, memory; min / median / max | {log}, {memory} |");
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use candor_jepsen::check::{Covered, Verdict};
-use candor_jepsen::trial::{self, Bounds, Means, Plan};
+use candor_jepsen::faults::trial::{self, Bounds, Means, Plan};
 use clap::Args;
 
 use super::{Seed, check};

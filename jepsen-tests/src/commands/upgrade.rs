@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use candor_jepsen::real::Setup;
-use candor_jepsen::upgrade::{self, Plan};
+use candor_jepsen::faults::upgrade::{self, Plan};
+use candor_jepsen::harness::Setup;
 use clap::Args;
 
 #[derive(Args)]

@@ -1,12 +1,12 @@
 //! The checkers against what they must find, what they must not find, and other checkers.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
-mod changes;
 mod corpus;
+mod mutations;
 mod orders;
 mod planted;
 mod random;
 mod rules;
+mod scenario;
 mod stored;
-mod story;
 mod world;

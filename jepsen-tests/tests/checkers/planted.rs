@@ -9,7 +9,8 @@ use candor_jepsen::check::{self, Run, Verdict};
 use candor_jepsen::history::{Found, Miss};
 use serde_json::json;
 
-use crate::changes::{
+use crate::corpus;
+use crate::mutations::{
     again, asked_later, base, changed, conflict_overwrote, error, expires_at_the_end,
     failure_was_served, found, hit_of_another_write, is_first_hit, last_answer, last_entry,
     lookup_under_the_id_of_a_set, missed_before_expiry, never_came_back, of_size, receipt_outlived,
@@ -18,9 +19,8 @@ use crate::changes::{
     third_note, told, told_then, unknown_as_failure, unknown_as_success, unknown_on_some_nodes,
     with_other_root,
 };
-use crate::corpus;
 use crate::random::{self, Shape};
-use crate::story::Stored;
+use crate::scenario::Stored;
 
 struct Plant {
     name: &'static str,

@@ -9,8 +9,8 @@ mod signed;
 use candor_jepsen::check::{self, Run, Verdict};
 use serde_json::{Value, json};
 
-use crate::changes::{answers, base, changed, last_entry, told, told_then};
-use crate::story::{Stored, Story};
+use crate::mutations::{answers, base, changed, last_entry, told, told_then};
+use crate::scenario::{Stored, Story};
 
 /// Results outlive the story.
 const LONG_MS: u64 = 3_600_000;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use candor_client::Client;
-use candor_jepsen::real::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
 use candor_jepsen::workload::{self, Acknowledged, Load, get_all};
 use candor_ledger::tree::leaf_hash;
 

@@ -3,8 +3,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use candor_jepsen::real::tools::Clocks;
-use candor_jepsen::real::{PATIENCE, Setup, Testbed};
+use candor_jepsen::harness::injectors::Clocks;
+use candor_jepsen::harness::{PATIENCE, Setup, Testbed};
 use candor_jepsen::workload::{TTL, fields};
 
 /// Nobody dates an entry by a clock that the others do not have, and the time of the ledger goes on.

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use candor_client::{Client, FingerprintFields};
-use candor_jepsen::real::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
 use candor_jepsen::workload::{self, TTL};
 
 /// What nodes run.

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use candor_client::{Client, Lookup};
-use candor_jepsen::real::{Cluster, PATIENCE, folders};
+use candor_jepsen::harness::{Cluster, PATIENCE, folders};
 use candor_jepsen::workload::{self, Acknowledged, Asked, get_all, seed};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Entry, Op};

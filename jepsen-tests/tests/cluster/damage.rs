@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use candor_client::Client;
 use candor_client::operator::messages::{DamageKind, GetStatusResponse};
-use candor_jepsen::real::folders::flip;
-use candor_jepsen::real::{Cluster, PATIENCE};
+use candor_jepsen::harness::folders::flip;
+use candor_jepsen::harness::{Cluster, PATIENCE};
 use candor_ledger::entry::Op;
 
 use super::common::{follower, founded_with, get, output, patient, set, untroubled};
@@ -114,7 +114,7 @@ async fn a_leader_with_a_damaged_value_withholds_it_and_another_serves_it() {
     let (cluster, client) = cluster().await;
     let damaged = cluster.leader().await.unwrap();
     let folder = cluster.folder(damaged).join("values");
-    let pack = candor_jepsen::real::folders::files_below(&folder).unwrap();
+    let pack = candor_jepsen::harness::folders::files_below(&folder).unwrap();
     let pack = folder.join(pack.first().unwrap());
     let bytes = std::fs::read(&pack).unwrap();
     let value = output(0);
@@ -261,7 +261,7 @@ async fn starts_and_heals(cluster: &mut Cluster, node: u64, file: &str) -> Optio
 
 /// All files with something in them, in order.
 fn files(folder: &Path) -> Vec<String> {
-    let files = candor_jepsen::real::folders::files_below(folder).unwrap();
+    let files = candor_jepsen::harness::folders::files_below(folder).unwrap();
     let files = files.into_iter().filter(|file| {
         let holds = folder.join(file).metadata().unwrap().len() > 0;
         holds && !file.starts_with("quarantine")

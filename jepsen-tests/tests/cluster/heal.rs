@@ -5,8 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use candor_jepsen::real::folders::{self, flip};
-use candor_jepsen::real::{Cluster, PATIENCE};
+use candor_jepsen::harness::folders::{self, flip};
+use candor_jepsen::harness::{Cluster, PATIENCE};
 use candor_ledger::tree::{NodeHash, leaf_hash, node_hash};
 use candor_local::load::{Load, Turn, Work};
 

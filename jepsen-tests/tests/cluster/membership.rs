@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use candor_client::operator::messages::GetStatusResponse;
 use candor_client::{Blamed, Client, SetOptions, WaitFor};
-use candor_jepsen::real::{Cluster, PATIENCE, folders};
+use candor_jepsen::harness::{Cluster, PATIENCE, folders};
 use candor_jepsen::workload::TTL;
 use candor_ledger::entry::{Body, MemberChange};
 use candor_ledger::policy::Policy;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use candor_client::{Client, RangeItem, Source};
-use candor_jepsen::real::{Cluster, Setup};
+use candor_jepsen::harness::{Cluster, Setup};
 use candor_jepsen::workload::{TTL, fields, get_all};
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::{Seq, TreeSize};

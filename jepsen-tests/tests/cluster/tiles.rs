@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use candor_jepsen::real::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
 use candor_jepsen::workload::get_all;
 use candor_ledger::tile::{TileId, TileKind, bundle_entries};
 use signed_note::{StandardVerifier, VerifierList};

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use candor_jepsen::check::{self, Judgement, Run, Verdict};
-use candor_jepsen::trial::{self, Bounds, Plan};
+use candor_jepsen::faults::trial::{self, Bounds, Plan};
 use candor_jepsen::workload::seed;
 
 #[tokio::test(flavor = "multi_thread")]

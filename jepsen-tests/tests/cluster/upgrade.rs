@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use candor_jepsen::upgrade::{Plan, run};
+use candor_jepsen::faults::upgrade::{Plan, run};
 
 use super::common::{PROGRAM, founded};
 

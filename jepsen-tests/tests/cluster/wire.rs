@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use candor_jepsen::real::{Cluster, PATIENCE, still};
+use candor_jepsen::harness::{Cluster, PATIENCE, freeze};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Entry, Op};
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
@@ -432,7 +432,7 @@ async fn a_call_sent_on_to_a_leader_that_stands_still_ends_once_another_leads() 
     let follower = cluster.nodes().find(|node| *node != leader).unwrap();
     let follower = Node::of(&cluster, follower);
     let _ = follower.get(&fingerprint("before")).await.unwrap();
-    still::pause(&cluster, leader).unwrap();
+    freeze::pause(&cluster, leader).unwrap();
     let answer = follower.get(&fingerprint("while it stands still")).await;
     let status = answer.clone().expect_err("nobody answers");
     let lost = Refused {
@@ -447,7 +447,7 @@ async fn a_call_sent_on_to_a_leader_that_stands_still_ends_once_another_leads() 
         by_silence.iter().any(|why| status.message().contains(why)),
         "{status:?}"
     );
-    still::resume(&cluster, leader).unwrap();
+    freeze::resume(&cluster, leader).unwrap();
 }
 
 /// With a client that nobody here wrote and that knows nothing but what the server says of itself.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use turmoil::Sim;
 
-use super::strike::Strike;
+use super::target::Strike;
 use crate::cluster::{self, CLIENTS};
 use crate::host::name;
 use crate::swarm::Kind;

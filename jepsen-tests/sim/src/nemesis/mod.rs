@@ -2,7 +2,7 @@
 
 mod links;
 mod schedule;
-mod strike;
+mod target;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_jepsen::history::Step;
-use candor_jepsen::recorded::{Order, Rank, Recorder};
+use candor_jepsen::recording::{Order, Rank, Recorder};
 use candor_node::env::sim::{Crash, Tear};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
@@ -20,7 +20,7 @@ use turmoil::Sim;
 
 use self::links::Links;
 use self::schedule::{Act, schedule};
-use self::strike::Strike;
+use self::target::Strike;
 use crate::calls::Calls;
 use crate::cluster::Progress;
 use crate::machine::Machine;

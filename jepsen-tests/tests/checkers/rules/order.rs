@@ -4,8 +4,8 @@ use candor_jepsen::history::{Event, Found, Miss};
 use serde_json::json;
 
 use super::{LONG_MS, Rule, last, rule};
-use crate::changes::{last_answer, last_at, number, told, told_then};
-use crate::story::{Stored, Story};
+use crate::mutations::{last_answer, last_at, number, told, told_then};
+use crate::scenario::{Stored, Story};
 use crate::world::output;
 
 #[expect(clippy::too_many_lines, reason = "a list")]

@@ -4,8 +4,8 @@ use candor_jepsen::history::{Asked, What};
 use serde_json::{Value, json};
 
 use super::{LONG_MS, Rule, last, rule};
-use crate::changes::{changed, last_answer, last_at, number, told, told_then};
-use crate::story::{Stored, Story};
+use crate::mutations::{changed, last_answer, last_at, number, told, told_then};
+use crate::scenario::{Stored, Story};
 use crate::world::output;
 
 pub(super) fn all() -> Vec<Rule> {

@@ -5,8 +5,10 @@ use candor_ledger::time::Micros;
 use serde_json::json;
 
 use super::{Rule, rule};
-use crate::changes::{add, again, changed, error, get_of, last_answer, number, speaks_after_info};
-use crate::story::Stored;
+use crate::mutations::{
+    add, again, changed, error, get_of, last_answer, number, speaks_after_info,
+};
+use crate::scenario::Stored;
 
 pub(super) fn all() -> Vec<Rule> {
     let mut all = without_operations();

@@ -3,8 +3,8 @@
 use candor_jepsen::history::Asked;
 
 use super::{LONG_MS, Rule, rule};
-use crate::changes::{base, changed, last_answer, third_note};
-use crate::story::Story;
+use crate::mutations::{base, changed, last_answer, third_note};
+use crate::scenario::Story;
 
 pub(super) fn all() -> Vec<Rule> {
     let mut all = about_checkpoints();

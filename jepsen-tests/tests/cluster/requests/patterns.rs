@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use candor_client::{Parameters, ResultOnlyFields, SemanticFields, TenantKey, Verified};
-use candor_jepsen::real::Cluster;
+use candor_jepsen::harness::Cluster;
 use candor_jepsen::workload::{TTL, fields};
 use candor_ledger::digest::{sha3_256, sha256_parts};
 use candor_ledger::entry::{Body, SemanticMatch};

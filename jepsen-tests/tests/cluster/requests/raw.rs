@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use candor_client::Fields as _;
-use candor_jepsen::real::Cluster;
+use candor_jepsen::harness::Cluster;
 use candor_jepsen::wire::exact_fields;
 use candor_jepsen::workload::{TTL, fields};
 use candor_ledger::digest::{TaggedDigest, sha3_256};

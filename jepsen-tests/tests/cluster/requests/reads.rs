@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use candor_client::{Client, GetOptions, Lookup, SetItem};
-use candor_jepsen::real::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
 use candor_jepsen::workload::{TTL, fields, get_all, seed};
 use candor_ledger::entry::{Entry, Op};
 use candor_ledger::ids::RequestId;

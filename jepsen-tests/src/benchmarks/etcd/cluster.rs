@@ -1,0 +1,192 @@
+//! Three etcd processes, and puts to them over the same gRPC library.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use tempfile::TempDir;
+use tonic::Request;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::{Channel, Endpoint};
+use tonic_prost::ProstCodec;
+
+use crate::benchmarks::rounds::{Call, Calling};
+
+const MEMBERS: usize = 3;
+const PUT: &str = "/etcdserverpb.KV/Put";
+const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Keys that puts are spread over.
+const KEYS: usize = 64;
+
+/// A cluster that ends with this.
+pub(super) struct Etcd {
+    // Dropped in this order: no process writes into a folder that is being deleted.
+    members: Vec<Member>,
+    /// The leader's first.
+    channels: Vec<Channel>,
+    _folder: TempDir,
+}
+
+struct Member(Child);
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// `etcdserverpb.PutRequest`, as far as it is used.
+#[derive(Clone, PartialEq, prost::Message)]
+struct PutRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
+}
+
+/// `etcdserverpb.StatusResponse`, as far as it is used.
+#[derive(Clone, PartialEq, prost::Message)]
+struct StatusResponse {
+    #[prost(message, tag = "1")]
+    header: Option<ResponseHeader>,
+    #[prost(uint64, tag = "4")]
+    leader: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct ResponseHeader {
+    #[prost(uint64, tag = "2")]
+    member_id: u64,
+}
+
+impl Etcd {
+    /// `None` where there is no such program.
+    pub(super) async fn start(program: &Path) -> anyhow::Result<Option<Self>> {
+        let folder = tempfile::tempdir()?;
+        let sockets: Vec<_> = (0..2 * MEMBERS)
+            .map(|_| TcpListener::bind("127.0.0.1:0"))
+            .collect::<Result<_, _>>()?;
+        let urls: Vec<String> = sockets
+            .iter()
+            .map(|socket| Ok(format!("http://{}", socket.local_addr()?)))
+            .collect::<anyhow::Result<_>>()?;
+        drop(sockets);
+        let (clients, peers) = urls.split_at(MEMBERS);
+        let named = peers.iter().enumerate();
+        let all: Vec<String> = named.map(|(at, url)| format!("e{at}={url}")).collect();
+        let mut members = Vec::new();
+        for (at, (client, peer)) in clients.iter().zip(peers).enumerate() {
+            let name = format!("e{at}");
+            let started = Command::new(program)
+                .args(["--name", &name, "--initial-cluster", &all.join(",")])
+                .args([
+                    "--listen-client-urls",
+                    client,
+                    "--advertise-client-urls",
+                    client,
+                ])
+                .args([
+                    "--listen-peer-urls",
+                    peer,
+                    "--initial-advertise-peer-urls",
+                    peer,
+                ])
+                .arg("--data-dir")
+                .arg(folder.path().join(&name))
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn();
+            match started {
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    eprintln!("no `{}`: Candor runs alone", program.display());
+                    return Ok(None);
+                }
+                started => members.push(Member(started.context("cannot start etcd")?)),
+            }
+        }
+        let connect = |url: &String| Ok(Endpoint::from_shared(url.clone())?.connect_lazy());
+        let mut etcd = Self {
+            members,
+            channels: clients.iter().map(connect).collect::<anyhow::Result<_>>()?,
+            _folder: folder,
+        };
+        let leader = etcd.leader().await?;
+        etcd.channels.swap(0, leader);
+        Ok(Some(etcd))
+    }
+
+    pub(super) fn pids(&self) -> Vec<u32> {
+        self.members.iter().map(|member| member.0.id()).collect()
+    }
+
+    /// Clients are spread over all members, as etcd's own client does it. A single one asks the leader.
+    pub(super) fn puts(&self, value: &[u8]) -> Puts {
+        Puts {
+            channels: self.channels.clone(),
+            value: value.to_vec(),
+        }
+    }
+
+    /// All clients ask the leader, as those of Candor do.
+    pub(super) fn puts_to_leader(&self, value: &[u8]) -> Puts {
+        let mut puts = self.puts(value);
+        puts.channels.truncate(1);
+        puts
+    }
+
+    /// Waits until a member leads, and tells which.
+    async fn leader(&self) -> anyhow::Result<usize> {
+        let began = Instant::now();
+        loop {
+            for (at, channel) in self.channels.iter().enumerate() {
+                let status = tokio::time::timeout(PATIENCE, ask(channel, STATUS, ())).await;
+                if let Ok(Ok(StatusResponse { header, leader })) = status
+                    && header.is_some_and(|header| header.member_id == leader)
+                {
+                    return Ok(at);
+                }
+            }
+            ensure!(began.elapsed() < PATIENCE, "etcd elects no leader");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+/// A value under one of a few keys.
+pub(super) struct Puts {
+    channels: Vec<Channel>,
+    value: Vec<u8>,
+}
+
+impl Call for Puts {
+    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+        Box::pin(async move {
+            let channel = self.channels.get(worker % self.channels.len().max(1));
+            let request = PutRequest {
+                key: format!("key-{}", (worker + round) % KEYS).into_bytes(),
+                value: self.value.clone(),
+            };
+            // The answer's members are not looked at.
+            let () = ask(channel.context("a channel")?, PUT, request).await?;
+            Ok(1)
+        })
+    }
+}
+
+async fn ask<Q, A>(channel: &Channel, path: &'static str, request: Q) -> anyhow::Result<A>
+where
+    Q: prost::Message + 'static,
+    A: prost::Message + Default + 'static,
+{
+    let mut client = tonic::client::Grpc::new(channel.clone());
+    client.ready().await?;
+    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+    let reply = client.unary(Request::new(request), path, codec).await?;
+    Ok(reply.into_inner())
+}

@@ -1,0 +1,249 @@
+//! The gateway beside `LiteLLM`'s proxy, before the same model, which answers at once.
+
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::harness::{Cluster, Setup};
+use anyhow::{Context as _, ensure};
+use candor_gateway::{Repeated, repeat};
+use clap::Args;
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::rounds::{Call, Calling, Measure, System};
+
+/// Python takes its time to start.
+const PATIENCE: Duration = Duration::from_mins(3);
+const MODEL: &str = "repeated";
+
+#[derive(Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    measure: Measure,
+    /// How long the model takes for an answer, in milliseconds.
+    #[arg(long, default_value_t = 0)]
+    model_ms: u64,
+    /// The `candor` program; by default the one beside this.
+    #[arg(long)]
+    candor: Option<PathBuf>,
+    /// The program `litellm` of the package `litellm[proxy]`; without it Candor runs alone.
+    #[arg(long)]
+    litellm: Option<PathBuf>,
+}
+
+pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let own = std::env::current_exe()?;
+    let candor = arguments.candor.clone();
+    let candor = candor.unwrap_or_else(|| own.with_file_name("candor"));
+    let cluster = Setup::new(&own).usual_timers().found().await?;
+    let (folder, model) = (tempfile::tempdir()?, free_address()?);
+    let answer = Repeated {
+        prompt: String::new(),
+        output: "It will rain in the afternoon, so take an umbrella.".to_owned(),
+        model: MODEL.to_owned(),
+        latency: Duration::from_millis(arguments.model_ms),
+        tokens: (12, 11),
+    };
+    let repeating = tokio::spawn(repeat(model, vec![answer]));
+    let mut proxies = vec![gateway(&candor, &cluster, &folder, model)?];
+    if let Some(program) = &arguments.litellm {
+        proxies.push(litellm(program, &folder, model)?);
+    }
+    let http = reqwest::Client::new();
+    let system = |name, base: String, kind: Kind, pids: Vec<u32>| System {
+        name,
+        is_measure: kind == Kind::Direct,
+        call: Arc::new(Asks {
+            http: http.clone(),
+            url: format!("{base}/chat/completions"),
+            kind,
+        }),
+        pids,
+    };
+    let mut systems = vec![system(
+        "the model alone",
+        format!("http://{model}/v1"),
+        Kind::Direct,
+        Vec::new(),
+    )];
+    for proxy in &proxies {
+        proxy.wait(&http).await?;
+        let pids = |with: &[u32]| [&[proxy.child.id()], with].concat();
+        let base = |route: &str| format!("http://{}{route}", proxy.address);
+        if proxy.name == "LiteLLM" {
+            systems.push(system("LiteLLM", base("/v1"), Kind::Fresh, pids(&[])));
+            continue;
+        }
+        let nodes = super::etcd::pids(&cluster)?;
+        systems.push(system("Candor", base("/v1"), Kind::Fresh, pids(&nodes)));
+        systems.push(system(
+            "Candor, from the cache",
+            base("/r/cached/v1"),
+            Kind::Same,
+            pids(&nodes),
+        ));
+    }
+    let measured = arguments.measure.run(&systems).await;
+    repeating.abort();
+    measured
+}
+
+/// A proxy that ends with this, and its workers with it.
+struct Proxy {
+    name: &'static str,
+    address: SocketAddr,
+    child: Child,
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        let group = format!("-{}", self.child.id());
+        let _ = Command::new("kill").args(["-KILL", "--", &group]).status();
+        let _ = self.child.wait();
+    }
+}
+
+impl Proxy {
+    fn start(
+        name: &'static str,
+        address: SocketAddr,
+        command: &mut Command,
+    ) -> anyhow::Result<Self> {
+        let quiet = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0);
+        let child = quiet
+            .spawn()
+            .with_context(|| format!("cannot start {name}"))?;
+        Ok(Self {
+            name,
+            address,
+            child,
+        })
+    }
+
+    async fn wait(&self, http: &reqwest::Client) -> anyhow::Result<()> {
+        let (began, url) = (
+            Instant::now(),
+            format!("http://{}/v1/chat/completions", self.address),
+        );
+        let is_ready = async || {
+            let sent = http
+                .post(&url)
+                .header("content-type", "application/json")
+                .body(body("are you there?"))
+                .send()
+                .await;
+            sent.is_ok_and(|answer| answer.status().is_success())
+        };
+        while !is_ready().await {
+            ensure!(began.elapsed() < PATIENCE, "{} does not answer", self.name);
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        Ok(())
+    }
+}
+
+fn gateway(
+    program: &Path,
+    cluster: &Cluster,
+    folder: &TempDir,
+    model: SocketAddr,
+) -> anyhow::Result<Proxy> {
+    let (address, file) = (free_address()?, folder.path().join("gateway.toml"));
+    let client = cluster.root().join("client.toml");
+    let route = |name: &str, cache: &str| {
+        format!(
+            "[[routes]]\nname = \"{name}\"\nupstream = \"http://{model}/v1\"\ncache = \"{cache}\"\n"
+        )
+    };
+    let (plain, cached) = (route("plain", "off"), route("cached", "all"));
+    let text = format!(
+        "listen = \"{address}\"\nclient = \"{}\"\n{plain}{cached}",
+        client.display()
+    );
+    std::fs::write(&file, text)?;
+    let mut command = Command::new(program);
+    command.arg("gateway").arg("--config").arg(file);
+    Proxy::start("Candor", address, &mut command)
+}
+
+/// As its makers advise for production: a worker for each core, and little said.
+fn litellm(program: &Path, folder: &TempDir, model: SocketAddr) -> anyhow::Result<Proxy> {
+    let (address, file) = (free_address()?, folder.path().join("litellm.yaml"));
+    let parameters = json!({
+        "model": format!("openai/{MODEL}"), "api_base": format!("http://{model}/v1"), "api_key": "none",
+    });
+    let config = json!({ "model_list": [{ "model_name": MODEL, "litellm_params": parameters }] });
+    // YAML takes JSON.
+    std::fs::write(&file, config.to_string())?;
+    let cores = std::thread::available_parallelism()?.to_string();
+    let mut command = Command::new(program);
+    command
+        .arg("--config")
+        .arg(file)
+        .args(["--host", "127.0.0.1", "--port", &address.port().to_string()])
+        .args(["--num_workers", &cores])
+        // Its list of prices is in the package too.
+        .env("LITELLM_LOCAL_MODEL_COST_MAP", "True")
+        .env("LITELLM_LOG", "ERROR")
+        // Without a key it is quicker, and only this machine reaches it.
+        .env(
+            "LITELLM_DANGEROUSLY_PERMIT_WEAK_OR_UNSET_MASTER_KEY",
+            "true",
+        );
+    Proxy::start("LiteLLM", address, &mut command)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Without a proxy.
+    Direct,
+    /// Another question each time.
+    Fresh,
+    /// The same question again and again.
+    Same,
+}
+
+struct Asks {
+    http: reqwest::Client,
+    url: String,
+    kind: Kind,
+}
+
+impl Call for Asks {
+    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+        Box::pin(async move {
+            let question = match self.kind {
+                Kind::Same => "Will it rain?".to_owned(),
+                _ => format!("Will it rain on day {round} in town {worker}?"),
+            };
+            let answer = self
+                .http
+                .post(&self.url)
+                .header("content-type", "application/json")
+                .body(body(&question))
+                .send()
+                .await?;
+            let status = answer.status();
+            let text = answer.text().await?;
+            ensure!(status.is_success(), "{status}: {text}");
+            Ok(1)
+        })
+    }
+}
+
+fn body(question: &str) -> String {
+    let message = json!({ "role": "user", "content": question });
+    json!({ "model": MODEL, "temperature": 0, "messages": [message] }).to_string()
+}
+
+fn free_address() -> anyhow::Result<SocketAddr> {
+    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
+}

@@ -1,0 +1,287 @@
+//! A large ledger for `candor-audit ledger` to be measured with: decided, signed and written as nodes do
+//! it, but by one process without consensus.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::Context as _;
+use candor_client::Fields as _;
+use candor_ledger::canonical::{Object, Value};
+use candor_ledger::checkpoint::assemble_note;
+use candor_ledger::digest::{TaggedDigest, sha3_256, sha3_256_parts};
+use candor_ledger::entry::{ClusterId, Content, Genesis, LogKeys, Member, Subject, Told};
+use candor_ledger::fingerprint::FingerprintFields;
+use candor_ledger::ids::{NodeId, RequestId, TreeSize};
+use candor_ledger::policy::Policy;
+use candor_ledger::rules::{
+    AddRecord, Get, Item, MemoryState, Operation, Params, RULES_V1, RULES_V2, Request, Set, Stamp,
+    decide,
+};
+use candor_ledger::signature::{CosignerKey, SigningKeys};
+use candor_ledger::time::Micros;
+use candor_node::commit::applied::checkpoint_at;
+use candor_node::data::store::{Ledger, MarkerWriter, Opened};
+use candor_node::env::real::RealDisk;
+use clap::{Args, ValueEnum};
+
+const ORIGIN: &str = "log.example/measured";
+const NODES: [u64; 3] = [1, 2, 3];
+/// Operations in one command.
+const COMMAND: u64 = 256;
+/// Between two commands: 25,600 operations a second.
+const COMMAND_MS: u64 = 10;
+/// 2026-05-14T10:00:00Z
+const START: Micros = Micros(1_778_752_800_000_000);
+const TTL_MS: u64 = 30 * 86_400_000;
+
+#[derive(Args)]
+pub struct Arguments {
+    /// Least entries in the ledger.
+    #[arg(long, default_value_t = 1_000_000)]
+    entries: u64,
+    /// What clients ask.
+    #[arg(long, value_enum, default_value = "mixed")]
+    asks: Asks,
+    /// Commands of 256 operations between two seals; each seal has its checkpoint.
+    #[arg(long, default_value_t = 40)]
+    commands_per_seal: u64,
+    /// An empty folder, for `ledger` and `policy`.
+    #[arg(long, value_name = "FOLDER")]
+    folder: PathBuf,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Asks {
+    /// Of ten operations two miss, two set what was missed, and six hit any earlier result.
+    Mixed,
+    /// Every operation is a get of something new.
+    New,
+    /// Of a thousand operations one sets a result, and all others hit any earlier one.
+    Known,
+    /// Every operation records a call of a model, as a gateway does, each for a decision of its own.
+    Records,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let started = Instant::now();
+    fs::create_dir_all(&arguments.folder)?;
+    let mut log = Log::open(arguments)?;
+    let mut commands = 0;
+    log.command(&[Item::Genesis(Box::new(log.genesis()))], true)?;
+    while log.ledger.size().0 < arguments.entries {
+        let asked = commands * COMMAND..(commands + 1) * COMMAND;
+        let items: anyhow::Result<Vec<_>> = asked.map(|at| log.item(arguments.asks, at)).collect();
+        commands += 1;
+        let closes = commands % arguments.commands_per_seal == 0;
+        log.command(&items?, closes)?;
+    }
+    log.command(&[], true)?;
+    let draft = log.ledger.draft_marker(None, None, TreeSize(0));
+    log.markers.write(draft)?;
+    println!(
+        "{} entries in {:.0?}: candor-audit ledger {folder} --trust {folder}/policy",
+        log.ledger.size(),
+        started.elapsed(),
+        folder = arguments.folder.display()
+    );
+    Ok(())
+}
+
+/// A log whose keys all lie here.
+struct Log {
+    keys: SigningKeys,
+    cosigners: Vec<CosignerKey>,
+    state: MemoryState,
+    ledger: Ledger<RealDisk>,
+    markers: MarkerWriter<RealDisk>,
+    now: Micros,
+    rules: u32,
+}
+
+impl Log {
+    fn open(arguments: &Arguments) -> anyhow::Result<Self> {
+        let keys = SigningKeys::generate(ORIGIN, &mut bytes_from("log"))?;
+        let cosigner = |node: u64| {
+            CosignerKey::generate(ORIGIN, NodeId(node), &mut bytes_from(&node.to_string()))
+        };
+        let cosigners = NODES
+            .map(cosigner)
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()?;
+        let members: Vec<_> = cosigners.iter().map(|c| c.public().clone()).collect();
+        let policy = Policy::text_for_cluster(keys.key_set(), &members)?;
+        fs::write(arguments.folder.join("policy"), policy)?;
+        let Opened {
+            ledger, markers, ..
+        } = Ledger::open(RealDisk::open(&arguments.folder)?)?;
+        anyhow::ensure!(ledger.size() == TreeSize(0), "the folder has a ledger");
+        Ok(Self {
+            keys,
+            cosigners,
+            state: MemoryState::new(),
+            ledger,
+            markers,
+            now: START,
+            // The older ones have no records.
+            rules: match arguments.asks {
+                Asks::Records => RULES_V2,
+                Asks::Known | Asks::Mixed | Asks::New => RULES_V1,
+            },
+        })
+    }
+
+    fn command(&mut self, items: &[Item], closes: bool) -> anyhow::Result<()> {
+        let stamp = Stamp {
+            time: self.now,
+            seed: sha3_256(&self.now.0.to_be_bytes()),
+            rules: self.rules,
+        };
+        let ruling = decide(&self.state, &stamp, items, closes)?;
+        let lines: Vec<_> = ruling.entries.iter().map(|(_, line)| line).collect();
+        self.ledger.append(&lines)?;
+        self.state.apply(&ruling.changes);
+        if let Some(seal) = ruling.seal {
+            self.keep_checkpoint(seal.size)?;
+        }
+        self.now = self.now.plus_millis(COMMAND_MS);
+        Ok(())
+    }
+
+    fn keep_checkpoint(&mut self, size: TreeSize) -> anyhow::Result<()> {
+        let checkpoint = checkpoint_at(&self.ledger.reader(), size)?.context("a seal")?;
+        let (text, time_s) = (checkpoint.text(), checkpoint.sealed.as_seconds());
+        let log_lines = self.keys.sign(text.as_bytes(), &mut bytes_from("hedge"))?;
+        let cosigned = self.cosigners.iter().map(|cosigner| {
+            let line = cosigner.sign(text.as_bytes(), time_s)?;
+            anyhow::Ok((cosigner.public().node, line))
+        });
+        let note = assemble_note(&text, &log_lines, &cosigned.collect::<Result<_, _>>()?);
+        self.ledger.put_checkpoint(&checkpoint, &note.encode())?;
+        Ok(())
+    }
+
+    fn item(&self, asks: Asks, at: u64) -> anyhow::Result<Item> {
+        let get = |subject| {
+            let fingerprint = fields(subject)?.fingerprint();
+            let semantic = None;
+            anyhow::Ok(Operation::Get(Get {
+                fingerprint,
+                semantic,
+            }))
+        };
+        let (story, part) = (at / 10, at % 10);
+        let operation = match (asks, part) {
+            (Asks::New, _) => get(at)?,
+            (Asks::Known, _) if at.is_multiple_of(1_000) => set(at)?,
+            (Asks::Known, _) => get(spread(at) % (at / 1_000 + 1) * 1_000)?,
+            (Asks::Records, _) => record(at),
+            (Asks::Mixed, 0 | 1) => get(2 * story + part)?,
+            (Asks::Mixed, 2 | 3) => set(2 * story + part - 2)?,
+            (Asks::Mixed, _) => get(spread(at) % (2 * story + 2))?,
+        };
+        Ok(Item::Client(Request {
+            tenant: "acme".to_owned(),
+            actor: "service-a".to_owned(),
+            request_id: request_id(self.now, at)?,
+            operation,
+        }))
+    }
+
+    fn genesis(&self) -> Genesis {
+        let public = self.keys.key_set();
+        let members = self.cosigners.iter().map(|cosigner| Member {
+            node: cosigner.public().node,
+            cosigner: cosigner.public().key,
+        });
+        Genesis {
+            origin: ORIGIN.to_owned(),
+            cluster_id: ClusterId([0xc1; 16]),
+            keys: LogKeys::of(public),
+            members: members.collect(),
+            rules: self.rules,
+            params: Params::DEFAULT,
+            former: None,
+        }
+    }
+}
+
+/// Over all results that are there.
+fn spread(at: u64) -> u64 {
+    at.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+fn set(subject: u64) -> anyhow::Result<Operation> {
+    Ok(Operation::Set(Box::new(Set {
+        fields: fields(subject)?,
+        output_hash: sha3_256(&subject.to_be_bytes()),
+        output_len: 1_024,
+        media_type: "text/plain; charset=utf-8".to_owned(),
+        ttl_ms: TTL_MS,
+        told: Told::default(),
+        semantic: None,
+    })))
+}
+
+fn record(number: u64) -> Operation {
+    let digest = |what: &str| TaggedDigest::sha3(sha3_256(format!("{what}/{number}").as_bytes()));
+    let text = |what: &str| Value::from(digest(what).to_string());
+    let tokens = Object::from([("input", 812.into()), ("output", 95.into())]);
+    let record = Object::from([
+        ("capture", "gateway".into()),
+        ("finish_reasons", vec!["stop".into()].into()),
+        ("http_status", 200.into()),
+        ("input_hash", text("input")),
+        ("latency_ms", "812.4".into()),
+        ("model", "gpt-4o".into()),
+        ("model_version", "2024-08-06".into()),
+        ("occurred", "2026-05-14T10:00:00Z".into()),
+        ("operation", "chat".into()),
+        ("output_hash", text("output")),
+        ("provider", "openai".into()),
+        ("source_seq", Value::Int(number.cast_signed())),
+        ("status", "ok".into()),
+        ("tokens", tokens.into()),
+        ("trace_id", format!("trace-{number}").into()),
+    ]);
+    let content = |role: &str| {
+        let content = Content {
+            digest: digest(role).bytes,
+            len: 1_024,
+            media_type: "text/plain; charset=utf-8".to_owned(),
+        };
+        (role.to_owned(), content)
+    };
+    Operation::AddRecord(Box::new(AddRecord {
+        subject: Subject::Decision(format!("loan-{number}")),
+        kind: "inference".to_owned(),
+        schema: "candor.inference/1".to_owned(),
+        record,
+        content: ["input", "key", "output"].map(content).into(),
+    }))
+}
+
+fn fields(subject: u64) -> anyhow::Result<FingerprintFields> {
+    Ok(super::fields("ledger", subject).to_fingerprint_fields()?)
+}
+
+/// A `UUIDv7` of this time and number.
+fn request_id(time: Micros, number: u64) -> anyhow::Result<RequestId> {
+    let (millis, number) = (u128::from(time.as_millis()), u128::from(number));
+    let id = (millis << 80) | (0x7 << 76) | (0b10 << 62) | number;
+    RequestId::from_bytes(id.to_be_bytes()).context("a request id")
+}
+
+/// Keys that are the same in every run.
+fn bytes_from(seed: &str) -> impl FnMut(&mut [u8]) + use<> {
+    let (seed, mut block) = (seed.to_owned(), 0_u64);
+    move |target: &mut [u8]| {
+        for chunk in target.chunks_mut(32) {
+            let bytes = sha3_256_parts(&[seed.as_bytes(), &block.to_be_bytes()]);
+            for (to, from) in chunk.iter_mut().zip(bytes) {
+                *to = from;
+            }
+            block += 1;
+        }
+    }
+}

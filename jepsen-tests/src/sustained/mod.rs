@@ -1,0 +1,30 @@
+//! Long-running load with resource sampling, shared by the catch-up test and the growth benchmark.
+
+mod load;
+mod reconcile;
+mod run;
+mod samples;
+
+pub use load::{Asks, Counts, Pace, new_name};
+pub use reconcile::Counted;
+pub(crate) use reconcile::count;
+pub use run::Strain;
+pub(crate) use run::{Run, lead};
+pub use samples::Spread;
+pub(crate) use samples::folder_bytes;
+
+/// Converts bytes to whole MiB.
+pub fn mib(bytes: u64) -> u64 {
+    bytes >> 20
+}
+
+/// Prints a table row per node with the size of its Raft log and its memory use.
+pub fn print_spreads(nodes: &[(u64, Spread, Spread)]) {
+    for (node, log, memory) in nodes {
+        let [log, memory] = [log, memory].map(|of| {
+            let [min, median, max] = [of.min, of.median, of.max].map(mib);
+            format!("{min} / {median} / {max} MiB")
+        });
+        println!("| node {node}: Raft log on disk, memory; min / median / max | {log}, {memory} |");
+    }
+}
