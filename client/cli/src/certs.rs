@@ -12,8 +12,8 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
+use crate::common::session::text_of;
 use crate::keys::{read_secret, write_secret};
-use crate::session::text_of;
 
 const CA_CERTIFICATE: &str = "ca.crt";
 const CLIENT_CA_CERTIFICATE: &str = "client-ca.crt";

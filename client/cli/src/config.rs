@@ -10,7 +10,7 @@ use candor_node::config::EXAMPLE;
 use candor_node::process::Settings;
 use clap::Subcommand;
 
-use crate::output::write_data;
+use crate::common::output::write_data;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

@@ -10,9 +10,9 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use crate::failure::Usage;
-use crate::output::{Lines, Output, write_data};
-use crate::session::block_on;
+use crate::common::error::Usage;
+use crate::common::output::{Lines, Output, write_data};
+use crate::common::session::block_on;
 
 /// Record the calls of programs to AI models, and answer repeated ones from the verified cache.
 ///

@@ -16,13 +16,13 @@ use candor_ledger::policy::Policy;
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::time::Micros;
 
-use super::check::{Check, NotProved, size_of};
 use super::manifest::{
     DONE, File, Manifest, UNFINISHED, ValueName, notes_file, values, values_file,
 };
-use super::place::Place;
-use crate::output::bar;
-use crate::session::Connection;
+use super::storage::Place;
+use super::verify::{Check, NotProved, size_of};
+use crate::common::output::bar;
+use crate::common::session::Connection;
 
 /// A file is written when it has this much: what a run loses at most when it is cut off.
 const FILE_BYTES: usize = 32 << 20;

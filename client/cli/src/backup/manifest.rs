@@ -16,7 +16,7 @@ use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::digest::sha3_256;
 use serde::{Deserialize, Serialize};
 
-use super::place::Place;
+use super::storage::Place;
 
 /// The newest backup that was verified.
 pub(super) const DONE: &str = "manifest";

@@ -9,20 +9,20 @@ use candor_ledger::policy::Policy;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use self::check::Check;
 use self::manifest::{DONE, Manifest, UNFINISHED};
-use self::place::Place;
-use crate::output::{Count, Output, bar};
-use crate::session::{Connection, block_on, text_of};
+use self::storage::Place;
+use self::verify::Check;
+use crate::common::output::{Count, Output, bar};
+use crate::common::session::{Connection, block_on, text_of};
 
-mod check;
 mod create;
 #[cfg(feature = "server")]
-mod later;
+mod later_entries;
 mod manifest;
-mod place;
 #[cfg(feature = "server")]
 mod restore;
+mod storage;
+mod verify;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

@@ -11,12 +11,12 @@ use candor_node::env::real::RealEnv;
 use clap::Args;
 use serde_json::json;
 
-use super::check::Check;
-use super::later::{Later, Source};
+use super::later_entries::{Later, Source};
 use super::manifest::{lines, notes};
-use super::place::Place;
+use super::storage::Place;
+use super::verify::Check;
 use super::{Trust, backup_at, of_missing};
-use crate::output::{Count, Output, bar};
+use crate::common::output::{Count, Output, bar};
 
 #[derive(Args)]
 pub(crate) struct Arguments {

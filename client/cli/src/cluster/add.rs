@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{Cluster, LOOK_EVERY, LOOK_TIMEOUT, member_of};
-use crate::output::{Count, Output};
+use crate::common::output::{Count, Output};
 
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 

@@ -6,7 +6,7 @@ use candor_ledger::shown::shown;
 use serde_json::json;
 
 use super::Cluster;
-use crate::output::{Lines, Output};
+use crate::common::output::{Lines, Output};
 
 /// Asks every member. It needs no leader, for a cluster with wrong clocks may have none.
 pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<ExitCode> {

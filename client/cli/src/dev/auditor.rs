@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use tokio::process::Command;
 
 use super::programs::{self, typed};
-use crate::failure::WithLines;
+use crate::common::error::WithLines;
 
 /// This program in its role as the auditor.
 #[derive(Clone, Debug)]

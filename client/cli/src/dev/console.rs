@@ -6,7 +6,7 @@ use std::process::Stdio;
 use anyhow::{Context as _, bail};
 use tokio::process::Command;
 
-use super::folder::DevFolder;
+use super::directory::DevFolder;
 use super::programs;
 
 const NAME: &str = "candor-console";

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use candor_gateway::{CacheMode, Config, Repeated, repeat, serve};
 
-use super::folder::DevFolder;
-use crate::trace;
+use super::directory::DevFolder;
+use crate::replay::trace;
 
 /// Its port follows the cluster's first by so many; the model has the next.
 const PORT: u16 = 80;

@@ -10,7 +10,7 @@ use candor_local::random_name;
 use tokio::time::Instant;
 
 use crate::replay::told;
-use crate::trace::Request;
+use crate::replay::trace::Request;
 
 /// Results of the load are of no use afterwards.
 const TTL: Duration = Duration::from_hours(1);

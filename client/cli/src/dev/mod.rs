@@ -12,24 +12,24 @@ use clap::Args;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
-use crate::failure;
-use crate::session;
+use crate::common::error;
+use crate::common::session;
 
-mod acts;
 mod auditor;
-mod closing;
 mod console;
-mod folder;
+mod demo;
+mod directory;
 mod gateway;
 mod load;
 mod programs;
-mod restarts;
+mod summary;
+mod supervisor;
 mod tamper;
 
 use auditor::Auditor;
-use folder::{DevFolder, Wanted};
+use directory::{DevFolder, Wanted};
 
-use restarts::{explained, keep_running};
+use supervisor::{explained, keep_running};
 
 /// Exit status after Ctrl-C in the middle of an act: 128 + SIGINT, as shells have it.
 const INTERRUPTED: u8 = 130;
@@ -114,7 +114,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         )
         .await;
         if let Err(problem) = cluster.stop_all_within(STOP_TIMEOUT).await {
-            failure::say(&problem);
+            error::say(&problem);
         }
         outcome
     })
@@ -213,7 +213,7 @@ async fn show(
         return Ok(());
     }
     let prices = arguments.price_in.zip(arguments.price_out);
-    let mut stage = acts::Stage {
+    let mut stage = demo::Stage {
         folder,
         cluster,
         auditor,
@@ -222,5 +222,5 @@ async fn show(
     stage.kill_leader().await.context("act 2")?;
     stage.tamper(&subject).await.context("act 3")?;
     stage.verify(&subject).await.context("act 4")?;
-    closing::print(folder, auditor, &subject, arguments.exit)
+    summary::print(folder, auditor, &subject, arguments.exit)
 }

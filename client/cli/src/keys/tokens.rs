@@ -14,10 +14,10 @@ use candor_node::principal::{Right, Tokens, new_token, token_line};
 use clap::Args;
 
 use super::{fill_random, write_secret};
-use crate::failure::Usage;
-use crate::output::write_data;
-use crate::session::text_of;
-use crate::span;
+use crate::common::duration;
+use crate::common::error::Usage;
+use crate::common::output::write_data;
+use crate::common::session::text_of;
 
 /// Make a bearer token: its hash goes into the token file, the token itself is shown once.
 ///
@@ -37,7 +37,7 @@ pub(crate) struct TokenArgs {
     #[arg(long, default_value = "read,write")]
     rights: String,
     /// How long it counts. Default: until it is revoked.
-    #[arg(long, value_name = "SPAN", value_parser = span::parse_positive)]
+    #[arg(long, value_name = "SPAN", value_parser = duration::parse_positive)]
     expires: Option<Duration>,
     /// Calls that it may make on one node in a second.
     #[arg(long, value_name = "CALLS", value_parser = clap::value_parser!(u32).range(1..))]

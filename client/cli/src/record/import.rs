@@ -13,8 +13,8 @@ use clap::{Args, ValueEnum};
 use serde_json::{Map, Value, json};
 
 use super::table::{self, Row, Table};
-use crate::output::{self, Count, Lines, Output};
-use crate::session::{self, Connection};
+use crate::common::output::{self, Count, Lines, Output};
+use crate::common::session::{self, Connection};
 
 /// Longest file, in bytes.
 const FILE_LEN_MAX: u64 = 1 << 30;

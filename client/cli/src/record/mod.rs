@@ -12,10 +12,10 @@ use candor_ledger::shown::shown;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::failure::Usage;
-use crate::output::{Lines, Output, write_file};
-use crate::recorded::{recorded_json, recorded_text};
-use crate::session::{self, Connection};
+use crate::common::entry_status::{recorded_json, recorded_text};
+use crate::common::error::Usage;
+use crate::common::output::{Lines, Output, write_file};
+use crate::common::session::{self, Connection};
 
 mod import;
 mod table;

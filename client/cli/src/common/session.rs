@@ -12,7 +12,7 @@ use candor_ledger::text;
 use clap::Args;
 use zeroize::Zeroizing;
 
-use crate::span;
+use crate::common::duration;
 
 /// How to reach the cluster, and which keys to trust.
 #[derive(Args, Clone, Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct Connection {
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Give up after this long, all tries together. Default: `timeout_ms` of the configuration.
-    #[arg(long, value_name = "SPAN", value_parser = span::parse_positive)]
+    #[arg(long, value_name = "SPAN", value_parser = duration::parse_positive)]
     pub(crate) timeout: Option<Duration>,
     #[command(flatten)]
     pub(crate) tls: TlsFlags,

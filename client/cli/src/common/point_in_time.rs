@@ -10,9 +10,9 @@ use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use serde_json::{Value, json};
 
-use crate::failure::MISSED;
-use crate::output::{Lines, Output};
-use crate::recorded::{finish_words, recorded_json};
+use crate::common::entry_status::{finish_words, recorded_json};
+use crate::common::error::MISSED;
+use crate::common::output::{Lines, Output};
 
 /// Reads a sequence number, a day, or a time with up to six digits of a fraction.
 pub(crate) fn parse_moment(text: &str) -> Result<Moment, String> {

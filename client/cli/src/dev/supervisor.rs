@@ -6,8 +6,8 @@ use std::time::Duration;
 use candor_local::{Cluster, NotServing, PATIENCE, Process, Service};
 use tokio::time::Instant;
 
-use crate::failure::{self, WithLines};
-use crate::output::Took;
+use crate::common::error::{self, WithLines};
+use crate::common::output::Took;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Lines of a log that are shown when its program ends by itself.
@@ -50,7 +50,7 @@ async fn keep(process: &mut Process<impl Service>) -> anyhow::Result<Infallible>
         match process.start(PATIENCE).await {
             Ok(took) => eprintln!("{name} answers again after {}", Took(took)),
             // One that ended again is seen above; one that lives may still come to answer.
-            Err(problem) => failure::say(&explained(problem)),
+            Err(problem) => error::say(&explained(problem)),
         }
     }
 }

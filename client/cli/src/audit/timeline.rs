@@ -10,7 +10,9 @@ use candor_ledger::ids::Seq;
 use candor_ledger::policy::Policy;
 use serde_json::Value;
 
-use crate::{lifecycle, output, past};
+use super::lifecycle;
+use crate::common::output;
+use crate::common::point_in_time;
 
 /// What was read of a subject.
 pub(crate) struct Story {
@@ -117,8 +119,8 @@ impl Story {
         } = self;
         let mut told = match past {
             Some(past) if trail.entries.is_empty() => Told {
-                fields: past::json(&past),
-                text: past::text(&past),
+                fields: point_in_time::json(&past),
+                text: point_in_time::text(&past),
                 holds: true,
             },
             past => tell_trail(trail, past.as_ref(), policy, form)?,
@@ -154,12 +156,15 @@ fn tell_trail(
     let checked = lifecycle::check(trail, policy)?;
     let mut fields = checked.to_json()?;
     if let Some(past) = past {
-        insert(&mut fields, "as_of", past::json(past));
+        insert(&mut fields, "as_of", point_in_time::json(past));
     }
     let text = match report {
         _ if is_empty => String::new(),
         Some(report) => report,
-        None => checked.text(form == Form::FullLines) + &past.map(past::text).unwrap_or_default(),
+        None => {
+            checked.text(form == Form::FullLines)
+                + &past.map(point_in_time::text).unwrap_or_default()
+        }
     };
     Ok(Told {
         fields,

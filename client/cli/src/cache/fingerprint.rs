@@ -15,8 +15,8 @@ use candor_ledger::text::{self, TextError};
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 
-use crate::failure::Usage;
-use crate::session;
+use crate::common::error::Usage;
+use crate::common::session;
 
 /// The conditions of the computation: everything that can change its output.
 #[derive(Args, Clone, Debug)]

@@ -17,12 +17,16 @@ use candor_ledger::shown::shown;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use crate::failure::{MISSED, Usage};
-use crate::fields::FieldArgs;
-use crate::output::Output;
-use crate::recorded::{finish_words, recorded_json, recorded_text};
-use crate::session::{self, Connection};
-use crate::{past, span};
+use self::fingerprint::FieldArgs;
+use crate::common::duration;
+use crate::common::entry_status::{finish_words, recorded_json, recorded_text};
+use crate::common::error::{MISSED, Usage};
+use crate::common::output::Output;
+use crate::common::point_in_time;
+use crate::common::session::{self, Connection};
+
+pub(crate) mod batch;
+pub(crate) mod fingerprint;
 
 /// Until when a reply waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -44,7 +48,7 @@ pub(crate) struct SetArgs {
     #[arg(value_name = "FILE", default_value = "-")]
     value: PathBuf,
     /// How long the result may be served.
-    #[arg(long, value_name = "SPAN", default_value = "1h", value_parser = span::parse_positive)]
+    #[arg(long, value_name = "SPAN", default_value = "1h", value_parser = duration::parse_positive)]
     ttl: Duration,
     /// Media type. Default: `text/plain; charset=utf-8` for UTF-8, `application/octet-stream` else.
     #[arg(long, value_name = "TYPE")]
@@ -108,7 +112,7 @@ pub(crate) struct GetArgs {
     #[arg(long, short = 'o', value_name = "FILE")]
     out: Option<PathBuf>,
     /// The checkpoint that proves the result may be this old. Default: 10 s.
-    #[arg(long, value_name = "SPAN", value_parser = span::parse)]
+    #[arg(long, value_name = "SPAN", value_parser = duration::parse)]
     max_age: Option<Duration>,
     #[command(flatten)]
     fields: FieldArgs,
@@ -119,7 +123,7 @@ pub(crate) struct GetArgs {
     #[arg(
         long,
         value_name = "TIME|SEQ",
-        value_parser = past::parse_moment,
+        value_parser = point_in_time::parse_moment,
         conflicts_with_all = ["max_age", "wait"]
     )]
     as_of: Option<Moment>,
@@ -240,7 +244,11 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
         };
         let out = args.out.as_deref();
         if let Some(moment) = args.as_of {
-            return past::print(&client.get_as_of(fingerprint, moment).await?, out, output);
+            return point_in_time::print(
+                &client.get_as_of(fingerprint, moment).await?,
+                out,
+                output,
+            );
         }
         let found = match &conditions {
             Some(conditions) => client.get(conditions, options).await?,

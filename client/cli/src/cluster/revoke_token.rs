@@ -8,8 +8,8 @@ use clap::Args;
 use serde_json::json;
 
 use super::Cluster;
-use crate::output::{Lines, Output};
-use crate::session::text_of;
+use crate::common::output::{Lines, Output};
+use crate::common::session::text_of;
 
 #[derive(Args)]
 pub(super) struct RevokeArgs {

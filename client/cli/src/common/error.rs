@@ -7,7 +7,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::shown::shown;
 use serde_json::json;
 
-use crate::output::{Output, SCHEMA_VERSION};
+use crate::common::output::{Output, SCHEMA_VERSION};
 
 /// The caller gave something that cannot be used: exit status 2.
 #[derive(Debug, thiserror::Error)]

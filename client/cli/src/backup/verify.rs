@@ -14,7 +14,7 @@ use candor_ledger::verify::Outcome;
 use indicatif::ProgressBar;
 
 use super::manifest::{File, Manifest, ValueName, lines, notes, values};
-use super::place::Place;
+use super::storage::Place;
 
 /// What clocks may differ by, and a checkpoint takes.
 const GRACE_MS: u64 = 60_000;

@@ -1,9 +1,9 @@
 //! What the acts proved, what they did not, and what to try next.
 
-use super::acts::Subject;
 use super::auditor::Auditor;
-use super::folder::DevFolder;
-use crate::output::write_data;
+use super::demo::Subject;
+use super::directory::DevFolder;
+use crate::common::output::write_data;
 
 /// Above the commands: a test finds them by it.
 const TRY: &str = "try:";

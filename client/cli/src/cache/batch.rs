@@ -11,9 +11,9 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::failure::{MISSED, Usage};
-use crate::output::{Lines, write_data};
-use crate::session::{self, Connection};
+use crate::common::error::{MISSED, Usage};
+use crate::common::output::{Lines, write_data};
+use crate::common::session::{self, Connection};
 
 /// Look up or record many results at once.
 ///

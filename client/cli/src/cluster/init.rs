@@ -13,8 +13,8 @@ use candor_local::{found_after, node_of};
 use tokio::time::Instant;
 
 use super::{Cluster, LOOK_EVERY};
+use crate::common::session::text_of;
 use crate::keys::fill_random;
-use crate::session::text_of;
 
 /// Founds a cluster of these nodes and returns its trust policy. Founding again what was founded
 /// half is refused by the nodes only where another genesis is stored already.

@@ -8,11 +8,11 @@ use candor_ledger::fingerprint::FieldError;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::fields::digest_of;
-use crate::session;
+use crate::cache::fingerprint::digest_of;
+use crate::common::session;
 
 /// The trace that comes with the program: 517 real inferences of SmolLM2-135M-Instruct.
-const EMBEDDED: &str = include_str!("../../examples/data/trace.jsonl");
+const EMBEDDED: &str = include_str!("../../../examples/data/trace.jsonl");
 
 /// One request and what the model answered. Keys of the file that are not here are not needed.
 #[derive(Clone, Debug, Deserialize)]

@@ -10,7 +10,7 @@ use candor_client::Config;
 use candor_local::{Cluster, Setup};
 use serde::{Deserialize, Serialize};
 
-use crate::session;
+use crate::common::session;
 
 const MARKER: &str = "dev.json";
 const FORMAT: &str = "candor.dev.v1";

@@ -20,10 +20,12 @@ use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::output::{self, Count, Lines, Output, Took};
-use crate::session::{self, Connection};
-use crate::span;
-use crate::trace::{self, Request};
+use self::trace::Request;
+use crate::common::duration;
+use crate::common::output::{self, Count, Lines, Output, Took};
+use crate::common::session::{self, Connection};
+
+pub(crate) mod trace;
 
 /// A line whose call had no answer for a passing reason (an election, a deadline) is asked this often
 /// before the replay gives up. Every call has the SDK's own retries within.
@@ -50,7 +52,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     real_time: bool,
     /// How long the results may be served.
-    #[arg(long, value_name = "SPAN", default_value = "24h", value_parser = span::parse_positive)]
+    #[arg(long, value_name = "SPAN", default_value = "24h", value_parser = duration::parse_positive)]
     ttl: Duration,
     /// Write each acknowledged request's id, kind and entry to this file, as it is acknowledged.
     #[arg(long, value_name = "FILE")]

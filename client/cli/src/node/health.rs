@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::output::write_data;
-use crate::session::block_on;
+use crate::common::output::write_data;
+use crate::common::session::block_on;
 
 /// Ask the node on this machine whether it can serve.
 ///

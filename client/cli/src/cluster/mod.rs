@@ -12,15 +12,15 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::output::{Output, write_data};
-use crate::session::{self, Connection, TlsFlags};
-use crate::span;
+use crate::common::duration;
+use crate::common::output::{Output, write_data};
+use crate::common::session::{self, Connection, TlsFlags};
 
-mod access;
 mod add;
 mod clock;
-mod found;
-mod view;
+mod init;
+mod revoke_token;
+mod status;
 
 /// One look at a node that may be down.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ pub(crate) struct Arguments {
     config: Option<PathBuf>,
     /// Give up after this long.
     #[arg(long, global = true, value_name = "SPAN", default_value = "30s",
-          value_parser = span::parse_positive)]
+          value_parser = duration::parse_positive)]
     timeout: Duration,
     #[command(flatten)]
     tls: TlsFlags,
@@ -105,7 +105,7 @@ enum Command {
         id: u64,
     },
     /// Revoke tokens on every node, for ever, whatever the token files say.
-    RevokeToken(access::RevokeArgs),
+    RevokeToken(revoke_token::RevokeArgs),
     /// Bring all nodes to one place in the log. Until a new entry comes, their `ledger/` folders are
     /// then the same, byte for byte.
     Settle,
@@ -135,8 +135,8 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
             } => {
                 let former = former
                     .zip(cause)
-                    .map(|(note, cause)| found::former(&note, cause));
-                let policy = found::init(&cluster, former.transpose()?).await?;
+                    .map(|(note, cause)| init::former(&note, cause));
+                let policy = init::init(&cluster, former.transpose()?).await?;
                 hand_out(&policy, policy_out.as_deref())
             }
             Command::Move { to } => move_node(&cluster, &to, output).await,
@@ -160,14 +160,16 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                     ),
                 })
             }
-            Command::RevokeToken(args) => access::revoke(&cluster, args, output).await,
+            Command::RevokeToken(args) => revoke_token::revoke(&cluster, args, output).await,
             Command::Settle => {
                 let nodes = cluster.leader().await?.settle().await?;
-                view::print_settled(&nodes, output)
+                status::print_settled(&nodes, output)
             }
             Command::Status => {
                 let status = cluster.status().await?;
-                output.print(view::status_json(&status), || view::status_text(&status))
+                output.print(status::status_json(&status), || {
+                    status::status_text(&status)
+                })
             }
             Command::Transfer { to } => {
                 let leader = cluster.leader().await?;

@@ -10,7 +10,7 @@ use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use serde_json::{Value, json};
 
-use crate::output::{Lines, Output};
+use crate::common::output::{Lines, Output};
 
 /// A node's view of the cluster as lines and a table.
 pub(crate) fn status_text(status: &GetStatusResponse) -> String {

@@ -7,8 +7,10 @@ use candor_node::process;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::output::{Count, Output};
-use crate::session::block_on;
+use crate::common::output::{Count, Output};
+use crate::common::session::block_on;
+
+pub(crate) mod health;
 
 /// Run one node of a cluster.
 ///

@@ -23,9 +23,9 @@ use candor_ledger::shown::shown;
 use clap::Args;
 use serde_json::json;
 
-use crate::failure::Usage;
-use crate::output::{self, Output};
-use crate::session::{self, Connection};
+use crate::common::error::Usage;
+use crate::common::output::{self, Output};
+use crate::common::session::{self, Connection};
 
 /// Write a range of the ledger into a folder with which anyone can check it offline:
 /// `candor-audit export DIR --trust POLICY`.

@@ -9,10 +9,10 @@ use candor_ledger::shown::shown;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum as _};
 use clap_complete::Shell;
 
-use crate::output::{Output, write_data};
-use crate::{audit, backup, batch, cache, certs, cluster, export, keys, record, replay};
+use crate::common::output::{Output, write_data};
+use crate::{audit, backup, cache, certs, cluster, keys, record, replay};
 #[cfg(feature = "server")]
-use crate::{config, dev, gateway, health, node};
+use crate::{config, dev, gateway, node};
 
 /// A replicated, tamper-evident audit ledger with a verified result cache for AI inference.
 ///
@@ -42,7 +42,7 @@ enum Command {
     /// Copy the ledger and all stored outputs, check the copy, and make a node's folder of it.
     #[command(subcommand)]
     Backup(backup::Command),
-    Batch(batch::Arguments),
+    Batch(cache::batch::Arguments),
     /// Make TLS certificates: an authority of your own, and what nodes and programs show.
     #[command(subcommand)]
     Certs(certs::Command),
@@ -58,12 +58,12 @@ enum Command {
     Dev(dev::Arguments),
     Erase(record::EraseArgs),
     Evidence(audit::EvidenceArgs),
-    Export(export::Arguments),
+    Export(audit::export::Arguments),
     #[cfg(feature = "server")]
     Gateway(gateway::Arguments),
     Get(cache::GetArgs),
     #[cfg(feature = "server")]
-    Health(health::Arguments),
+    Health(node::health::Arguments),
     /// Make, install and show keys and tokens.
     #[command(subcommand)]
     Keys(keys::Command),
@@ -152,7 +152,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Audit(command) => Ok(candor_audit::run(&command, output.into())),
         Command::Auditlog(args) => audit::auditlog(&args, output),
         Command::Backup(command) => backup::run(&command, output),
-        Command::Batch(args) => batch::run(&args),
+        Command::Batch(args) => cache::batch::run(&args),
         Command::Certs(command) => certs::run(&command),
         Command::Checkpoint(args) => audit::checkpoint(&args, output),
         Command::Cluster(args) => cluster::run(args, output),
@@ -165,10 +165,10 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "server")]
         Command::Gateway(args) => gateway::run(args, output),
         Command::Evidence(args) => audit::evidence(&args, output),
-        Command::Export(args) => export::run(&args, output),
+        Command::Export(args) => audit::export::run(&args, output),
         Command::Get(args) => cache::get(&args, output),
         #[cfg(feature = "server")]
-        Command::Health(args) => health::run(&args),
+        Command::Health(args) => node::health::run(&args),
         Command::Keys(command) => keys::run(command),
         Command::ManPages(args) => man_pages(&args),
         #[cfg(feature = "server")]

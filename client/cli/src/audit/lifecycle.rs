@@ -11,7 +11,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::verify::{NoteReport, Outcome, Question, Report, verify_evidence};
 use serde_json::{Value, json};
 
-use crate::output::Lines;
+use crate::common::output::Lines;
 
 /// Digits of a hash that stand for it in a line.
 const SHORT: usize = 8;

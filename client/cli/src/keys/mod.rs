@@ -14,17 +14,17 @@ use clap::{Subcommand, ValueEnum};
 use rand::TryRng as _;
 use zeroize::Zeroizing;
 
-use crate::failure::Usage;
-use crate::output::write_data;
-use crate::session::text_of;
+use crate::common::error::Usage;
+use crate::common::output::write_data;
+use crate::common::session::text_of;
 
 #[cfg(feature = "server")]
-mod nodes;
+mod install;
 #[cfg(feature = "server")]
 mod tokens;
 
 #[cfg(feature = "server")]
-use nodes::install;
+use install::install;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -108,7 +108,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
             file,
             passphrase_file,
             out,
-        } => nodes::encrypt(&file, &passphrase_file, &out)?,
+        } => install::encrypt(&file, &passphrase_file, &out)?,
         Command::ExportPublic { file } => export_public(&file)?,
         #[cfg(feature = "server")]
         Command::Revoke(args) => tokens::revoke(&args)?,

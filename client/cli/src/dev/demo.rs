@@ -14,13 +14,13 @@ use candor_local::{Cluster, Same, folders};
 use tokio::time::Instant;
 
 use super::auditor::{Auditor, Ran};
-use super::folder::DevFolder;
+use super::directory::DevFolder;
 use super::load::{self, Ack, Variations};
-use super::restarts::explained;
+use super::supervisor::explained;
 use super::{WORKERS, tamper};
-use crate::output::{Count, Took, write_data};
+use crate::common::output::{Count, Took, write_data};
+use crate::replay::trace::{self, Request};
 use crate::replay::{self, Latencies, Plan, Tally};
-use crate::trace::{self, Request};
 use candor_gateway::Price;
 
 /// Results of the trace are kept for a day: reopen the folder and they are hits.

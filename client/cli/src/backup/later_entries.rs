@@ -13,7 +13,7 @@ use candor_ledger::text;
 use candor_node::cluster::redo::Redo;
 
 use super::manifest::{DONE, Manifest, ValueName, lines};
-use super::place::Place;
+use super::storage::Place;
 
 /// Where later entries are.
 pub(super) struct Source {

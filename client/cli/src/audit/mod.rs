@@ -18,12 +18,17 @@ use candor_ledger::signature::AttestKey;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use crate::failure::Usage;
-use crate::output::{Lines, Output, write_data, write_file};
-use crate::recorded::{recorded_json, recorded_text};
-use crate::session::{self, Connection};
-use crate::story::{self, Form, Story};
-use crate::{keys, lifecycle, past};
+use self::timeline::{Form, Story};
+use crate::common::entry_status::{recorded_json, recorded_text};
+use crate::common::error::Usage;
+use crate::common::output::{Lines, Output, write_data, write_file};
+use crate::common::point_in_time;
+use crate::common::session::{self, Connection};
+use crate::keys;
+
+pub(crate) mod export;
+mod lifecycle;
+mod timeline;
 
 /// Print a computation's lifecycle: every write, read, miss, revocation ... of it, verified.
 ///
@@ -44,7 +49,7 @@ pub(crate) struct AuditlogArgs {
     report: bool,
     /// As it stood at that time (UTC, such as 2026-05-14T10:00:00Z or 2026-05-14), or directly after
     /// the entry with that number. Also says what a look-up would have found at that moment.
-    #[arg(long, value_name = "TIME|SEQ", value_parser = past::parse_moment)]
+    #[arg(long, value_name = "TIME|SEQ", value_parser = point_in_time::parse_moment)]
     as_of: Option<Moment>,
     #[command(flatten)]
     connection: Connection,
@@ -237,7 +242,7 @@ pub(crate) async fn evidence_of(
 async fn evidence_about(client: &Client, subject: &Subject) -> anyhow::Result<Evidence> {
     let trail = match (client.auditlog(&subject.to_string()).await, subject) {
         (Err(error), Subject::Decision(id)) if error.code() == "UNKNOWN_FINGERPRINT" => {
-            let results = story::results_of(client, id).await?;
+            let results = timeline::results_of(client, id).await?;
             let results: Vec<_> = results.iter().map(ToString::to_string).collect();
             match results.as_slice() {
                 [] => return Err(error.into()),
