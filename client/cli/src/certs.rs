@@ -1,4 +1,4 @@
-//! `candor certs`: a small certificate authority, for clusters that have none yet.
+//! `candor certs`: a minimal certificate authority for clusters that have no PKI.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,92 +12,97 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-use crate::common::session::text_of;
+use crate::common::session::read_text;
 use crate::keys::{read_secret, write_secret};
 
 const CA_CERTIFICATE: &str = "ca.crt";
 const CLIENT_CA_CERTIFICATE: &str = "client-ca.crt";
-/// Longer than any cluster should run without a look at its certificates.
+/// Lifetime of a CA: longer than any cluster should run without a review of its certificates.
 const CA_DAYS: u64 = 3_650;
 const DAY: Duration = Duration::from_hours(24);
-/// Clocks differ: what was made a moment ago already counts on a machine that is late.
-const EARLIER: Duration = Duration::from_hours(1);
+/// Certificates are backdated by this much, so that a machine with a slow clock accepts them.
+const BACKDATE: Duration = Duration::from_hours(1);
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Make an authority (`ca.crt`, `ca.key`) and a certificate for each node.
+    /// Create a certificate authority (CA) and a certificate for each node.
     ///
-    /// Each node gets a folder of its own with `ca.crt`, `node.crt` and `node.key`: copy it to that machine,
-    /// and name the files in `[tls]` of its configuration. Keep `ca.key` off the nodes: whoever has it can
-    /// add members.
+    /// Writes `ca.crt` and `ca.key`, and one directory per node with `ca.crt`, `node.crt` and
+    /// `node.key`. Copy each directory to its machine and set the paths under `[tls]` in the node
+    /// configuration. Keep `ca.key` off the nodes: anyone who has it can add members.
+    #[command(after_help = "\
+Example:
+  candor certs init node-1.example.com node-2.example.com node-3.example.com")]
     Init {
-        /// Where to write it all.
-        #[arg(long, value_name = "FOLDER", default_value = "certs")]
+        /// Output directory.
+        #[arg(long, value_name = "DIR", default_value = "certs")]
         folder: PathBuf,
         #[command(flatten)]
-        holders: Holders,
+        nodes: NodeArgs,
     },
-    /// Make certificates for further nodes, or new ones for the same.
+    /// Issue certificates for new nodes, or renew existing ones.
     ///
-    /// A node takes new files up while it runs.
+    /// A running node reloads its certificate files when they change.
     Issue {
-        /// Where `ca.crt` and `ca.key` lie.
-        #[arg(long, value_name = "FOLDER", default_value = "certs")]
+        /// Directory that contains `ca.crt` and `ca.key`.
+        #[arg(long, value_name = "DIR", default_value = "certs")]
         folder: PathBuf,
         #[command(flatten)]
-        holders: Holders,
+        nodes: NodeArgs,
     },
-    /// Make a separate CA for client certificates (`client-ca.crt`, `client-ca.key`).
+    /// Create a separate CA for client certificates.
     ///
-    /// Name `client-ca.crt` as `tls.client_ca` on every node. Whoever issues client certificates then
-    /// cannot make one for a node.
+    /// Writes `client-ca.crt` and `client-ca.key`. Set `tls.client_ca` to `client-ca.crt` on every
+    /// node. The issuer of client certificates then cannot issue node certificates.
     ClientCa {
-        /// Where to write it.
-        #[arg(long, value_name = "FOLDER", default_value = "certs")]
+        /// Output directory.
+        #[arg(long, value_name = "DIR", default_value = "certs")]
         folder: PathBuf,
     },
-    /// Make a certificate with which a program shows nodes who it is, in place of a token.
+    /// Issue a client certificate, which authenticates a client in place of a token.
     Client {
-        /// Where `ca.crt` lies. `client-ca.key` signs if there is a client CA, else `ca.key`.
-        #[arg(long, value_name = "FOLDER", default_value = "certs")]
+        /// Directory that contains `ca.crt`. The certificate is signed with `client-ca.key` if
+        /// there is a client CA, otherwise with `ca.key`.
+        #[arg(long, value_name = "DIR", default_value = "certs")]
         folder: PathBuf,
-        /// How long it counts.
+        /// Validity period in days.
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=CA_DAYS))]
         days: u64,
-        /// The program's name, as a line `name:NAME` of the nodes' token files has it.
+        /// Client name. It must match a `name:NAME` line in the nodes' token files.
         name: String,
     },
 }
 
 #[derive(clap::Args)]
-pub(crate) struct Holders {
-    /// How long they count.
+pub(crate) struct NodeArgs {
+    /// Validity period in days.
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=CA_DAYS))]
     days: u64,
-    /// A node by its host name or IP address, as `advertise` has it. With several: `node-1=HOST,HOST`.
-    #[arg(required = true, value_name = "NODE", value_parser = holder)]
-    nodes: Vec<Holder>,
+    /// Host name or IP address of each node, as in its `advertise` setting. For a node with
+    /// several, write `node-1=HOST,HOST`.
+    #[arg(required = true, value_name = "NODE", value_parser = parse_node)]
+    nodes: Vec<NodeHosts>,
 }
 
-/// Who gets a certificate, and for which hosts.
+/// A node's name and the hosts that its certificate covers.
 #[derive(Clone, Debug)]
-struct Holder {
+struct NodeHosts {
     name: String,
     hosts: Vec<String>,
 }
 
-/// Makes certificates.
+/// Runs `candor certs`.
 pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Init { folder, holders } => {
-            let authority = found(folder, CA_CERTIFICATE, "Candor cluster authority")?;
-            issue_all(&authority, folder, holders)?;
+        Command::Init { folder, nodes } => {
+            let authority = create_ca(folder, CA_CERTIFICATE, "Candor cluster authority")?;
+            issue_all(&authority, folder, nodes)?;
         }
-        Command::Issue { folder, holders } => {
-            issue_all(&load(folder, CA_CERTIFICATE)?, folder, holders)?;
+        Command::Issue { folder, nodes } => {
+            issue_all(&load_ca(folder, CA_CERTIFICATE)?, folder, nodes)?;
         }
         Command::ClientCa { folder } => {
-            found(folder, CLIENT_CA_CERTIFICATE, "Candor client authority")?;
+            create_ca(folder, CLIENT_CA_CERTIFICATE, "Candor client authority")?;
         }
         Command::Client { folder, days, name } => {
             let is_separate = folder.join(CLIENT_CA_CERTIFICATE).exists();
@@ -106,142 +111,148 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
             } else {
                 CA_CERTIFICATE
             };
-            let authority = load(folder, file)?;
-            let mut wanted = wanted(&[], name, *days, &[ExtendedKeyUsagePurpose::ClientAuth])?;
-            // Its name is no host's.
-            wanted.subject_alt_names.clear();
+            let authority = load_ca(folder, file)?;
+            let mut certificate_params =
+                certificate_params(&[], name, *days, &[ExtendedKeyUsagePurpose::ClientAuth])?;
+            // A client's name is not a host name.
+            certificate_params.subject_alt_names.clear();
             let to = folder.join(file_name(name)?);
-            issue(&authority, folder, &to, "client", &wanted)?;
+            issue(&authority, folder, &to, "client", &certificate_params)?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn holder(text: &str) -> Result<Holder, String> {
+fn parse_node(text: &str) -> Result<NodeHosts, String> {
     let (name, hosts) = text.split_once('=').unwrap_or((text, text));
     let hosts: Vec<String> = hosts
         .split(',')
         .map(|host| host.trim().to_owned())
         .collect();
     let is_host = |host: &String| {
-        let letters = |b: u8| b.is_ascii_alphanumeric() || b".-:*_".contains(&b);
-        !host.is_empty() && host.bytes().all(letters)
+        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b".-:*_".contains(&b);
+        !host.is_empty() && host.bytes().all(is_allowed)
     };
     if name.is_empty() || !hosts.iter().all(is_host) {
-        return Err("want a host name or an IP address, without a port".to_owned());
+        return Err("expected a host name or an IP address, without a port".to_owned());
     }
     let is_port = |host: &String| {
         host.rsplit_once(':')
             .is_some_and(|(rest, _)| !rest.contains(':'))
     };
     if hosts.iter().any(is_port) {
-        return Err("a certificate is for a host, whatever the port: leave it out".to_owned());
+        return Err("remove the port: a certificate covers all ports of a host".to_owned());
     }
     let name = name.to_owned();
-    Ok(Holder { name, hosts })
+    Ok(NodeHosts { name, hosts })
 }
 
-/// A name becomes a folder's, and no way out of it.
+/// Checks that a name is safe to use as a directory name, with no path traversal.
 fn file_name(name: &str) -> anyhow::Result<&str> {
     let is_plain = !name.is_empty() && !name.starts_with('.') && !name.contains(['/', '\\', '\0']);
     if !is_plain {
-        bail!("`{}` cannot name a folder", shown(name));
+        bail!("`{}` is not a valid directory name", shown(name));
     }
     Ok(name)
 }
 
-/// Makes a CA; its key lies beside its certificate `file`.
-fn found(folder: &Path, file: &str, name: &str) -> anyhow::Result<Issuer<'static, KeyPair>> {
+/// Creates a CA, and writes its key next to the certificate `file`.
+fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<Issuer<'static, KeyPair>> {
     std::fs::create_dir_all(folder).with_context(|| cannot("make", folder))?;
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.distinguished_name.push(DnType::CommonName, name);
-    live(&mut params, CA_DAYS);
-    // The key first: it must not exist, so that no authority in use is lost.
+    set_validity(&mut params, CA_DAYS);
+    // Write the key first. That fails if it exists, so a CA in use is never overwritten.
     let key_file = folder.join(file).with_extension("key");
     write_secret(&key_file, &key.serialize_pem())?;
     let certificate = params.self_signed(&key)?;
     write(&folder.join(file), &certificate.pem())?;
-    eprintln!("keep `{}` secret, and off the nodes", key_file.display());
+    eprintln!(
+        "keep `{}` secret, and do not copy it to the nodes",
+        key_file.display()
+    );
     Ok(Issuer::new(params, key))
 }
 
-fn load(folder: &Path, file: &str) -> anyhow::Result<Issuer<'static, KeyPair>> {
+fn load_ca(folder: &Path, file: &str) -> anyhow::Result<Issuer<'static, KeyPair>> {
     let certificate = folder.join(file);
     let key = certificate.with_extension("key");
-    let pem = read_secret(&key).context("`candor certs init` makes an authority")?;
+    let pem =
+        read_secret(&key).context("cannot load the CA (create one with `candor certs init`)")?;
     let pair = KeyPair::from_pem(&pem).with_context(|| cannot("use", &key))?;
-    Issuer::from_ca_cert_pem(&text_of(&certificate)?, pair)
+    Issuer::from_ca_cert_pem(&read_text(&certificate)?, pair)
         .with_context(|| cannot("use", &certificate))
 }
 
 fn issue_all(
     authority: &Issuer<'static, KeyPair>,
     folder: &Path,
-    holders: &Holders,
+    nodes: &NodeArgs,
 ) -> anyhow::Result<()> {
-    // A member calls the others, and is called.
-    let uses = [
+    // A member acts as both server and client.
+    let usages = [
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
-    for Holder { name, hosts } in &holders.nodes {
-        let wanted = wanted(hosts, name, holders.days, &uses)?;
+    for NodeHosts { name, hosts } in &nodes.nodes {
+        let certificate_params = certificate_params(hosts, name, nodes.days, &usages)?;
         issue(
             authority,
             folder,
             &folder.join(file_name(name)?),
             "node",
-            &wanted,
+            &certificate_params,
         )?;
     }
     Ok(())
 }
 
-fn wanted(
+fn certificate_params(
     hosts: &[String],
     name: &str,
     days: u64,
-    uses: &[ExtendedKeyUsagePurpose],
+    usages: &[ExtendedKeyUsagePurpose],
 ) -> anyhow::Result<CertificateParams> {
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = uses.to_vec();
+    params.extended_key_usages = usages.to_vec();
     params.use_authority_key_identifier_extension = true;
-    live(&mut params, days);
+    set_validity(&mut params, days);
     Ok(params)
 }
 
-fn live(params: &mut CertificateParams, days: u64) {
+fn set_validity(params: &mut CertificateParams, days: u64) {
     let now = SystemTime::now();
     let days = u32::try_from(days).unwrap_or(u32::MAX);
-    params.not_before = (now - EARLIER).into();
+    params.not_before = (now - BACKDATE).into();
     params.not_after = (now + DAY.saturating_mul(days)).into();
 }
 
-/// Writes a new key and its certificate; where a node reads them, it sees a pair or goes on with its former one.
+/// Writes a new key and certificate. A node that reloads in between finds a mismatched pair and
+/// keeps its previous one.
 fn issue(
     authority: &Issuer<'static, KeyPair>,
     folder: &Path,
     to: &Path,
-    what: &str,
-    wanted: &CertificateParams,
+    stem: &str,
+    params: &CertificateParams,
 ) -> anyhow::Result<()> {
     std::fs::create_dir_all(to).with_context(|| cannot("make", to))?;
     let key = KeyPair::generate()?;
-    let certificate = wanted.signed_by(&key, authority)?;
+    let certificate = params.signed_by(&key, authority)?;
     let (key_file, new_key) = (
-        to.join(format!("{what}.key")),
-        to.join(format!("{what}.key.new")),
+        to.join(format!("{stem}.key")),
+        to.join(format!("{stem}.key.new")),
     );
     let _ = std::fs::remove_file(&new_key);
     write_secret(&new_key, &key.serialize_pem())?;
     std::fs::rename(&new_key, &key_file).with_context(|| cannot("write", &key_file))?;
-    write(&to.join(format!("{what}.crt")), &certificate.pem())?;
-    let authority = text_of(&folder.join(CA_CERTIFICATE))?;
+    write(&to.join(format!("{stem}.crt")), &certificate.pem())?;
+    let authority = read_text(&folder.join(CA_CERTIFICATE))?;
     write(&to.join(CA_CERTIFICATE), &authority)?;
     eprintln!("wrote `{}`", to.display());
     Ok(())
@@ -251,6 +262,6 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| cannot("write", path))
 }
 
-fn cannot(what: &str, path: &Path) -> String {
-    format!("cannot {what} `{}`", path.display())
+fn cannot(action: &str, path: &Path) -> String {
+    format!("cannot {action} `{}`", path.display())
 }

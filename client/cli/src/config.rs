@@ -1,4 +1,4 @@
-//! `candor config`: nodes' configuration files.
+//! `candor config`: validates node configuration files.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,26 +14,27 @@ use crate::common::output::write_data;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Read a node's configuration and the files it names, and say what is wrong with them.
+    /// Validate a node configuration and the files it refers to.
     Check {
-        /// The file; give those of all nodes to find also what two of them must not share.
+        /// Configuration files. Pass those of all nodes to also detect duplicate IDs, directories
+        /// and addresses.
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Print an example with every key, its default and what it does.
+    /// Print an example configuration that documents every key and its default.
     Example,
 }
 
-/// Checks files or prints the example.
+/// Runs `candor config`.
 pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Check { files } => {
             let mut lines = Vec::new();
-            let mut taken = Taken::default();
+            let mut unique = UniqueSettings::default();
             for file in files {
                 let settings = Settings::read(file)?;
                 settings.check_certificate()?;
-                taken.add(file, &settings)?;
+                unique.add(file, &settings)?;
                 let config = &settings.config;
                 lines.push(format!(
                     "ok: node {}, clients on {}",
@@ -47,40 +48,40 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What each node must have for itself, with the file that has it.
+/// The settings that must be unique per node, each with the file that uses it.
 #[derive(Default)]
-struct Taken<'a> {
+struct UniqueSettings<'a> {
     ids: BTreeMap<u64, &'a Path>,
     folders: BTreeMap<PathBuf, &'a Path>,
-    /// By the host that the node advertises.
+    /// Listen addresses, keyed by the host that the node advertises.
     addresses: BTreeMap<(String, SocketAddr), &'a Path>,
 }
 
-impl<'a> Taken<'a> {
+impl<'a> UniqueSettings<'a> {
     fn add(&mut self, file: &'a Path, settings: &Settings) -> anyhow::Result<()> {
         let (config, name) = (&settings.config, file.display());
         if settings.folder.exists() && !settings.folder.is_dir() {
             let folder = settings.folder.display();
-            bail!("`{name}`: `node.folder` is `{folder}`, which is no folder");
+            bail!("`{name}`: `node.folder` is `{folder}`, which is not a directory");
         }
         if let Some(other) = self.ids.insert(config.node.id, file) {
             let (id, other) = (config.node.id, other.display());
-            bail!("`{name}`: `node.id` is {id}, which `{other}` has already");
+            bail!("`{name}`: `node.id` is {id}, which `{other}` already uses");
         }
         if let Some(other) = self.folders.insert(settings.folder.clone(), file) {
             let (folder, other) = (settings.folder.display(), other.display());
-            bail!("`{name}`: `node.folder` is `{folder}`, which `{other}` has already");
+            bail!("`{name}`: `node.folder` is `{folder}`, which `{other}` already uses");
         }
         let (_, client) = config.advertised();
         let host = client.rsplit_once(':').map_or("", |(host, _)| host);
         for (key, address) in config.listen.addresses() {
-            // The same port of two hosts is no conflict: `0.0.0.0:7401` on each.
-            let taken = (host.to_owned(), address);
-            let other = self.addresses.insert(taken, file);
-            // Port 0 takes any free one.
+            // Two hosts may use the same address, such as `0.0.0.0:7401`.
+            let endpoint = (host.to_owned(), address);
+            let other = self.addresses.insert(endpoint, file);
+            // Port 0 selects any free port.
             if let Some(other) = other.filter(|_| address.port() != 0) {
                 let other = other.display();
-                bail!("`{name}`: `{key}` is {address}, which `{other}` has already");
+                bail!("`{name}`: `{key}` is {address}, which `{other}` already uses");
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! `candor gateway`: a proxy that records the calls of programs to AI models.
+//! `candor gateway`: a proxy that records calls to AI models.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -14,52 +14,56 @@ use crate::common::error::Usage;
 use crate::common::output::{Lines, Output, write_data};
 use crate::common::session::block_on;
 
-/// Record the calls of programs to AI models, and answer repeated ones from the verified cache.
+/// Run a proxy that records model calls and serves repeats from the verified cache.
 ///
-/// Change the `base_url` of your `OpenAI` or Anthropic client to `http://127.0.0.1:7480/v1`, and nothing else. Each call
-/// has a number on disk before it is forwarded, and is in the ledger soon after it was answered. `candor record find
-/// --kind inference` lists them.
+/// Set the `base_url` of your `OpenAI` or Anthropic client to `http://127.0.0.1:7480/v1`; no other
+/// change is needed. Each call is numbered and journaled to disk before it is forwarded, and
+/// reaches the ledger shortly after its response. List the calls with `candor record find --kind
+/// inference`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = "\
+Example:
+  candor gateway --upstream https://api.openai.com/v1 --cache deterministic")]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Its configuration. Without one it has a single route, to `--upstream`.
+    /// Gateway configuration file. Without one, the gateway has a single route to --upstream.
     #[arg(long, value_name = "FILE", conflicts_with = "upstream")]
     config: Option<PathBuf>,
-    /// Where calls go, such as `https://api.openai.com/v1`.
+    /// Base URL of the provider, such as `https://api.openai.com/v1`.
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
-    /// Which calls may be answered from the cache.
-    #[arg(long, value_enum, default_value_t = Cache::Off, requires = "upstream")]
+    /// Which calls may be served from the cache.
+    #[arg(long, value_enum, default_value_t = Cache::Off, requires = "upstream", value_name = "MODE")]
     cache: Cache,
-    /// Address and port, on this machine.
-    #[arg(long, value_name = "ADDRESS")]
+    /// Local address and port to listen on.
+    #[arg(long, value_name = "IP:PORT")]
     listen: Option<std::net::SocketAddr>,
-    /// Where calls lie that the ledger does not hold yet.
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory for the journal of calls that are not in the ledger yet.
+    #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Print a configuration with every key, its default and what it does.
+    /// Print an example configuration that documents every key and its default.
     Example,
-    /// Say which calls have no outcome, and how many wait for the ledger.
+    /// List calls without an outcome, and count those waiting to be written to the ledger.
     Status {
-        /// The gateway's folder.
-        #[arg(default_value = "gateway")]
+        /// Journal directory of the gateway.
+        #[arg(default_value = "gateway", value_name = "DIR")]
         folder: PathBuf,
     },
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Cache {
-    /// None.
+    /// No calls.
     Off,
-    /// Those with temperature 0 or a seed.
+    /// Calls with temperature 0 or a seed.
     Deterministic,
-    /// All that depend on nothing beyond the request.
+    /// All calls that depend only on the request.
     All,
 }
 
@@ -83,9 +87,9 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
             Config::of_upstream(upstream, cache)
         }
         (None, None) => {
-            let want =
-                "say where calls go: `--upstream https://api.openai.com/v1`, or `--config FILE`";
-            return Err(Usage(want.to_owned()).into());
+            let message =
+                "no upstream given: pass `--upstream https://api.openai.com/v1` or `--config FILE`";
+            return Err(Usage(message.to_owned()).into());
         }
     };
     config.listen = args.listen.unwrap_or(config.listen);
@@ -103,42 +107,42 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
         let stop = async move {
             tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
         };
-        let ready =
-            |address| eprintln!("the gateway listens: set `base_url` to http://{address}/v1");
+        let ready = |address| eprintln!("gateway listening: set `base_url` to http://{address}/v1");
         Ok(candor_gateway::serve(config, stop, ready).await?)
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
-    let left = Journal::left_in(folder).with_context(|| format!("`{}`", folder.display()))?;
-    let open = left.open.iter().map(|(call, what)| {
-        let what: serde_json::Value = serde_json::from_str(what).unwrap_or_default();
-        (call, what)
+    let backlog = Journal::left_in(folder).with_context(|| format!("`{}`", folder.display()))?;
+    let open = backlog.open.iter().map(|(call, start)| {
+        let start: serde_json::Value = serde_json::from_str(start).unwrap_or_default();
+        (call, start)
     });
     let open: Vec<_> = open.collect();
     let listed: Vec<_> = open
         .iter()
-        .map(|(call, what)| json!({ "call": call, "began": what }))
+        .map(|(call, start)| json!({ "call": call, "began": start }))
         .collect();
-    let fields = json!({ "without_outcome": listed, "waiting_for_the_ledger": left.waiting });
+    let fields = json!({ "without_outcome": listed, "waiting_for_the_ledger": backlog.waiting });
     output.print(fields, || {
         let mut text = Lines::default();
-        for (call, what) in &open {
-            let said = |name: &str| {
-                what.get(name)
+        for (call, start) in &open {
+            let field = |name: &str| {
+                start
+                    .get(name)
                     .and_then(serde_json::Value::as_str)
                     .unwrap_or("?")
             };
-            let (since, operation, model) = (said("occurred"), said("operation"), said("model"));
+            let (since, operation, model) = (field("occurred"), field("operation"), field("model"));
             text.push(format_args!(
-                "call {call}, since {since}: {operation} of model {model}, no outcome"
+                "call {call}, started {since}: {operation} on model {model}, no outcome"
             ));
         }
         text.push(format_args!(
-            "{} calls without an outcome, {} wait for the ledger",
+            "{} calls without an outcome, {} waiting to be written to the ledger",
             open.len(),
-            left.waiting
+            backlog.waiting
         ));
         text.into_text()
     })

@@ -1,4 +1,4 @@
-//! `candor`: the node, the gateway, the auditor and the client commands in one program.
+//! `candor`: the node, the gateway, the auditor and the client commands in one executable.
 
 use std::process::ExitCode;
 
@@ -28,7 +28,7 @@ mod replay;
 static ALLOCATOR: candor_node::process::Allocator = candor_node::process::Allocator;
 
 fn main() -> ExitCode {
-    let arguments = cli::read();
+    let arguments = cli::parse();
     let output = arguments.output;
     match cli::run(arguments) {
         Ok(code) => code,

@@ -1,4 +1,4 @@
-//! `candor backup` in an S3-compatible bucket, of a server on this machine.
+//! `candor backup` against a local S3-compatible server.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -11,21 +11,25 @@ use std::time::{Duration, Instant};
 use candor_client::{FieldsWithParameters, HARDWARE_UNDISCLOSED};
 use candor_local::Setup;
 use candor_node::principal::Right;
-use common::{Ended, Installed, candor, free_ports, log, said};
+use common::{Installed, KillOnDrop, candor, free_ports, log, output_text};
 use object_store::aws::AmazonS3Builder;
 use object_store::signer::Signer as _;
 
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 mod common;
 
-const BOUND: Duration = Duration::from_mins(1);
-/// Both parts of the credentials that the store is asked with.
+const TIMEOUT: Duration = Duration::from_mins(1);
+/// The access key ID and the secret key for the mock server.
 const KEY: &str = "test";
 
 /// The Python package `moto`, with one empty bucket.
 struct Store {
     address: String,
-    _server: Ended,
+    _server: KillOnDrop,
 }
 
 impl Store {
@@ -46,19 +50,22 @@ impl Store {
             .spawn();
         let store = Self {
             address: format!("127.0.0.1:{port}"),
-            _server: Ended(server.unwrap()),
+            _server: KillOnDrop(server.unwrap()),
         };
-        let deadline = Instant::now() + BOUND;
-        while store.ask("PUT", "/backups", b"").is_none() {
-            let said = fs::read_to_string(folder.join("moto.log")).unwrap();
-            assert!(Instant::now() < deadline, "no S3 server: {said}");
+        let deadline = Instant::now() + TIMEOUT;
+        while store.request("PUT", "/backups", b"").is_none() {
+            let server_log = fs::read_to_string(folder.join("moto.log")).unwrap();
+            assert!(
+                Instant::now() < deadline,
+                "the S3 server did not start: {server_log}"
+            );
             std::thread::sleep(Duration::from_millis(100));
         }
         store
     }
 
-    /// The same for a file of the bucket, signed as whoever owns it.
-    async fn ask_for(&self, method: &str, file: &str, body: &[u8]) -> Vec<u8> {
+    /// Sends a presigned request for a file in the bucket.
+    async fn signed_request(&self, method: &str, file: &str, body: &[u8]) -> Vec<u8> {
         let endpoint = format!("http://{}", self.address);
         let bucket = AmazonS3Builder::new()
             .with_bucket_name("backups")
@@ -70,28 +77,28 @@ impl Store {
             .build()
             .unwrap();
         let (verb, file) = (method.parse().unwrap(), file.into());
-        let signed = bucket.signed_url(verb, &file, BOUND).await;
+        let signed = bucket.signed_url(verb, &file, TIMEOUT).await;
         let signed = signed.unwrap().to_string();
         let path = signed.strip_prefix(&endpoint).unwrap();
-        self.ask(method, path, body).unwrap()
+        self.request(method, path, body).unwrap()
     }
 
-    /// Head and body of an answer; `None` before the server listens.
-    fn ask(&self, method: &str, path: &str, body: &[u8]) -> Option<Vec<u8>> {
+    /// Sends a request and returns the raw response, or `None` if the server is not listening yet.
+    fn request(&self, method: &str, path: &str, body: &[u8]) -> Option<Vec<u8>> {
         let mut stream = TcpStream::connect(&self.address).ok()?;
         let (host, length) = (&self.address, body.len());
         let head = format!(
             "{method} {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n"
         );
         stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).unwrap();
-        let status = String::from_utf8_lossy(&answer[..12]).into_owned();
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).unwrap();
+        let status = String::from_utf8_lossy(&response[..12]).into_owned();
         assert_eq!(status, "HTTP/1.1 200", "{method} {path}");
-        Some(answer)
+        Some(response)
     }
 
-    /// A command that knows this store, and of the surroundings no other, nor a way around.
+    /// Runs `candor` against this server, with all inherited AWS and proxy settings removed.
     fn candor(&self, folder: &Path, arguments: &str) -> std::process::Output {
         let mut command = candor(folder);
         for (name, _) in std::env::vars_os() {
@@ -113,7 +120,7 @@ impl Store {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_takes_a_backup_shows_a_changed_bit_and_gives_a_node_back() {
+async fn a_backup_in_a_bucket_is_created_restored_and_checked_for_corruption() {
     let program = env!("CARGO_BIN_EXE_candor");
     let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
     let cluster = setup.found().await.unwrap();
@@ -131,7 +138,11 @@ async fn a_bucket_takes_a_backup_shows_a_changed_bit_and_gives_a_node_back() {
     let store = Store::start(root);
     let run = |arguments: &str| {
         let output = store.candor(root, arguments);
-        assert!(output.status.success(), "{arguments}: {}", said(&output));
+        assert!(
+            output.status.success(),
+            "{arguments}: {}",
+            output_text(&output)
+        );
     };
     let verify = "backup verify s3://backups/candor --trust policy";
     tokio::task::block_in_place(|| run("backup create s3://backups/candor --config backup.toml"));
@@ -142,22 +153,22 @@ async fn a_bucket_takes_a_backup_shows_a_changed_bit_and_gives_a_node_back() {
         .args(["ledger", "restored", "--trust", "policy"])
         .output()
         .unwrap();
-    assert!(audit.status.success(), "{}", said(&audit));
+    assert!(audit.status.success(), "{}", output_text(&audit));
 
     let file = "candor/entries/000000000000";
-    let answer = store.ask_for("GET", file, b"").await;
-    let body = answer
+    let response = store.signed_request("GET", file, b"").await;
+    let body = response
         .windows(4)
         .position(|end| end == b"\r\n\r\n")
         .unwrap()
         + 4;
-    let mut changed = answer[body..].to_vec();
+    let mut changed = response[body..].to_vec();
     changed[100] ^= 1;
-    store.ask_for("PUT", file, &changed).await;
+    store.signed_request("PUT", file, &changed).await;
     let refused = store.candor(root, verify);
-    let told = said(&refused);
+    let text = output_text(&refused);
     assert!(
-        !refused.status.success() && told.contains("entries/000000000000` is damaged"),
-        "{told}"
+        !refused.status.success() && text.contains("entries/000000000000` is corrupt"),
+        "{text}"
     );
 }

@@ -1,4 +1,4 @@
-//! `candor dev` from end to end: real processes, a real leader killed, a real auditor.
+//! End-to-end test of `candor dev`, with real processes, a killed leader and the real auditor.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -7,15 +7,19 @@ use std::process::Child;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use common::{Ended, Installed, free_ports, log, said, shell};
+use common::{Installed, KillOnDrop, free_ports, log, output_text, shell};
 
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 mod common;
 
-/// Generous: the machine may build and test other things at the same time.
-const BOUND: Duration = Duration::from_mins(10);
+/// A generous timeout, because the machine may be building and testing at the same time.
+const TIMEOUT: Duration = Duration::from_mins(10);
 
-/// The lines after `try:` on what was printed.
+/// Returns the suggested commands that follow `try:` in the output.
 fn commands(printed: &str) -> Vec<String> {
     let lines = printed.lines().skip_while(|line| *line != "try:").skip(1);
     lines
@@ -28,9 +32,9 @@ fn read(folder: &Path, name: &str) -> String {
     fs::read_to_string(folder.join(name)).unwrap_or_default()
 }
 
-fn wait_for(child: &mut Child, folder: &Path, what: &str, is_there: impl Fn() -> bool) {
-    let deadline = Instant::now() + BOUND;
-    while !is_there() {
+fn wait_for(child: &mut Child, folder: &Path, what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
         let ended = child.try_wait().unwrap();
         let printed = || format!("{}\n{}", read(folder, "out"), read(folder, "err"));
         assert!(
@@ -38,19 +42,23 @@ fn wait_for(child: &mut Child, folder: &Path, what: &str, is_there: impl Fn() ->
             "ended with {ended:?} before {what}:\n{}",
             printed()
         );
-        assert!(Instant::now() < deadline, "no {what}:\n{}", printed());
+        assert!(
+            Instant::now() < deadline,
+            "timed out waiting for {what}:\n{}",
+            printed()
+        );
         sleep(Duration::from_millis(100));
     }
 }
 
-fn check_acts(printed: &str) {
-    for (act, words) in [
-        ("act 1", ["saved", "p50"]),
-        ("act 2", ["found in the ledger", "are the same"]),
-        ("act 3", ["exit 1", "entry "]),
-        ("act 4", ["exit 0", "proved"]),
+fn check_demo_steps(printed: &str) {
+    for (step, words) in [
+        ("step 1", ["saved", "p50"]),
+        ("step 2", ["found in the ledger", "are identical"]),
+        ("step 3", ["exit 1", "entry "]),
+        ("step 4", ["exit 0", "proved"]),
     ] {
-        let lines = printed.lines().skip_while(|line| !line.starts_with(act));
+        let lines = printed.lines().skip_while(|line| !line.starts_with(step));
         let is_next = |(at, line): &(usize, &str)| *at == 0 || line.starts_with("  ");
         let lines: Vec<&str> = lines
             .enumerate()
@@ -60,41 +68,41 @@ fn check_acts(printed: &str) {
         let text = lines.join("\n");
         assert!(
             (2..=10).contains(&lines.len()),
-            "{act} has {} lines:\n{printed}",
+            "{step} has {} lines:\n{printed}",
             lines.len()
         );
         for word in words {
             assert!(
                 text.contains(word),
-                "{act} does not say {word:?}:\n{printed}"
+                "{step} does not contain {word:?}:\n{printed}"
             );
         }
     }
 }
 
 #[test]
-fn shows_its_acts_serves_stops_reopens_and_what_it_prints_to_try_works() {
+fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
     let installed = Installed::copy();
-    let outside = tempfile::tempdir().unwrap();
-    let folder = outside.path();
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path();
     let candor = |folder: &Path| installed.candor(folder);
     let base_port = free_ports(9).to_string();
 
-    // A new cluster instead of an older one, which serves after the acts.
-    let old = an_older_cluster(folder);
+    // `--fresh` replaces an older cluster, and the new one serves after the demo.
+    let old = create_older_cluster(folder);
     let serving = candor(folder)
         .args(["dev", "--fresh", "--base-port", &base_port])
         .stdout(log(folder, "out"))
         .stderr(log(folder, "err"))
         .spawn()
         .unwrap();
-    let mut serving = Ended(serving);
+    let mut serving = KillOnDrop(serving);
     wait_for(&mut serving.0, folder, "serving", || {
         read(folder, "err").contains("serving;")
     });
     assert!(!old.exists(), "the older cluster is still there");
     let printed = read(folder, "out");
-    check_acts(&printed);
+    check_demo_steps(&printed);
     assert!(
         printed.contains("100\n") || printed.contains("hits       100"),
         "{printed}"
@@ -104,8 +112,8 @@ fn shows_its_acts_serves_stops_reopens_and_what_it_prints_to_try_works() {
     let mut tried = Vec::new();
     for line in &to_try {
         let output = shell(folder, line);
-        assert!(output.status.success(), "{line}\n{}", said(&output));
-        tried.push(said(&output));
+        assert!(output.status.success(), "{line}\n{}", output_text(&output));
+        tried.push(output_text(&output));
     }
     assert!(
         tried[0].contains(" WRITE ") && tried[0].contains("verified=true"),
@@ -117,16 +125,16 @@ fn shows_its_acts_serves_stops_reopens_and_what_it_prints_to_try_works() {
         "{}",
         tried[0]
     );
-    let families = "  signatures  Ed25519, ML-DSA-65, SLH-DSA-SHA2-128f\n  vouched     nodes ";
+    let families = "  signatures  Ed25519, ML-DSA-65, SLH-DSA-SHA2-128f\n  cosigned    nodes ";
     assert!(tried[0].contains(families), "{}", tried[0]);
     assert!(tried[2].contains("PROVED"), "{}", tried[2]);
     cache_commands(folder);
     audit_commands(&installed, folder);
-    a_killed_node_comes_back(&mut serving.0, folder);
+    check_killed_node_restarts(&mut serving.0, folder);
     let settled = candor(folder).args(["cluster", "settle"]).output().unwrap();
-    assert!(settled.status.success(), "{}", said(&settled));
+    assert!(settled.status.success(), "{}", output_text(&settled));
 
-    // Ctrl-C ends it and its nodes.
+    // Ctrl-C stops `candor dev` and its nodes.
     shell(folder, &format!("kill -INT {}", serving.0.id()));
     assert!(serving.0.wait().unwrap().success());
     let status = candor(folder)
@@ -137,33 +145,33 @@ fn shows_its_acts_serves_stops_reopens_and_what_it_prints_to_try_works() {
         status.status.code(),
         Some(1),
         "nodes outlived `candor dev`: {}",
-        said(&status)
+        output_text(&status)
     );
-    let left = fs::read_dir(folder.join(".candor-dev")).unwrap();
-    let pid_file = left
+    let entries = fs::read_dir(folder.join(".candor-dev")).unwrap();
+    let pid_file = entries
         .map(|entry| entry.unwrap().path())
         .find(|path| path.extension().is_some_and(|end| end == "pid"));
-    assert_eq!(pid_file, None, "the nodes have ended");
+    assert_eq!(pid_file, None, "a pid file was left behind");
 
-    // The same cluster again, from elsewhere: what was computed before is a hit.
+    // Reopen the cluster from another directory: the earlier results are now hits.
     let elsewhere = tempfile::tempdir().unwrap();
     let again = candor(elsewhere.path())
         .args(["dev", "--exit", "--dir"])
         .arg(folder.join(".candor-dev"))
         .output()
         .unwrap();
-    let printed = said(&again);
+    let printed = output_text(&again);
     assert!(again.status.success(), "{printed}");
-    check_acts(&printed);
+    check_demo_steps(&printed);
     assert!(printed.contains("hits       517"), "{printed}");
     for line in commands(&printed) {
         let output = shell(elsewhere.path(), &line);
-        assert!(output.status.success(), "{line}\n{}", said(&output));
+        assert!(output.status.success(), "{line}\n{}", output_text(&output));
     }
 }
 
-/// Leaves what `--fresh` is to delete; returns a folder in it.
-fn an_older_cluster(folder: &Path) -> PathBuf {
+/// Creates a cluster directory for `--fresh` to delete, and returns a subdirectory of it.
+fn create_older_cluster(folder: &Path) -> PathBuf {
     let marker = r#"{"format":"candor.dev.v1","nodes":3,"base_port":7400,"founded":true}"#;
     let old = folder.join(".candor-dev/node-1/old");
     fs::create_dir_all(&old).unwrap();
@@ -171,24 +179,24 @@ fn an_older_cluster(folder: &Path) -> PathBuf {
     old
 }
 
-/// What the line that says "serving" suggests.
-fn a_killed_node_comes_back(serving: &mut Child, folder: &Path) {
+/// Runs the `kill` command that the "serving" line suggests.
+fn check_killed_node_restarts(serving: &mut Child, folder: &Path) {
     let pid = || read(folder, ".candor-dev/node-1.pid");
     let killed = pid();
     let kill = shell(folder, "kill -9 $(cat .candor-dev/node-1.pid)");
-    assert!(kill.status.success(), "{}", said(&kill));
-    wait_for(serving, folder, "node 1 again", || {
-        read(folder, "err").contains("node 1 answers again")
+    assert!(kill.status.success(), "{}", output_text(&kill));
+    wait_for(serving, folder, "node 1 to restart", || {
+        read(folder, "err").contains("node 1 is back")
     });
-    let told = read(folder, "err");
+    let text = read(folder, "err");
     assert!(
-        told.contains("node 1 ended (signal: 9 (SIGKILL))"),
-        "{told}"
+        text.contains("node 1 exited (signal: 9 (SIGKILL))"),
+        "{text}"
     );
     assert!(!pid().is_empty() && pid() != killed, "{} {killed}", pid());
 }
 
-/// Set, get, revoke and reinstate against the cluster that serves.
+/// Runs the cache commands against the serving cluster.
 fn cache_commands(folder: &Path) {
     let conditions = "--model-name m --model-version 1 --prompt 'What is 2 + 2?' --hardware-class c \
                       --temperature 0.70 --param seed=7";
@@ -201,55 +209,82 @@ fn cache_commands(folder: &Path) {
         (missed.status.code(), missed.stdout.len()),
         (Some(3), 0),
         "{}",
-        said(&missed)
+        output_text(&missed)
     );
-    assert!(said(&missed).contains("absent"), "{}", said(&missed));
+    assert!(
+        output_text(&missed).contains("absent"),
+        "{}",
+        output_text(&missed)
+    );
     let set = run(&format!(
         "printf 4 | {candor} set {conditions} --ttl 1h --output json"
     ));
-    assert!(set.status.success(), "{}", said(&set));
+    assert!(set.status.success(), "{}", output_text(&set));
     let set: serde_json::Value = serde_json::from_slice(&set.stdout).unwrap();
     assert_eq!(set["entry"]["state"], "sealed");
     let fingerprint = set["fingerprint"].as_str().unwrap();
     let digits = &fingerprint["fingerprint:sha3-256:".len()..][..10];
 
-    // The same conditions in another spelling; and the first digits of the fingerprint.
+    // Look up by an equivalent number notation, and by a fingerprint prefix.
     for line in [
         get.replace("0.70", "7e-1"),
         format!("{candor} get {digits}"),
     ] {
         let hit = run(&line);
-        assert_eq!(hit.stdout, b"4", "{line}: {}", said(&hit));
+        assert_eq!(hit.stdout, b"4", "{line}: {}", output_text(&hit));
     }
     let conflict = run(&format!("printf 5 | {candor} set {conditions}"));
-    assert_eq!(conflict.status.code(), Some(1), "{}", said(&conflict));
+    assert_eq!(
+        conflict.status.code(),
+        Some(1),
+        "{}",
+        output_text(&conflict)
+    );
     let unknown = run(&format!("{candor} get 0123456789"));
     assert_eq!((unknown.status.code(), unknown.stdout.len()), (Some(1), 0));
 
     let revoked = run(&format!(
         "{candor} revoke {digits} --reason 'the sum is disputed'"
     ));
-    assert!(revoked.status.success(), "{}", said(&revoked));
-    let gone = run(&get);
+    assert!(revoked.status.success(), "{}", output_text(&revoked));
+    let after_revocation = run(&get);
     assert_eq!(
-        (gone.status.code(), gone.stdout.len()),
+        (
+            after_revocation.status.code(),
+            after_revocation.stdout.len()
+        ),
         (Some(3), 0),
         "{}",
-        said(&gone)
+        output_text(&after_revocation)
     );
-    assert!(said(&gone).contains("revoked"), "{}", said(&gone));
-    asked_again(folder, &get, &set["entry"]["seq"]);
-    let back = run(&format!("{candor} reinstate {digits} --reason settled"));
-    assert!(back.status.success(), "{}", said(&back));
+    assert!(
+        output_text(&after_revocation).contains("revoked"),
+        "{}",
+        output_text(&after_revocation)
+    );
+    point_in_time_lookups(folder, &get, &set["entry"]["seq"]);
+    let reinstated = run(&format!("{candor} reinstate {digits} --reason settled"));
+    assert!(reinstated.status.success(), "{}", output_text(&reinstated));
     assert_eq!(run(&get).stdout, b"4");
 
+    attest_and_prove(folder, digits, &set["entry"]["seq"]);
+}
+
+/// Attests to a result, then checks its lifecycle, a checkpoint and the receipt of entry `seq`.
+fn attest_and_prove(folder: &Path, digits: &str, seq: &serde_json::Value) {
+    let candor = env!("CARGO_BIN_EXE_candor");
+    let run = |line: &str| shell(folder, line);
     let key = run(&format!(
         "{candor} keys generate --purpose attest --out auditor.key"
     ));
-    assert!(key.status.success(), "{}", said(&key));
+    assert!(key.status.success(), "{}", output_text(&key));
     let attested = run(&format!("{candor} attest {digits} --key auditor.key"));
-    assert!(said(&attested).contains("proved"), "{}", said(&attested));
-    let log = said(&run(&format!("{candor} auditlog {digits}")));
+    assert!(
+        output_text(&attested).contains("proved"),
+        "{}",
+        output_text(&attested)
+    );
+    let log = output_text(&run(&format!("{candor} auditlog {digits}")));
     for word in [
         "MISS",
         "WRITE",
@@ -257,7 +292,7 @@ fn cache_commands(folder: &Path) {
         "CONFLICT",
         "REVOKE",
         "REINSTATE",
-        "PAST",
+        "AS_OF",
         "VERIFY",
     ] {
         assert!(
@@ -268,16 +303,16 @@ fn cache_commands(folder: &Path) {
     let checkpoint = run(&format!(
         "{candor} checkpoint -o kept.note && {candor} checkpoint --since kept.note"
     ));
-    assert!(checkpoint.status.success(), "{}", said(&checkpoint));
-    let receipt = run(&format!("{candor} receipt {}", set["entry"]["seq"]));
+    assert!(checkpoint.status.success(), "{}", output_text(&checkpoint));
+    let receipt = run(&format!("{candor} receipt {seq}"));
     assert!(
-        said(&receipt).contains("c2sp.org/tlog-proof@v1"),
+        output_text(&receipt).contains("c2sp.org/tlog-proof@v1"),
         "{}",
-        said(&receipt)
+        output_text(&receipt)
     );
 }
 
-/// Evidence with a tenant key, a decision and what was set for it, and the log's own entries.
+/// Tests evidence with a tenant key, a decision's cached results, and the log's own entries.
 fn audit_commands(installed: &Installed, folder: &Path) {
     let run = |line: &str| {
         let output = installed.candor(folder).args(line.split(' ')).output();
@@ -285,8 +320,9 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     };
     let plain = "she may leave the house";
     fs::write(folder.join("output"), plain).unwrap();
-    let made = run("keys generate --purpose tenant --tenant acme --out .candor-dev/tenant.key");
-    assert!(made.status.success(), "{}", said(&made));
+    let generated =
+        run("keys generate --purpose tenant --tenant acme --out .candor-dev/tenant.key");
+    assert!(generated.status.success(), "{}", output_text(&generated));
     let settings = read(folder, ".candor-dev/client.toml") + "tenant_key_file = \"tenant.key\"\n";
     fs::write(folder.join(".candor-dev/keyed.toml"), settings).unwrap();
     let keyed = "--config .candor-dev/keyed.toml";
@@ -294,75 +330,81 @@ fn audit_commands(installed: &Installed, folder: &Path) {
         "set output --model-name m --model-version 1 --prompt may-she? --hardware-class c \
          --decision D-1 --output json {keyed}"
     ));
-    assert!(set.status.success(), "{}", said(&set));
+    assert!(set.status.success(), "{}", output_text(&set));
     let set: serde_json::Value = serde_json::from_slice(&set.stdout).unwrap();
     let fingerprint = set["fingerprint"].as_str().unwrap();
 
-    // Outsiders get ciphertext, and the plain text is a file of its own, asked for by name.
-    let asked = format!("evidence {fingerprint} --value {keyed}");
+    // The evidence contains ciphertext. Plaintext goes to a separate file, and only on request.
+    let command = format!("evidence {fingerprint} --value {keyed}");
     let evidence = run(&format!(
-        "{asked} --output evidence.json --plain-text opened"
+        "{command} --output evidence.json --plain-text opened"
     ));
-    let words = said(&evidence);
+    let words = output_text(&evidence);
     assert!(evidence.status.success(), "{words}");
-    assert!(
-        words.contains("as ciphertext of your tenant key"),
-        "{words}"
-    );
-    assert!(words.contains("disclosed in `opened`"), "{words}");
+    assert!(words.contains("encrypted with your tenant key"), "{words}");
+    assert!(words.contains("`opened` discloses"), "{words}");
     assert_eq!(read(folder, "opened"), plain);
     let file = fs::read(folder.join("evidence.json")).unwrap();
     let file = candor_ledger::evidence::Evidence::parse(&file).unwrap();
     assert_eq!(file.values.len(), 1);
     let bytes = String::from_utf8_lossy(&file.values[0].bytes);
-    assert!(!bytes.contains(plain), "plain text got out");
+    assert!(!bytes.contains(plain), "the evidence contains plaintext");
     let verify = "verify evidence.json --trust .candor-dev/policy";
     let verified = installed.auditor(folder).args(verify.split(' ')).output();
     let verified = verified.unwrap();
-    assert!(verified.status.success(), "{}", said(&verified));
+    assert!(verified.status.success(), "{}", output_text(&verified));
     let without = run(&format!("evidence {fingerprint} --value --plain-text more"));
-    assert_eq!(without.status.code(), Some(2), "{}", said(&without));
+    assert_eq!(without.status.code(), Some(2), "{}", output_text(&without));
 
-    // What was set for a decision is found under its id.
+    // A decision's cached results are found by its ID.
     let decision = run("auditlog decision:D-1 --output json");
-    assert!(decision.status.success(), "{}", said(&decision));
+    assert!(decision.status.success(), "{}", output_text(&decision));
     let decision: serde_json::Value = serde_json::from_slice(&decision.stdout).unwrap();
     assert_eq!(decision["subject"], "decision:D-1");
     assert_eq!(decision["results"][0]["subject"], fingerprint);
-    let told = said(&run("auditlog decision:D-1"));
-    assert!(told.contains(" WRITE ") && told.contains("VALID"), "{told}");
-    let named = said(&run(
+    let text = output_text(&run("auditlog decision:D-1"));
+    assert!(text.contains(" WRITE ") && text.contains("VALID"), "{text}");
+    let named = output_text(&run(
         "set output --model-name m --model-version 1 --prompt p --hardware-class c --decision 模型",
     ));
     assert!(named.contains("holds `模`"), "{named}");
     let unknown = run("auditlog decision:D-2");
-    assert_eq!(unknown.status.code(), Some(1), "{}", said(&unknown));
+    assert_eq!(unknown.status.code(), Some(1), "{}", output_text(&unknown));
 
     for line in ["auditlog ledger", "evidence ledger --out ledger.json"] {
         let output = run(line);
-        assert!(output.status.success(), "{line}: {}", said(&output));
+        assert!(output.status.success(), "{line}: {}", output_text(&output));
     }
     for line in ["get ", "auditlog ", "evidence "] {
         let empty = run(line);
-        assert_eq!(empty.status.code(), Some(2), "{line}: {}", said(&empty));
-        assert!(
-            said(&empty).contains("is empty"),
+        assert_eq!(
+            empty.status.code(),
+            Some(2),
             "{line}: {}",
-            said(&empty)
+            output_text(&empty)
+        );
+        assert!(
+            output_text(&empty).contains("is empty"),
+            "{line}: {}",
+            output_text(&empty)
         );
     }
 }
 
-/// What was revoked is shown as of then, and what was never there is not.
-fn asked_again(folder: &Path, get: &str, set: &serde_json::Value) {
-    let then = shell(folder, &format!("{get} --as-of {set}"));
-    assert_eq!(then.stdout, b"4", "{}", said(&then));
-    let words = said(&then);
+/// Checks that `--as-of` returns a result from before its revocation, and misses before its write.
+fn point_in_time_lookups(folder: &Path, get: &str, set: &serde_json::Value) {
+    let historical = shell(folder, &format!("{get} --as-of {set}"));
+    assert_eq!(historical.stdout, b"4", "{}", output_text(&historical));
+    let words = output_text(&historical);
     assert!(
-        words.contains("ACTIVE") && words.contains("not what a get answers now"),
+        words.contains("ACTIVE") && words.contains("historical result, which may differ"),
         "{words}"
     );
     let before = shell(folder, &format!("{get} --as-of 0"));
     assert_eq!((before.status.code(), before.stdout.len()), (Some(3), 0));
-    assert!(said(&before).contains("ABSENT"), "{}", said(&before));
+    assert!(
+        output_text(&before).contains("ABSENT"),
+        "{}",
+        output_text(&before)
+    );
 }

@@ -1,5 +1,4 @@
-//! `deploy/local/`: its three configurations and the commands of its README, run as they stand
-//! there.
+//! Runs the commands in the README of `deploy/local/` verbatim, with its three node configurations.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::fs;
@@ -14,14 +13,17 @@ use candor_ledger::export::Export;
 use candor_ledger::ids::Seq;
 use common::{log, shell};
 
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 mod common;
 
-/// A hang becomes a failure.
-const BOUND: Duration = Duration::from_mins(3);
+/// Turns a hang into a failure.
+const TIMEOUT: Duration = Duration::from_mins(3);
 
-/// The shell with all that it started, in a process group of its own, so that nothing outlives the
-/// test however it ends.
+/// A shell in its own process group, which is killed on drop so that nothing outlives the test.
 struct Session(Child);
 
 impl Drop for Session {
@@ -31,7 +33,7 @@ impl Drop for Session {
     }
 }
 
-/// The lines between the fences of the README.
+/// Extracts the README's code blocks.
 fn commands(readme: &str) -> String {
     let mut inside = false;
     let mut lines = Vec::new();
@@ -45,24 +47,25 @@ fn commands(readme: &str) -> String {
     lines.join("\n") + "\n"
 }
 
-/// The same, and after the first `get` the same question with another limit on the answer, which must be
-/// a miss.
+/// Adds a second `get` with a different `max_tokens` after the first. It must miss.
 fn with_another_limit(script: &str) -> String {
-    let (use_it, write_out) = script.split_once("# 7.").unwrap();
-    let get = use_it.lines().rfind(|line| line.starts_with("candor get "));
+    let (usage_steps, remaining_steps) = script.split_once("# 7.").unwrap();
+    let get = usage_steps
+        .lines()
+        .rfind(|line| line.starts_with("candor get "));
     let other = get.unwrap().replace("request.json", "other.json");
     format!(
-        "{use_it}sed 's/\"max_tokens\": 9/\"max_tokens\": 900/' request.json > other.json\n\
-         {other} && exit 9 || test $? = 3\n# 7.{write_out}"
+        "{usage_steps}sed 's/\"max_tokens\": 9/\"max_tokens\": 900/' request.json > other.json\n\
+         {other} && exit 9 || test $? = 3\n# 7.{remaining_steps}"
     )
 }
 
 #[test]
-fn the_commands_of_deploy_local_found_a_cluster_that_serves_and_stops() {
+fn the_deploy_local_commands_start_a_cluster_that_serves_and_stops() {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let source = workspace.join("deploy/local");
-    let outside = tempfile::tempdir().unwrap();
-    let (folder, cluster) = (outside.path(), outside.path().join("my-cluster"));
+    let temp_dir = tempfile::tempdir().unwrap();
+    let (folder, cluster) = (temp_dir.path(), temp_dir.path().join("my-cluster"));
     let copy = folder.join("deploy/local");
     fs::create_dir_all(&copy).unwrap();
     let mut configured = String::new();
@@ -90,7 +93,7 @@ fn the_commands_of_deploy_local_found_a_cluster_that_serves_and_stops() {
         program.parent().unwrap().display(),
         std::env::var("PATH").unwrap()
     );
-    // Files, not pipes: a node that were left behind would keep a pipe open for ever.
+    // Use files instead of pipes: a leftover node would keep a pipe open forever.
     let mut session = Session(
         Command::new("sh")
             .args(["-ec", &script])
@@ -108,11 +111,11 @@ fn the_commands_of_deploy_local_found_a_cluster_that_serves_and_stops() {
         let read = |name| fs::read_to_string(folder.join(name)).unwrap_or_default();
         format!("{}\n{}", read("out"), read("err"))
     };
-    let deadline = Instant::now() + BOUND;
+    let deadline = Instant::now() + TIMEOUT;
     let status = loop {
         match session.0.try_wait().unwrap() {
             Some(status) => break status,
-            None => assert!(Instant::now() < deadline, "no end:\n{}", printed()),
+            None => assert!(Instant::now() < deadline, "timed out:\n{}", printed()),
         }
         sleep(Duration::from_millis(100));
     };
@@ -120,14 +123,14 @@ fn the_commands_of_deploy_local_found_a_cluster_that_serves_and_stops() {
     assert!(status.success(), "{status}\n{}", printed());
     assert!(
         out.lines().any(|line| line == "4"),
-        "what was got:\n{}",
+        "unexpected `get` output:\n{}",
         printed()
     );
-    assert!(out.contains("leader"), "the status:\n{}", printed());
+    assert!(out.contains("leader"), "unexpected status:\n{}", printed());
     let policy = fs::read_to_string(cluster.join("policy")).unwrap();
     assert!(policy.starts_with("candor-policy v1\n"), "{policy}");
 
-    // Each node's ledger is the longest one as far as it goes, and no process is left.
+    // Each node's ledger is a prefix of the longest one, and no process is left running.
     let entries = |node: u16| {
         let file = cluster.join(format!("node-{node}/ledger/entries/000000000000.jsonl"));
         fs::read_to_string(file).unwrap()
@@ -145,7 +148,7 @@ fn the_commands_of_deploy_local_found_a_cluster_that_serves_and_stops() {
     }
 }
 
-/// The folder that the README's export made holds the ledger's own bytes from the first entry on.
+/// Checks that the README's export contains the ledger's exact bytes from the first entry on.
 fn assert_exported(cluster: &Path, ledger: &str) {
     let exported = fs::read(cluster.join("my-export/export.json")).unwrap();
     let export = Export::parse(&exported).unwrap();

@@ -1,4 +1,4 @@
-//! `candor node` as a process: what signals do to it.
+//! `candor node` as a process: signals, startup and readiness.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::fs;
@@ -9,15 +9,19 @@ use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use common::{Ended, candor, free_ports, log, said, shell};
+use common::{KillOnDrop, candor, free_ports, log, output_text, shell};
 
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 mod common;
 
-/// A hang becomes a failure.
-const BOUND: Duration = Duration::from_mins(1);
+/// Turns a hang into a failure.
+const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// What a page of the tree answers to this token; 401 to an unknown one.
+/// Requests a tile with `token` and returns the HTTP status, which is 401 for an unknown token.
 fn status_of(port: u16, token: &str) -> Option<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     let request = format!(
@@ -25,20 +29,21 @@ fn status_of(port: u16, token: &str) -> Option<String> {
          authorization: bearer {token}\r\n\r\n"
     );
     stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    answer.split(' ').nth(1).map(str::to_owned)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    response.split(' ').nth(1).map(str::to_owned)
 }
 
-fn until(what: &str, done: impl Fn() -> bool) {
-    let deadline = Instant::now() + BOUND;
+fn wait_until(what: &str, done: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
     while !done() {
-        assert!(Instant::now() < deadline, "it never came: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for: {what}");
         sleep(Duration::from_millis(50));
     }
 }
 
-/// Writes `node.toml` for a node that listens on the three ports after `first`; `more` goes after `[keys]`.
+/// Writes `node.toml` for a node on the three ports after `first`, with `more` appended to
+/// `[keys]`.
 fn configure(folder: &Path, first: u16, more: &str) {
     let [client, peer, http] = [1, 2, 3].map(|step| first + step);
     let text = format!(
@@ -48,64 +53,64 @@ fn configure(folder: &Path, first: u16, more: &str) {
     fs::write(folder.join("node.toml"), text).unwrap();
 }
 
-fn start(folder: &Path) -> Ended {
+fn start(folder: &Path) -> KillOnDrop {
     let mut command = candor(folder);
     command.args(["node", "--config", "node.toml"]);
     command.stdin(Stdio::null()).stderr(log(folder, "log"));
-    Ended(command.spawn().unwrap())
+    KillOnDrop(command.spawn().unwrap())
 }
 
 #[test]
-fn a_hangup_has_a_node_read_its_tokens_and_log_filter_again() {
-    let outside = tempfile::tempdir().unwrap();
-    let folder = outside.path();
+fn sighup_reloads_the_tokens_and_the_log_filter() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path();
     let first = free_ports(3);
     let configure =
         |filter: &str| configure(folder, first, &format!("[log]\nfilter = \"{filter}\""));
     let token = || {
         let words = "keys token --file tokens --tenant a --actor b --rights audit-all";
-        let made = candor(folder).args(words.split(' ')).output().unwrap();
-        String::from_utf8(made.stdout).unwrap().trim().to_owned()
+        let output = candor(folder).args(words.split(' ')).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
     };
     configure("info");
     let old = token();
     let mut node = start(folder);
     let http = first + 3;
     let is_known = |token: &str| status_of(http, token).is_some_and(|status| status == "404");
-    until("the node answers", || is_known(&old));
+    wait_until("the node is reachable", || is_known(&old));
 
     let process = node.0.id();
     let signal = |name: &str| shell(folder, &format!("kill -{name} {process}"));
-    let said = |word: &str| {
+    let logged = |word: &str| {
         fs::read_to_string(folder.join("log"))
             .unwrap()
             .contains(word)
     };
     fs::remove_file(folder.join("tokens")).unwrap();
     signal("HUP");
-    until("a refusal", || said("nothing was read again"));
-    assert!(is_known(&old), "the former tokens still count");
+    wait_until("a refusal", || logged("a failed reload"));
+    assert!(is_known(&old), "the previous tokens are still valid");
 
     let new = token();
     configure("candor_node=debug");
     signal("HUP");
-    until("the new token is known", || is_known(&new));
+    wait_until("the new token is known", || is_known(&new));
     assert_eq!(status_of(http, &old).unwrap(), "401");
-    until("the new filter", || said("DEBUG"));
+    wait_until("the new filter", || logged("DEBUG"));
 
     signal("TERM");
     assert!(node.0.wait().unwrap().success());
-    assert!(said("stopping"), "it drained");
+    assert!(logged("stopping"), "the node drained");
 }
 
 #[test]
-fn a_node_takes_the_log_keys_it_is_given_waits_in_silence_and_says_when_it_can_serve() {
-    let outside = tempfile::tempdir().unwrap();
-    let folder = outside.path();
+fn a_node_loads_its_configured_log_keys_waits_quietly_and_reports_readiness() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path();
     let first = free_ports(3);
     let run = |words: &str| {
         let output = candor(folder).args(words.split(' ')).output().unwrap();
-        (output.status.code(), said(&output))
+        (output.status.code(), output_text(&output))
     };
     let health = || run("health --config node.toml");
     run("keys generate --origin log.example/a --out log.key");
@@ -118,17 +123,17 @@ fn a_node_takes_the_log_keys_it_is_given_waits_in_silence_and_says_when_it_can_s
         "{text}"
     );
     let _node = start(folder);
-    until("it says why not", || {
+    wait_until("the reason why the node is not ready", || {
         health() == (Some(1), "the cluster is not initialised\n".to_owned())
     });
-    // People need longer for the next command than a node bears with a clock that it doubts.
+    // Wait longer than the node tolerates a suspect clock, as an operator typing commands would.
     sleep(Duration::from_secs(4));
     let client = first + 1;
     let (code, text) = run(&format!(
         "cluster init --node 127.0.0.1:{client} --token-file operator.token"
     ));
     assert_eq!(code, Some(0), "{text}");
-    until("it is ready", || {
+    wait_until("the node is ready", || {
         health() == (Some(0), "ready\n".to_owned())
     });
     let log = fs::read_to_string(folder.join("log")).unwrap();

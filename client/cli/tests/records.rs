@@ -1,4 +1,4 @@
-//! Records of decisions from the command line: imported, told, proved and erased.
+//! Imports, shows, proves and erases decision records from the command line.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -15,9 +15,13 @@ use candor_ledger::entry::Subject;
 use candor_local::folders::files_below;
 use candor_local::{Cluster, PATIENCE, Setup};
 use candor_node::principal::Right;
-use common::{Installed, candor, said};
+use common::{Installed, candor, output_text};
 
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 mod common;
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -38,28 +42,36 @@ fn command(folder: &Path, arguments: &str) -> Output {
     command.args(arguments.split(' ')).output().unwrap()
 }
 
-/// What a command prints that must succeed.
+/// Runs a command that must succeed, and returns its output.
 fn run(folder: &Path, arguments: &str) -> String {
     let output = command(folder, arguments);
-    assert!(output.status.success(), "{arguments}: {}", said(&output));
-    said(&output)
+    assert!(
+        output.status.success(),
+        "{arguments}: {}",
+        output_text(&output)
+    );
+    output_text(&output)
 }
 
-/// What a command says that must fail.
-fn refused(folder: &Path, arguments: &str) -> String {
+/// Runs a command that must fail, and returns its output.
+fn run_failing(folder: &Path, arguments: &str) -> String {
     let output = command(folder, arguments);
-    assert!(!output.status.success(), "{arguments}: {}", said(&output));
-    said(&output)
+    assert!(
+        !output.status.success(),
+        "{arguments}: {}",
+        output_text(&output)
+    );
+    output_text(&output)
 }
 
-fn tells(text: &str, parts: &[&str]) {
+fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "no `{part}` in {text}");
     }
 }
 
-/// Checks evidence as an outsider would: with the policy alone, in an empty folder.
-fn audited(root: &Path, evidence: &str) -> String {
+/// Verifies evidence as an outsider would: in an empty directory, with only the trust policy.
+fn verify_evidence(root: &Path, evidence: &str) -> String {
     let empty = tempfile::tempdir().unwrap();
     for name in [evidence, "policy"] {
         fs::copy(root.join(name), empty.path().join(name)).unwrap();
@@ -70,34 +82,34 @@ fn audited(root: &Path, evidence: &str) -> String {
         .args(verify)
         .output()
         .unwrap();
-    assert!(audit.status.success(), "{}", said(&audit));
-    said(&audit)
+    assert!(audit.status.success(), "{}", output_text(&audit));
+    output_text(&audit)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_decision_is_told_from_its_id_and_proved_to_outsiders() {
+async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
     let cluster = cluster().await;
     let root = cluster.root();
-    let model = "record add model:credit-risk/4.2.0 --kind model --say event=";
-    let early = refused(root, &format!("{model}deployed"));
-    tells(&early, &["`deployment_approved` first"]);
+    let model = "record add model:credit-risk/4.2.0 --kind model --field event=";
+    let early = run_failing(root, &format!("{model}deployed"));
+    assert_contains(&early, &["`deployment_approved` first"]);
     run(
         root,
-        &format!("{model}training_completed --say training_data=loans-2025q4"),
+        &format!("{model}training_completed --field training_data=loans-2025q4"),
     );
     run(
         root,
-        &format!("{model}deployment_approved --say actor=risk-board"),
+        &format!("{model}deployment_approved --field actor=risk-board"),
     );
     fs::write(root.join("reason.txt"), "Income was proved by letter.").unwrap();
     for record in [
-        "--say model=credit-risk --say model_version=4.2.0 --say prediction=declined --say confidence=0.91",
-        "--kind review --say reviewer=u-4 --say action=override --say prediction=approved --content reason=reason.txt",
-        "--kind outcome --say action=paid-out --say system=core-banking",
+        "--field model=credit-risk --field model_version=4.2.0 --field prediction=declined --field confidence=0.91",
+        "--kind review --field reviewer=u-4 --field action=override --field prediction=approved --content reason=reason.txt",
+        "--kind outcome --field action=paid-out --field system=core-banking",
     ] {
         run(root, &format!("record add loan-17 {record}"));
     }
-    let story = run(root, "record show loan-17 --contents --evidence loan.json");
+    let timeline = run(root, "record show loan-17 --contents --evidence loan.json");
     let parts = [
         "declined, by model credit-risk 4.2.0",
         "u-4 decided otherwise: approved",
@@ -106,30 +118,36 @@ async fn a_decision_is_told_from_its_id_and_proved_to_outsiders() {
         "trained on: loans-2025q4",
         "actor: risk-board",
     ];
-    tells(&story, &parts);
-    tells(&audited(root, "loan.json"), &["3 records by their schema"]);
+    assert_contains(&timeline, &parts);
+    assert_contains(
+        &verify_evidence(root, "loan.json"),
+        &["3 records by their schema"],
+    );
 
-    // The same as a page, with a text in it that a browser must not obey.
+    // The same timeline as HTML, with a script in it that must be escaped.
     fs::write(root.join("note.txt"), "<script>alert(1)</script>").unwrap();
     run(
         root,
-        "record add loan-17 --kind outcome --say action=told --content note=note.txt",
+        "record add loan-17 --kind outcome --field action=told --content note=note.txt",
     );
-    run(root, "record show loan-17 --contents --page loan.html");
+    run(root, "record show loan-17 --contents --html loan.html");
     let page = fs::read_to_string(root.join("loan.html")).unwrap();
-    tells(&page, &["u-4 decided otherwise: approved", "alert(1)"]);
+    assert_contains(&page, &["u-4 decided otherwise: approved", "alert(1)"]);
     assert!(!page.contains("<script"), "{page}");
     let (_, evidence) = page.split_once("base64,").unwrap();
     let evidence = STANDARD
         .decode(evidence.split('"').next().unwrap())
         .unwrap();
     fs::write(root.join("page.json"), evidence).unwrap();
-    tells(&audited(root, "page.json"), &["4 records by their schema"]);
+    assert_contains(
+        &verify_evidence(root, "page.json"),
+        &["4 records by their schema"],
+    );
 }
 
-/// What went into each step, under which policy, and what came of it.
+/// Covers each step's inputs, its policy and its outcome.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_step_of_an_agents_run_is_told_from_its_id_and_proved_to_outsiders() {
+async fn every_step_of_an_agent_run_is_shown_by_its_id_and_proved_to_outsiders() {
     let cluster = cluster().await;
     let root = cluster.root();
     let of_model =
@@ -151,8 +169,8 @@ async fn every_step_of_an_agents_run_is_told_from_its_id_and_proved_to_outsiders
     ];
     let lines = steps.map(|step| format!(r#"{{"decision": "run-3", {step}}}"#));
     fs::write(root.join("run.jsonl"), lines.join("\n")).unwrap();
-    tells(&run(root, "record import run.jsonl"), &["6 added"]);
-    let story = run(root, "record show run-3 --contents --evidence run.json");
+    assert_contains(&run(root, "record import run.jsonl"), &["6 added"]);
+    let timeline = run(root, "record show run-3 --contents --evidence run.json");
     let parts = [
         "ask-for-papers, by model small 7",
         "  claims-helper began",
@@ -162,12 +180,15 @@ async fn every_step_of_an_agents_run_is_told_from_its_id_and_proved_to_outsiders
         "context: The claim and its papers.",
         "letter-sent, in mail",
     ];
-    tells(&story, &parts);
-    tells(&audited(root, "run.json"), &["6 records by their schema"]);
+    assert_contains(&timeline, &parts);
+    assert_contains(
+        &verify_evidence(root, "run.json"),
+        &["6 records by their schema"],
+    );
 }
 
-/// One table of decisions as people and programs save it.
-fn spellings() -> Vec<(&'static str, Vec<u8>)> {
+/// Returns the same table of decisions in several file formats and encodings.
+fn file_formats() -> Vec<(&'static str, Vec<u8>)> {
     let plain = "decision_id,timestamp,model,confidence,prediction,note\n\
                  imp-1,2026-03-31T14:05:00Z,credit-risk,0.91,declined,\"called, twice\"\n\
                  imp-2,2026-04-01T09:30:00Z,credit-risk,0.5,approved,\n";
@@ -187,7 +208,7 @@ fn spellings() -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("plain", plain.into()),
         (
-            "with a mark and CRLF",
+            "with a byte-order mark and CRLF",
             format!("\u{feff}{}", plain.replace('\n', "\r\n")).into(),
         ),
         (
@@ -205,23 +226,23 @@ fn spellings() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_is_the_same_records_however_it_was_saved_and_goes_in_once() {
+async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates() {
     let cluster = cluster().await;
     let root = cluster.root();
-    for (at, (spelling, bytes)) in spellings().into_iter().enumerate() {
+    for (at, (format_name, bytes)) in file_formats().into_iter().enumerate() {
         fs::write(root.join("table"), bytes).unwrap();
-        let told = run(root, "record import table");
+        let text = run(root, "record import table");
         let expected = if at == 0 {
-            "2 added, 0 there already"
+            "2 added, 0 already present"
         } else {
-            "0 added, 2 there already"
+            "0 added, 2 already present"
         };
-        assert!(told.contains(expected), "{spelling}: {told}");
+        assert!(text.contains(expected), "{format_name}: {text}");
     }
     let odd = "decision_id,timestamp,model,confidence\nodd-1,01/02/2026,m,0.5\nodd-2,2026-02-01,m,high\n\
                odd-3,2026-02-01,m,0.5\n";
     fs::write(root.join("odd.csv"), odd).unwrap();
-    let told = refused(root, "record import odd.csv");
+    let text = run_failing(root, "record import odd.csv");
     for part in [
         "1 added",
         "line 2: ",
@@ -229,30 +250,30 @@ async fn a_table_is_the_same_records_however_it_was_saved_and_goes_in_once() {
         "line 3: ",
         "`high` is no number",
     ] {
-        assert!(told.contains(part), "no `{part}` in {told}");
+        assert!(text.contains(part), "no `{part}` in {text}");
     }
     fs::write(
         root.join("odd.json"),
         r#"[{"decision_id": "odd-4", "score": 1e999}, 5, "a, b"]"#,
     )
     .unwrap();
-    let told = refused(root, "record import odd.json");
+    let text = run_failing(root, "record import odd.json");
     for part in ["0 added", "item 1: ", "item 2: ", "item 3: "] {
-        assert!(told.contains(part), "no `{part}` in {told}");
+        assert!(text.contains(part), "no `{part}` in {text}");
     }
     let found = run(root, "record find --model credit-risk");
     assert!(found.contains("2 found"), "{found}");
 
-    // Names as a published schema has them.
+    // Field names from a published schema.
     let published = r#"{"eventType": "training_completed", "modelId": "fraud", "modelVersion": "2", "trainingDataRef": "cards-2025"}
 {"decisionId": "pay-1", "modelId": "fraud", "modelVersion": "2", "riskTier": "HIGH", "prediction": "blocked", "alternativePredictions": [{"prediction": "passed", "confidence": 0.2}], "inputFeatures": {"amount": 120.5}, "overrideReason": "He was abroad", "tokenUsage": {"input": 5}, "salesRegion": "north"}
 "#;
     fs::write(root.join("published.jsonl"), published).unwrap();
-    for told in ["2 added", "2 there already"] {
+    for text in ["2 added", "2 already present"] {
         let imported = run(root, "record import published.jsonl");
-        assert!(imported.contains(told), "{imported}");
+        assert!(imported.contains(text), "{imported}");
     }
-    let story = run(root, "record show pay-1 --contents");
+    let timeline = run(root, "record show pay-1 --contents");
     for part in [
         "trained on: cards-2025",
         "also possible: confidence 0.2, prediction passed",
@@ -260,14 +281,14 @@ async fn a_table_is_the_same_records_however_it_was_saved_and_goes_in_once() {
         "override reason: He was abroad",
         "sales region: north",
     ] {
-        assert!(story.contains(part), "no `{part}` in {story}");
+        assert!(timeline.contains(part), "no `{part}` in {timeline}");
     }
 }
 
-/// Whether a text stands in a file below a folder.
-fn holds(folder: &Path, text: &str) -> Option<String> {
+/// Returns a file below `folder` that contains `text`, if there is one.
+fn find_text(folder: &Path, text: &str) -> Option<String> {
     let found = files_below(folder).unwrap().into_iter().find(|file| {
-        // A file may go while it is looked for.
+        // A file may be deleted during the search.
         let bytes = fs::read(folder.join(file)).unwrap_or_default();
         bytes
             .windows(text.len())
@@ -283,17 +304,17 @@ async fn write(client: &Client, seed: u64, output: &str) -> FieldsWithParameters
     fields
 }
 
-/// Writes on until a text is in no file of any node.
-async fn gone(cluster: &Cluster, client: &Client, text: &str) {
-    let held = || {
+/// Keeps writing until no file on any node contains `text`.
+async fn write_until_erased(cluster: &Cluster, client: &Client, text: &str) {
+    let remaining_file = || {
         let mut nodes = cluster.nodes();
-        nodes.find_map(|node| holds(&cluster.folder(node), text))
+        nodes.find_map(|node| find_text(&cluster.folder(node), text))
     };
     let deadline = tokio::time::Instant::now() + 2 * PATIENCE;
     let mut seed = 100;
-    while let Some(file) = held() {
+    while let Some(file) = remaining_file() {
         let is_late = tokio::time::Instant::now() > deadline;
-        assert!(!is_late, "it is still in {file}");
+        assert!(!is_late, "the text is still in {file}");
         write(client, seed, "another").await;
         seed += 1;
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -301,7 +322,7 @@ async fn gone(cluster: &Cluster, client: &Client, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_search_goes_on_after_its_client_has_seen_a_newer_checkpoint() {
+async fn pagination_continues_after_the_client_has_seen_a_newer_checkpoint() {
     let cluster = cluster().await;
     let client = cluster.client("service-a").unwrap();
     let subject = Subject::Decision("loan-1".to_owned());
@@ -326,7 +347,7 @@ async fn a_search_goes_on_after_its_client_has_seen_a_newer_checkpoint() {
 const PLANTED: &str = "Anna Example lives at 7 Planted Road";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_erased_is_on_no_node_and_in_no_backup_and_old_proofs_hold() {
+async fn erased_values_are_on_no_node_and_in_no_backup_and_old_proofs_stay_valid() {
     let mut cluster = cluster().await;
     let root = cluster.root().to_owned();
     let client = cluster.client("service-a").unwrap();
@@ -335,21 +356,21 @@ async fn what_is_erased_is_on_no_node_and_in_no_backup_and_old_proofs_hold() {
     fs::write(root.join("prompt"), PLANTED).unwrap();
     run(
         &root,
-        "record add loan-9 --say model=m --content prompt=prompt",
+        "record add loan-9 --field model=m --content prompt=prompt",
     );
     let search = Search {
         decision: Some("loan-9".to_owned()),
         ..Search::default()
     };
     let seq = client.find_records(&search).await.unwrap().entries[0].seq();
-    // With the key gone, nobody reads what it opened, wherever a copy may be.
+    // Once the key is erased, no copy of the encrypted contents can be read.
     let key = client.read_content(seq, "key").await.unwrap().value;
     let secret = std::str::from_utf8(&key).unwrap().lines().last().unwrap();
     run(&root, "backup create copy --config backup.toml");
     run(&root, &format!("evidence {fingerprint} --out before.json"));
     for text in [PLANTED, secret] {
         for folder in ["node-3", "copy"] {
-            assert!(holds(&root.join(folder), text).is_some(), "{folder}");
+            assert!(find_text(&root.join(folder), text).is_some(), "{folder}");
         }
     }
 
@@ -357,37 +378,37 @@ async fn what_is_erased_is_on_no_node_and_in_no_backup_and_old_proofs_hold() {
     for subject in ["loan-9", &fingerprint.to_string()] {
         let erase = format!("erase {subject} --reason gdpr-17 --approver dpo");
         if subject == "loan-9" {
-            let hold = "record add loan-9 --kind hold --say approver=legal --say action=";
+            let hold = "record add loan-9 --kind hold --field approver=legal --field action=";
             run(&root, &format!("{hold}set"));
-            tells(&refused(&root, &erase), &["on hold"]);
+            assert_contains(&run_failing(&root, &erase), &["under a legal hold"]);
             run(&root, &format!("{hold}lift"));
         }
         run(&root, &erase);
-        tells(&refused(&root, &erase), &["nothing is left to erase"]);
+        assert_contains(&run_failing(&root, &erase), &["has nothing left to erase"]);
     }
     cluster.start(3).await.unwrap();
-    gone(&cluster, &client, PLANTED).await;
-    gone(&cluster, &client, secret).await;
-    // The backup that had it goes on without it, and so does a new one.
-    for place in ["copy", "new"] {
-        let told = run(
+    write_until_erased(&cluster, &client, PLANTED).await;
+    write_until_erased(&cluster, &client, secret).await;
+    // Both the updated backup and a new one omit the erased values.
+    for location in ["copy", "new"] {
+        let text = run(
             &root,
-            &format!("backup create {place} --config backup.toml"),
+            &format!("backup create {location} --config backup.toml"),
         );
-        assert!(!told.contains("not there"), "{told}");
-        assert_eq!(holds(&root.join(place), PLANTED), None, "{place}");
-        assert_eq!(holds(&root.join(place), secret), None, "{place}");
-        run(&root, &format!("backup verify {place} --trust policy"));
+        assert!(!text.contains("missing"), "{text}");
+        assert_eq!(find_text(&root.join(location), PLANTED), None, "{location}");
+        assert_eq!(find_text(&root.join(location), secret), None, "{location}");
+        run(&root, &format!("backup verify {location} --trust policy"));
     }
 
     let found: Option<String> = client.get_verified(&fields).await.unwrap();
     assert_eq!(found, None);
     client.read_content(seq, "prompt").await.unwrap_err();
-    let story = run(&root, "record show loan-9 --contents --evidence after.json");
-    tells(
-        &story,
+    let timeline = run(&root, "record show loan-9 --contents --evidence after.json");
+    assert_contains(
+        &timeline,
         &["prompt: erased, as dpo approved, because: gdpr-17"],
     );
-    audited(&root, "before.json");
-    tells(&audited(&root, "after.json"), &["erased"]);
+    verify_evidence(&root, "before.json");
+    assert_contains(&verify_evidence(&root, "after.json"), &["erased"]);
 }

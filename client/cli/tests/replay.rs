@@ -1,5 +1,5 @@
-//! `candor replay` while the leader is killed: it goes on by itself, nothing that was acknowledged
-//! is lost, and the nodes end up with the same files.
+//! Kills the leader during `candor replay`. The replay must continue, no acknowledged request may
+//! be lost, and the nodes must end up with identical files.
 #![cfg(feature = "server")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
@@ -8,19 +8,23 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use candor_local::{Cluster, Setup};
-use common::{Ended, candor, log, said, shell};
+use common::{KillOnDrop, candor, log, output_text, shell};
 use serde_json::Value;
 
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 mod common;
 
-/// A hang becomes a failure.
-const BOUND: Duration = Duration::from_mins(4);
-/// Acknowledged before the leader is killed: the trace makes 934 when no line is asked again.
+/// Turns a hang into a failure.
+const TIMEOUT: Duration = Duration::from_mins(4);
+/// Acknowledgements to wait for before killing the leader. The trace produces 934 without retries.
 const BEFORE: usize = 300;
 
-/// The real `diff -r`, twice. The cluster seals a silent minute by itself: only a ledger that has
-/// grown since it settled may differ, and is settled again.
+/// Compares the nodes with the real `diff -r`. An idle cluster still seals a checkpoint every
+/// minute, so a difference is retried, but only if the ledger has grown since it settled.
 async fn settle_until_diff_is_empty(cluster: &Cluster) {
     let mut size = cluster.settle().await.unwrap()[0].ledger_size;
     for _ in 0..5 {
@@ -34,21 +38,21 @@ async fn settle_until_diff_is_empty(cluster: &Cluster) {
         let now = cluster.settle().await.unwrap()[0].ledger_size;
         assert!(
             now > size,
-            "the ledger stood still at {size} and differs:\n{}",
-            said(&diff)
+            "the ledgers differ although their size stayed at {size}:\n{}",
+            output_text(&diff)
         );
         size = now;
     }
-    panic!("the ledger never stood still");
+    panic!("the ledger never stopped growing");
 }
 
-fn wait_until<T>(what: &str, mut is_so: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + BOUND;
+fn wait_until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = is_so() {
-            return found;
+        if let Some(value) = condition() {
+            return value;
         }
-        assert!(Instant::now() < deadline, "not in time: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for: {what}");
         sleep(Duration::from_millis(20));
     }
 }
@@ -67,7 +71,7 @@ async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_l
         .stdout(log(&path, "replay.out"))
         .stderr(log(&path, "replay.err"))
         .spawn();
-    let mut replay = Ended(replay.unwrap());
+    let mut replay = KillOnDrop(replay.unwrap());
     wait_until("acknowledgements", || {
         (acked().lines().count() >= BEFORE).then_some(())
     });
@@ -76,18 +80,18 @@ async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_l
     cluster.kill(leader).unwrap();
     assert!(
         replay.0.try_wait().unwrap().is_none(),
-        "it had finished before the kill"
+        "the replay finished before the leader was killed"
     );
     let status = wait_until("the end of the replay", || replay.0.try_wait().unwrap());
     let read = |name| fs::read_to_string(path.join(name)).unwrap();
     assert!(status.success(), "{status}: {}", read("replay.err"));
-    let tally: Value = serde_json::from_str(&read("replay.out")).unwrap();
-    assert_eq!(tally["requests"], 517, "{tally}");
+    let report: Value = serde_json::from_str(&read("replay.out")).unwrap();
+    assert_eq!(report["requests"], 517, "{report}");
 
     cluster.start(leader).await.unwrap();
     settle_until_diff_is_empty(&cluster).await;
 
-    // From the file of the node that was killed: what it has, all have.
+    // Read the killed node's ledger, which is identical to the others.
     let entries = cluster.lines(leader).unwrap();
     let parse = |line: &Vec<u8>| serde_json::from_slice(line).unwrap();
     let entries: Vec<Value> = entries.iter().map(parse).collect();
@@ -106,6 +110,6 @@ async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_l
         assert!(fits, "{line}: {entry}");
     }
     let all = acked.lines().count();
-    assert_eq!(tally["acknowledged"], all, "{tally}");
-    println!("node {leader} was killed after {before} of {all} acknowledged requests; {tally}");
+    assert_eq!(report["acknowledged"], all, "{report}");
+    println!("node {leader} was killed after {before} of {all} acknowledged requests; {report}");
 }

@@ -1,5 +1,5 @@
-//! Files that people save, edit and send on, as editors and mail leave them: a command takes each as if
-//! it were clean, or says what is wrong with it.
+//! Files as editors and email alter them. Each command must either treat such a file like the
+//! original or report what is wrong with it.
 #![cfg(feature = "server")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
@@ -7,12 +7,16 @@ use std::fs;
 use std::path::Path;
 
 use candor_local::Setup;
-use common::{Installed, said};
+use common::{Installed, output_text};
 
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 mod common;
 
-/// What somebody does to a text without meaning to.
+/// An accidental change to a text file.
 type Change = fn(&str) -> Vec<u8>;
 
 const CHANGES: [(&str, Change); 7] = [
@@ -35,11 +39,11 @@ const CHANGES: [(&str, Change); 7] = [
     }),
 ];
 
-/// What names the cause where a file cannot be taken.
+/// The text that an error must contain when a file is rejected.
 const CAUSE: &str = "UTF-16";
 
-/// Each file with a command that reads it. Lines with a `!` leave entries or print times: of them only the
-/// exit status is compared.
+/// Each file with a command that reads it. Commands marked `!` write entries or print times, so
+/// only their exit status is compared.
 const COMMANDS: &str = "
     node-1.toml        candor config check node-1.toml
     tokens             candor config check node-1.toml
@@ -76,22 +80,22 @@ const COMMANDS: &str = "
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_are_read_however_they_were_saved_or_the_cause_is_named() {
+async fn files_are_read_regardless_of_editor_changes_or_the_error_names_the_cause() {
     let programs = Installed::copy();
     let cluster = Setup::plain(env!("CARGO_BIN_EXE_candor")).found().await;
     let cluster = cluster.unwrap();
-    let desk = cluster.root();
+    let root = cluster.root();
     let run = |line: &str| {
         let mut words = line.split_whitespace();
         let mut command = match words.next() {
-            Some("candor") => programs.candor(desk),
-            _ => programs.auditor(desk),
+            Some("candor") => programs.candor(root),
+            _ => programs.auditor(root),
         };
         command.env("CANDOR_CONFIG", "client.toml");
         command.args(words).output().unwrap()
     };
     let fields = "--model-version 1 --hardware-class undisclosed";
-    write_samples(desk);
+    write_samples(root);
     for line in [
         "candor certs init 127.0.0.1".to_owned(),
         "candor keys generate --purpose attest --out attest.key".to_owned(),
@@ -103,14 +107,14 @@ async fn files_are_read_however_they_were_saved_or_the_cause_is_named() {
         "candor export --from 0 --out export".to_owned(),
     ] {
         let output = run(&line);
-        assert!(output.status.success(), "{line}: {}", said(&output));
+        assert!(output.status.success(), "{line}: {}", output_text(&output));
     }
-    let subject = subject_in(desk);
+    let subject = subject_in(root);
     let output = run(&format!("candor evidence {subject} --out evidence.json"));
-    assert!(output.status.success(), "{}", said(&output));
-    common::shell(desk, "mkdir copy && cp -r node-1/ledger copy/ledger");
+    assert!(output.status.success(), "{}", output_text(&output));
+    common::shell(root, "mkdir copy && cp -r node-1/ledger copy/ledger");
 
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for line in COMMANDS.lines().filter(|line| !line.trim().is_empty()) {
         let (file, command) = line.trim().split_once(' ').unwrap();
         let (exactly, command) = match command.trim().strip_prefix("! ") {
@@ -121,50 +125,57 @@ async fn files_are_read_however_they_were_saved_or_the_cause_is_named() {
             .replace("NODE", cluster.client_address(1))
             .replace("SUBJECT", &subject)
             .replace("FIELDS", fields);
-        let path = desk.join(file);
+        let path = root.join(file);
         let clean = fs::read_to_string(&path).unwrap();
         let expected = run(&command);
-        assert!(expected.status.success(), "{command}: {}", said(&expected));
+        assert!(
+            expected.status.success(),
+            "{command}: {}",
+            output_text(&expected)
+        );
         for (name, change) in CHANGES {
             fs::write(&path, change(&clean)).unwrap();
             let output = run(&command);
             let same =
                 output.status == expected.status && (!exactly || output.stdout == expected.stdout);
             let is_refused = name.starts_with(CAUSE) && !output.status.success();
-            let is_named = is_refused && said(&output).contains(CAUSE);
+            let is_named = is_refused && output_text(&output).contains(CAUSE);
             if !same && !is_named {
-                wrong.push(format!("{file}, {name}: {command}\n{}", said(&output)));
+                failures.push(format!(
+                    "{file}, {name}: {command}\n{}",
+                    output_text(&output)
+                ));
             }
         }
         fs::write(&path, clean).unwrap();
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 
-    // Another prompt to the eye of a hash alone, which is said where nothing is found.
-    fs::write(desk.join("prompt"), "2+2?\n").unwrap();
+    // A trailing newline changes the prompt's hash, and the miss explains that.
+    fs::write(root.join("prompt"), "2+2?\n").unwrap();
     let missed = run(&format!(
         "candor get --prompt-file prompt --model-name m {fields}"
     ));
-    let words = said(&missed);
+    let words = output_text(&missed);
     assert_eq!(missed.status.code(), Some(3), "{words}");
-    assert!(words.contains("`--trim` leaves it out"), "{words}");
+    assert!(words.contains("use `--trim` to strip it"), "{words}");
 }
 
-fn write_samples(desk: &Path) {
-    let write = |name: &str, text: &str| fs::write(desk.join(name), text).unwrap();
+fn write_samples(root: &Path) {
+    let write = |name: &str, text: &str| fs::write(root.join(name), text).unwrap();
     write(
         "request.json",
         "{\n  \"model\": \"m\",\n  \"prompt\": \"What is 2 + 2?\"\n}\n",
     );
     write("prompt", "2+2?");
     write("output", "4\n");
-    let client = fs::read_to_string(desk.join("client.toml")).unwrap();
+    let client = fs::read_to_string(root.join("client.toml")).unwrap();
     let key = "tenant_key_file = \"tenant.key\"\n";
     write(
         "private.toml",
         &(client.replace("checkpoint.note", "private.note") + key),
     );
-    let node = fs::read_to_string(desk.join("node-1.toml")).unwrap();
+    let node = fs::read_to_string(root.join("node-1.toml")).unwrap();
     let files = ["certificate", "key", "ca"]
         .into_iter()
         .zip(["node.crt", "node.key", "ca.crt"]);
@@ -178,9 +189,9 @@ fn write_samples(desk: &Path) {
     write("trace.jsonl", &(lines.join("\n") + "\n"));
 }
 
-/// What the first write of the export is about.
-fn subject_in(desk: &Path) -> String {
-    let entries = fs::read_to_string(desk.join("export/entries.jsonl")).unwrap();
+/// Returns the subject of the first write in the export.
+fn subject_in(root: &Path) -> String {
+    let entries = fs::read_to_string(root.join("export/entries.jsonl")).unwrap();
     let write = entries
         .lines()
         .find(|line| line.contains("\"cache.write\""));

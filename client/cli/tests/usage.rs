@@ -1,12 +1,16 @@
-//! Help, and what is said to input that cannot be used.
+//! Help texts, and error messages for invalid input.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
 use std::process::Command;
 
-use common::{candor, said};
+use common::{candor, output_text};
 
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 mod common;
 
 const COMMANDS: [&[&str]; 34] = [
@@ -47,7 +51,7 @@ const COMMANDS: [&[&str]; 34] = [
 ];
 
 #[test]
-fn every_command_has_help_worth_reading() {
+fn every_command_and_option_has_help() {
     let folder = tempfile::tempdir().unwrap();
     for words in COMMANDS {
         let output = candor(folder.path())
@@ -55,7 +59,7 @@ fn every_command_has_help_worth_reading() {
             .arg("--help")
             .output()
             .unwrap();
-        let text = said(&output);
+        let text = output_text(&output);
         assert!(output.status.success(), "{words:?}: {text}");
         assert!(text.contains("Usage: candor"), "{words:?}: {text}");
         let first = text.lines().next().unwrap_or_default();
@@ -68,16 +72,13 @@ fn every_command_has_help_worth_reading() {
                     && option.ends_with('>')
                     && next.trim().is_empty()
             });
-        assert_eq!(
-            undescribed, None,
-            "{words:?} has an option without a word about it"
-        );
+        assert_eq!(undescribed, None, "{words:?} has an undocumented option");
     }
 }
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn bad_input_ends_with_2_and_is_named() {
+fn invalid_input_exits_with_2_and_is_named_in_the_error() {
     let folder = tempfile::tempdir().unwrap();
     let exact = [
         "--model-name",
@@ -197,7 +198,7 @@ fn bad_input_ends_with_2_and_is_named() {
         ),
     ] {
         let output = candor(folder.path()).args(&words).output().unwrap();
-        let text = said(&output);
+        let text = output_text(&output);
         assert_eq!(output.status.code(), Some(2), "{words:?}: {text}");
         assert!(
             text.contains(named),
@@ -210,12 +211,12 @@ fn bad_input_ends_with_2_and_is_named() {
     }
     assert!(
         !folder.path().join("t").exists(),
-        "a refused token is not written"
+        "a rejected token must not be written"
     );
 }
 
 #[test]
-fn what_is_not_there_is_named_and_ends_with_1() {
+fn a_missing_or_invalid_file_exits_with_1_and_is_named_in_the_error() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(
         folder.path().join("odd.toml"),
@@ -248,7 +249,7 @@ fn what_is_not_there_is_named_and_ends_with_1() {
         (vec!["keys", "export-public", "gone.key"], "gone.key"),
     ] {
         let output = candor(folder.path()).args(&words).output().unwrap();
-        let text = said(&output);
+        let text = output_text(&output);
         assert_eq!(output.status.code(), Some(1), "{words:?}: {text}");
         assert!(
             text.contains(named),
@@ -269,17 +270,17 @@ fn what_is_not_there_is_named_and_ends_with_1() {
 }
 
 #[test]
-fn completions_know_the_commands_and_bash_reads_them() {
+fn completions_list_the_commands_and_are_valid_bash() {
     let folder = tempfile::tempdir().unwrap();
     for shell in ["bash", "fish", "zsh"] {
         let output = candor(folder.path())
             .args(["completions", shell])
             .output()
             .unwrap();
-        assert!(output.status.success(), "{shell}: {}", said(&output));
+        assert!(output.status.success(), "{shell}: {}", output_text(&output));
         let script = String::from_utf8(output.stdout).unwrap();
         for word in ["supersede-model", "as-of", "export-public"] {
-            assert!(script.contains(word), "{shell} does not know {word}");
+            assert!(script.contains(word), "the {shell} script lacks {word}");
         }
         fs::write(folder.path().join(shell), script).unwrap();
     }
@@ -292,7 +293,7 @@ fn completions_know_the_commands_and_bash_reads_them() {
         assert!(
             read.status.success() && read.stderr.is_empty(),
             "{}",
-            said(&read)
+            output_text(&read)
         );
     }
 }
@@ -304,7 +305,7 @@ fn every_command_has_a_manual_page() {
         .args(["man-pages", "man/man1"])
         .output()
         .unwrap();
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
     for words in COMMANDS {
         let name = ["candor"].iter().chain(words).copied().collect::<Vec<_>>();
         let name = name.join("-");
@@ -315,7 +316,7 @@ fn every_command_has_a_manual_page() {
 }
 
 #[test]
-fn the_example_configuration_is_accepted_and_an_edit_of_it_is_named() {
+fn the_example_configuration_is_valid_and_an_invalid_edit_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let example = candor(folder.path())
         .args(["config", "example"])
@@ -330,19 +331,23 @@ fn the_example_configuration_is_accepted_and_an_edit_of_it_is_named() {
             .unwrap()
     };
     let output = check("node.toml");
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
     let edited = String::from_utf8(example.stdout)
         .unwrap()
         .replace("127.0.0.1", "0.0.0.0");
     fs::write(folder.path().join("edited.toml"), edited).unwrap();
     let output = check("edited.toml");
     assert_eq!(output.status.code(), Some(1));
-    assert!(said(&output).contains("listen.client"), "{}", said(&output));
+    assert!(
+        output_text(&output).contains("listen.client"),
+        "{}",
+        output_text(&output)
+    );
 }
 
-/// What would keep a node from starting, or two of them from running beside each other.
+/// Covers errors that would stop a node from starting, or two nodes from running side by side.
 #[test]
-fn a_check_reads_what_the_configuration_names_and_compares_the_nodes() {
+fn config_check_reads_referenced_files_and_compares_the_nodes() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
     let node = |id: u16, first: u16, more: &str| {
@@ -372,9 +377,9 @@ fn a_check_reads_what_the_configuration_names_and_compares_the_nodes() {
         let words = ["config", "check"].iter().chain(files);
         candor(folder.path()).args(words).output().unwrap()
     };
-    let fine = check(&["1.toml", "2.toml"]);
-    assert!(fine.status.success(), "{}", said(&fine));
-    assert_eq!(said(&fine).lines().count(), 2);
+    let valid = check(&["1.toml", "2.toml"]);
+    assert!(valid.status.success(), "{}", output_text(&valid));
+    assert_eq!(output_text(&valid).lines().count(), 2);
     for (files, named) in [
         (
             &["1.toml", "same-id.toml"][..],
@@ -392,20 +397,23 @@ fn a_check_reads_what_the_configuration_names_and_compares_the_nodes() {
         (&["word.toml"], "模型"),
     ] {
         let output = check(files);
-        let text = said(&output);
+        let text = output_text(&output);
         assert_eq!(output.status.code(), Some(1), "{files:?}: {text}");
         assert!(text.contains(named), "{files:?}: {text}");
         let is_plain = !text.contains("\\n") && !text.contains("\\u") && text.lines().count() == 1;
         assert!(is_plain, "{files:?}: {text}");
-        assert!(text.matches("line ").count() <= 1, "said twice: {text}");
+        assert!(
+            text.matches("line ").count() <= 1,
+            "the line number is repeated: {text}"
+        );
     }
 }
 
 #[test]
-fn a_token_joins_a_file_that_an_editor_left_open_and_is_kept_for_its_owner_alone() {
+fn a_token_is_appended_to_a_file_without_a_final_newline_and_saved_with_mode_600() {
     use std::os::unix::fs::PermissionsExt as _;
     let folder = tempfile::tempdir().unwrap();
-    let (tokens, kept) = (folder.path().join("tokens"), folder.path().join("a.token"));
+    let (tokens, token_file) = (folder.path().join("tokens"), folder.path().join("a.token"));
     let token = |out: &[&str]| {
         let words = "keys token --file tokens --tenant acme --actor a".split(' ');
         let output = candor(folder.path()).args(words).args(out).output();
@@ -422,20 +430,24 @@ fn a_token_joins_a_file_that_an_editor_left_open_and_is_kept_for_its_owner_alone
         both.starts_with(&first) && both.lines().count() == 2,
         "{both}"
     );
-    let mode = fs::metadata(&kept).unwrap().permissions().mode();
+    let mode = fs::metadata(&token_file).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    assert!(fs::read_to_string(&kept).unwrap().starts_with("candor_"));
+    assert!(
+        fs::read_to_string(&token_file)
+            .unwrap()
+            .starts_with("candor_")
+    );
 
-    // A name that is taken, or a file of something else, changes nothing.
+    // An existing `--out` file or an invalid token file leaves the token file unchanged.
     assert!(!token(&["--out", "a.token"]).status.success());
     assert_eq!(fs::read_to_string(&tokens).unwrap(), both);
     fs::write(&tokens, "shopping list").unwrap();
-    assert!(said(&token(&[])).contains("tokens"));
+    assert!(output_text(&token(&[])).contains("tokens"));
     assert_eq!(fs::read_to_string(&tokens).unwrap(), "shopping list");
 }
 
 #[test]
-fn a_secret_is_written_once_for_its_owner_alone_and_never_printed() {
+fn a_secret_has_mode_600_and_is_never_overwritten_or_printed() {
     use std::os::unix::fs::PermissionsExt as _;
     let folder = tempfile::tempdir().unwrap();
     let run = |words: &[&str]| candor(folder.path()).args(words).output().unwrap();
@@ -481,42 +493,50 @@ fn a_secret_is_written_once_for_its_owner_alone_and_never_printed() {
 
     fs::set_permissions(&key, fs::Permissions::from_mode(0o644)).unwrap();
     let refused = run(&["keys", "export-public", "log.key"]);
-    assert!(said(&refused).contains("mode 644"), "{}", said(&refused));
+    assert!(
+        output_text(&refused).contains("mode 644"),
+        "{}",
+        output_text(&refused)
+    );
 }
 
 #[test]
-fn a_revoked_token_leaves_the_file_to_the_node_that_reads_it() {
+fn revoking_a_token_keeps_the_owner_and_mode_of_the_token_file() {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
-    let outside = tempfile::tempdir().unwrap();
-    let folder = outside.path();
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path();
     let run = |words: &str| {
         let output = candor(folder).args(words.split(' ')).output().unwrap();
-        (output.status.success(), said(&output))
+        (output.status.success(), output_text(&output))
     };
     for actor in ["stays", "goes"] {
-        let made = run(&format!(
+        let created = run(&format!(
             "keys token --file tokens --tenant acme --actor {actor}"
         ));
-        assert!(made.0, "{}", made.1);
+        assert!(created.0, "{}", created.1);
     }
     let file = folder.join("tokens");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
-    // Only root can; for others the owner is the same anyway.
+    // Only root can change the owner. For other users it stays the same anyway.
     let _ = chown(&file, Some(10_001), Some(10_001));
     std::os::unix::fs::symlink("tokens", folder.join("linked")).unwrap();
     let owned = || {
-        let found = fs::metadata(&file).unwrap();
-        (found.uid(), found.gid(), found.mode())
+        let metadata = fs::metadata(&file).unwrap();
+        (metadata.uid(), metadata.gid(), metadata.mode())
     };
     let before = owned();
 
     assert!(run("keys revoke --file linked --actor goes").0);
     assert_eq!(owned(), before);
-    let left = fs::read_to_string(&file).unwrap();
+    let remaining = fs::read_to_string(&file).unwrap();
     assert!(
-        left.contains(" stays ") && !left.contains(" goes "),
-        "{left}"
+        remaining.contains(" stays ") && !remaining.contains(" goes "),
+        "{remaining}"
     );
     let again = run("keys revoke --file tokens --actor goes");
-    assert!(!again.0 && again.1.contains("no such line"), "{}", again.1);
+    assert!(
+        !again.0 && again.1.contains("no matching token"),
+        "{}",
+        again.1
+    );
 }

@@ -1,7 +1,7 @@
-//! `candor export`: a range of the ledger as a folder that anyone can check offline.
+//! `candor export`: writes a range of the ledger to a directory that anyone can verify offline.
 //!
-//! It is written into a temporary folder, and renamed after it was checked as a receiver would. An interrupted export
-//! starts again, because fetching is cheap.
+//! The export is written to a temporary directory, verified as its recipient would verify it, and
+//! then renamed. An interrupted export starts over, because fetching is cheap.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -27,51 +27,57 @@ use crate::common::error::Usage;
 use crate::common::output::{self, Output};
 use crate::common::session::{self, Connection};
 
-/// Write a range of the ledger into a folder with which anyone can check it offline:
-/// `candor-audit export DIR --trust POLICY`.
+/// Export a range of the ledger for offline verification.
 ///
-/// In it are the entries of the range, the newest checkpoint with its three signatures, the proof that
-/// ties the one to the other, the ledger's first entry, and a README for the person who gets it. With
-/// the right `audit-all` all entries are shown. With `audit` you get your tenant's and the log's own
-/// entries, and only the hash of each other one, so that no position is left out.
+/// The directory contains the entries in the range, the latest checkpoint with its three
+/// signatures, the proof that links the entries to the checkpoint, the genesis entry, and a README
+/// for the recipient. With the `audit-all` right, all entries are included. With `audit`, your
+/// tenant's entries and the log's own are included; every other entry appears only as its hash, so
+/// that no position is skipped.
 ///
-/// A range by time is one entry wider at each end: this shows that nothing in between is missing.
-/// Every page is proved when it arrives, and the whole is checked at the end. Until then the folder is
-/// called DIR.partial.
+/// A time range includes one extra entry at each end, which proves that nothing in between is
+/// missing. Each page is verified on arrival and the complete export is verified at the end. Until
+/// then the directory is named DIR.partial.
 #[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor export --from 2026-01-01 --to 2026-03-31 --out q1
+  candor audit export q1 --trust policy")]
 pub(crate) struct Arguments {
-    /// The first entry: its number, or a time in UTC such as 2026-05-14 or 2026-05-14T10:00:00Z.
-    /// Default: the ledger's first.
+    /// First entry to export: a sequence number, or a UTC time such as 2026-05-14 or
+    /// 2026-05-14T10:00:00Z. Default: the genesis entry.
     #[arg(long, value_name = "SEQ|TIME", value_parser = parse_start)]
     from: Option<Bound>,
-    /// The last entry, itself included: its number, or a time; a day is taken whole. Default: the
-    /// newest that is sealed.
+    /// Last entry to export, inclusive: a sequence number or a time. A date includes the whole day.
+    /// Default: the latest sealed entry.
     #[arg(long, value_name = "SEQ|TIME", value_parser = parse_end)]
     to: Option<Bound>,
-    /// The folder to make; it must not exist.
+    /// Directory to create. It must not exist.
     #[arg(long, short = 'o', value_name = "DIR")]
     out: PathBuf,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// `candor export`
+/// Runs `candor export`.
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let mut draft = Draft::begin(&args.out)?;
+    let mut draft = Draft::create(&args.out)?;
     let (export, policy, changes) = session::block_on(async {
         let client = args.connection.client()?;
-        // First of all: later the log may have thinned this checkpoint out.
-        let under = client.checkpoint(None).await?;
-        let genesis = client.receipt_under(Seq(0), &under).await?;
-        let (from, to) = bounds(&client, &under, args).await?;
-        let export = fetch(&client, &under, (from, to), &draft).await?;
-        let genesis = genesis.receipt().context("the genesis is not sealed")?;
-        draft.write(CHECKPOINT_FILE, under.note().encode().as_bytes())?;
+        // Fetch the checkpoint first: the log may prune it later.
+        let checkpoint = client.checkpoint(None).await?;
+        let genesis = client.receipt_under(Seq(0), &checkpoint).await?;
+        let (from, to) = resolve_range(&client, &checkpoint, args).await?;
+        let export = fetch(&client, &checkpoint, (from, to), &draft).await?;
+        let genesis = genesis
+            .receipt()
+            .context("the genesis entry is not sealed")?;
+        draft.write(CHECKPOINT_FILE, checkpoint.note().encode().as_bytes())?;
         draft.write(GENESIS_FILE, &genesis.encode())?;
         let policy = client.present_policy();
         draft.write(POLICY_FILE, policy.to_text().as_bytes())?;
-        draft.write(README_FILE, readme(&export, &under).as_bytes())?;
-        let changes = client.membership_changes(&under).await?;
+        draft.write(README_FILE, readme(&export, &checkpoint).as_bytes())?;
+        let changes = client.membership_changes(&checkpoint).await?;
         Ok((export, policy, changes))
     })?;
     let export = Export {
@@ -87,22 +93,22 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         let texts: Vec<String> = texts.collect::<Result<_, _>>()?;
         draft.write(MEMBERS_FILE, &serde_json::to_vec(&texts)?)?;
     }
-    let report = check(&draft.folder, export, &policy)?;
+    let report = verify(&draft.folder, export, &policy)?;
     draft.finish()?;
     let id = hex::encode(sha3_256(description.as_bytes()));
-    // What the log itself did wrong is worth keeping, and no success.
-    let good = report.findings.is_empty();
+    // Evidence that the log misbehaved is kept, but the command still fails.
+    let is_clean = report.findings.is_empty();
     output.print(report_json(&report, &args.out, &id), || {
         report_text(&report, &args.out, &id)
     })?;
-    Ok(if good {
+    Ok(if is_clean {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     })
 }
 
-/// The folder while it has another name; gone unless it is finished.
+/// An export under its temporary name. Dropping an unfinished draft deletes the directory.
 struct Draft {
     folder: PathBuf,
     out: PathBuf,
@@ -111,19 +117,19 @@ struct Draft {
 }
 
 impl Draft {
-    fn begin(out: &Path) -> anyhow::Result<Self> {
+    fn create(out: &Path) -> anyhow::Result<Self> {
         if fs::symlink_metadata(out).is_ok() {
-            bail!("`{}` exists: an export overwrites nothing", out.display());
+            bail!("`{}` already exists: choose another `--out`", out.display());
         }
         let name = out
             .file_name()
-            .with_context(|| Usage(format!("`{}` cannot name a folder (--out)", out.display())))?;
+            .with_context(|| Usage(format!("invalid `--out` directory `{}`", out.display())))?;
         let mut partial = name.to_owned();
         partial.push(".partial");
         let folder = out.with_file_name(partial);
         fs::create_dir(&folder).with_context(|| {
             let folder = folder.display();
-            format!("cannot make `{folder}`; if an export was interrupted, remove what it left")
+            format!("cannot create `{folder}` (if an interrupted export left it behind, delete it)")
         })?;
         Ok(Self {
             folder,
@@ -145,7 +151,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Gives the folder its name; all of it is on the disk before.
+    /// Syncs the directory to disk, then renames it to its final name.
     fn finish(mut self) -> anyhow::Result<()> {
         let rename = || {
             File::open(&self.folder)?.sync_all()?;
@@ -167,22 +173,22 @@ impl Drop for Draft {
     }
 }
 
-/// The positions that the arguments mean.
-async fn bounds(
+/// Resolves `--from` and `--to` to sequence numbers.
+async fn resolve_range(
     client: &Client,
-    under: &Arc<VerifiedCheckpoint>,
+    checkpoint: &Arc<VerifiedCheckpoint>,
     args: &Arguments,
 ) -> anyhow::Result<(Seq, Seq)> {
-    let (size, sealed) = (under.size(), under.sealed());
+    let (size, sealed) = (checkpoint.size(), checkpoint.sealed());
     let last = size.last().context("the ledger is empty")?;
     let from = match args.from {
         None => Seq(0),
         Some(Bound::Seq(seq)) => seq,
         Some(Bound::Time(time)) => {
-            let located = client.locate(under, |entry| entry >= time).await?;
+            let located = client.locate(checkpoint, |entry| entry >= time).await?;
             if located.from.is_none() {
                 return Err(Usage(format!(
-                    "--from {time} is later than the newest checkpoint, sealed {sealed}"
+                    "--from {time} is later than the latest checkpoint, sealed at {sealed}"
                 ))
                 .into());
             }
@@ -193,41 +199,40 @@ async fn bounds(
         None => last,
         Some(Bound::Seq(seq)) => seq,
         Some(Bound::Time(time)) => {
-            let located = client.locate(under, |entry| entry > time).await?;
+            let located = client.locate(checkpoint, |entry| entry > time).await?;
             located.from.ok_or_else(|| {
                 Usage(format!(
-                    "--to {time} is not sealed yet: the newest checkpoint is of {sealed}; leave it out \
-                     to get all up to there"
+                    "--to {time} is not sealed yet: the latest checkpoint was sealed at \
+                         {sealed}; omit --to to export up to that checkpoint"
                 ))
             })?
         }
     };
     if from > to {
         return Err(Usage(format!(
-            "--from means entry {from}, after entry {to} of --to"
+            "the range is empty: --from (entry {from}) is after --to (entry {to})"
         ))
         .into());
     }
     if to > last {
-        let problem =
-            format!("entry {to} of --to is not sealed yet: the last one sealed is {last}");
-        return Err(Usage(problem).into());
+        let error = format!("--to (entry {to}) is not sealed yet: the last sealed entry is {last}");
+        return Err(Usage(error).into());
     }
     Ok((from, to))
 }
 
-/// Reads the range into the file of entries.
+/// Downloads the range into the entries file.
 async fn fetch(
     client: &Client,
-    under: &Arc<VerifiedCheckpoint>,
+    checkpoint: &Arc<VerifiedCheckpoint>,
     (from, to): (Seq, Seq),
     draft: &Draft,
 ) -> anyhow::Result<Export> {
     let path = draft.folder.join(ENTRIES_FILE);
-    let failed = || format!("cannot write `{}`", path.display());
-    let mut file = BufWriter::new(File::create_new(&path).with_context(failed)?);
-    let mut range = client.range(from, to, Arc::clone(under))?;
-    let progress = output::bar(to.0 - from.0 + 1, "entries");
+    let write_error = || format!("cannot write `{}`", path.display());
+    let mut file = BufWriter::new(File::create_new(&path).with_context(write_error)?);
+    let mut range = client.range(from, to, Arc::clone(checkpoint))?;
+    let progress = output::progress_bar(to.0 - from.0 + 1, "entries");
     let mut is_hidden = false;
     while let Some(page) = range.page().await? {
         progress.inc(u64::try_from(page.len()).unwrap_or(0));
@@ -241,28 +246,28 @@ async fn fetch(
             };
             written
                 .and_then(|()| file.write_all(b"\n"))
-                .with_context(failed)?;
+                .with_context(write_error)?;
         }
     }
     progress.finish_and_clear();
     file.flush()
         .and_then(|()| file.get_ref().sync_all())
-        .with_context(failed)?;
+        .with_context(write_error)?;
     let tenant = if is_hidden { client.tenant() } else { "" };
     Ok(Export {
         origin: client.origin().to_owned(),
         tenant: tenant.to_owned(),
         from,
         to,
-        size: under.size(),
+        size: checkpoint.size(),
         frontier: range.frontier().to_vec(),
         path: range.path().to_vec(),
         files: BTreeMap::new(),
     })
 }
 
-/// Checks the folder as its receiver will.
-fn check(
+/// Verifies the directory as its recipient will.
+fn verify(
     folder: &Path,
     export: Export,
     policy: &candor_ledger::policy::Policy,
@@ -311,34 +316,34 @@ fn report_text(report: &ExportReport, out: &Path, id: &str) -> String {
     ));
     let hidden = match report.hidden {
         0 => "none hidden".to_owned(),
-        hidden => format!("{hidden} of others as hashes"),
+        hidden => format!("{hidden} of other tenants as hashes only"),
     };
     text.push(format_args!(
-        "shown      {} entries, {hidden}",
+        "included   {} entries, {hidden}",
         report.shown
     ));
     text.push(format_args!(
-        "export     sha3-256:{id} (of export.json; it stands for the whole)"
+        "digest     sha3-256:{id} (of export.json; identifies the complete export)"
     ));
     text.push(format_args!(
-        "check      candor audit export {folder} --trust POLICY"
+        "verify     candor audit export {folder} --trust POLICY"
     ));
     for finding in &report.findings {
-        text.push(format_args!("but        {}", shown(&finding.to_string())));
+        text.push(format_args!("finding    {}", shown(&finding.to_string())));
     }
     text.into_text()
 }
 
-/// For the person who gets the folder.
-fn readme(export: &Export, under: &VerifiedCheckpoint) -> String {
+/// Renders the README for the recipient of the export.
+fn readme(export: &Export, checkpoint: &VerifiedCheckpoint) -> String {
     let (from, to, size) = (export.from, export.to, export.size);
-    let (origin, sealed) = (shown(&export.origin), under.sealed());
-    let whose = if export.tenant.is_empty() {
-        "All entries of the range are shown.".to_owned()
+    let (origin, sealed) = (shown(&export.origin), checkpoint.sealed());
+    let scope = if export.tenant.is_empty() {
+        "All entries in the range are included.".to_owned()
     } else {
         format!(
-            "Shown are the entries of tenant {} and the log's own. In the place of every other one\n\
-             stands its hash, so that none is left out.",
+            "The entries of tenant {} and the log's own entries are included. Every other entry is\n\
+             replaced by its hash, so that no position is skipped.",
             shown(&export.tenant)
         )
     };
@@ -349,40 +354,40 @@ fn readme(export: &Export, under: &VerifiedCheckpoint) -> String {
          Entries:  {from} to {to}\n\
          As of:    the checkpoint of {size} entries, sealed {sealed}\n\
          \n\
-         {whose}\n\
+         {scope}\n\
          \n\
-         How to check it, on any machine, without a network:\n\
+         To verify this export offline, on any machine:\n\
          \n\
-         \x20   candor-audit export FOLDER --trust POLICY\n\
+         \x20   candor-audit export DIRECTORY --trust POLICY\n\
          \n\
-         POLICY is a text file with the log's public keys. Get it from the operator of the log by a way\n\
-         of your own, not with this folder: {POLICY_FILE} in here only tells which keys the sender\n\
-         trusted, and anyone who makes a false ledger can enclose the keys to it.\n\
+         POLICY is a text file with the log's public keys. Obtain it from the log's operator through\n\
+         an independent channel. Do not rely on the {POLICY_FILE} in this directory: it only shows which\n\
+         keys the sender trusted, and anyone who forges a ledger can include matching keys.\n\
          \n\
-         If you asked for a range, name it (--from, --to): the tool then refuses a folder that does not\n\
-         cover it. A range by time starts with the last entry before it and ends with the first one\n\
-         after it.\n\
+         If you requested a specific range, pass it with --from and --to. The tool then rejects an\n\
+         export that does not cover it. A time range starts with the last entry before it and ends\n\
+         with the first entry after it.\n\
          \n\
-         {ENTRIES_FILE}    one entry a line, in canonical JSON\n\
-         {CHECKPOINT_FILE}       three signatures of the log and the cosignatures of its nodes\n\
-         {EXPORT_FILE}      what the folder holds, and the proof that ties the entries to the checkpoint\n\
-         {GENESIS_FILE}  the ledger's first entry: the keys and members that it began with\n\
-         {MEMBERS_FILE}     if members have changed: the receipts that lead from an older policy to them\n\
-         {POLICY_FILE}       what the sender trusted\n\
+         {ENTRIES_FILE}    the entries, one per line, in canonical JSON\n\
+         {CHECKPOINT_FILE}       the log's three signatures and the cosignatures of its nodes\n\
+         {EXPORT_FILE}      the list of files, and the proof that links the entries to the checkpoint\n\
+         {GENESIS_FILE}  the ledger's first entry, with its initial keys and members\n\
+         {MEMBERS_FILE}     receipts of membership changes, if any, for verifying with an older policy\n\
+         {POLICY_FILE}       the sender's trust policy\n\
          \n\
-         It shows what was recorded, in which order, and that nothing in it was changed since. It does\n\
-         not show that an output was right, that a caller told the truth about its model, or the outputs\n\
-         themselves.\n"
+         This export proves what was recorded, in which order, and that none of it has changed since.\n\
+         It does not prove that an output was correct or that a caller reported its model truthfully,\n\
+         and it does not contain the outputs.\n"
     )
 }
 
 fn parse_start(text: &str) -> Result<Bound, String> {
-    Bound::parse_start(text).map_err(|_| WANT.to_owned())
+    Bound::parse_start(text).map_err(|_| EXPECTED_BOUND.to_owned())
 }
 
 fn parse_end(text: &str) -> Result<Bound, String> {
-    Bound::parse_end(text).map_err(|_| WANT.to_owned())
+    Bound::parse_end(text).map_err(|_| EXPECTED_BOUND.to_owned())
 }
 
-const WANT: &str =
-    "want an entry's number, or a time in UTC such as 2026-05-14 or 2026-05-14T10:00:00Z";
+const EXPECTED_BOUND: &str =
+    "expected a sequence number, or a UTC time such as 2026-05-14 or 2026-05-14T10:00:00Z";

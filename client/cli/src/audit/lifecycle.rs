@@ -1,4 +1,4 @@
-//! A lifecycle as lines: one event each, and a footer that says what was verified.
+//! Renders a lifecycle: one line per event, and a footer with the verification result.
 
 use candor_client::{AuditTrail, TrailEntry};
 use candor_ledger::entry::{Body, Entry, Revocation, SupersedeBy, Write};
@@ -13,74 +13,74 @@ use serde_json::{Value, json};
 
 use crate::common::output::Lines;
 
-/// Digits of a hash that stand for it in a line.
-const SHORT: usize = 8;
+/// Number of hex digits in an abbreviated hash.
+const SHORT_HASH_LEN: usize = 8;
 
-/// A lifecycle that was read, and verified once more as an auditor would.
-pub(crate) struct Checked {
+/// A lifecycle with the result of verifying it again, as an auditor would.
+pub(crate) struct CheckedLifecycle {
     trail: AuditTrail,
-    /// `None` while no event is sealed: then nothing can be verified.
+    /// `None` if no event is sealed yet, in which case nothing can be verified.
     report: Option<Report>,
 }
 
-/// Verifies the sealed events of a trail as evidence, with the public keys alone.
-pub(crate) fn check(trail: AuditTrail, policy: &Policy) -> anyhow::Result<Checked> {
+/// Verifies the sealed events of a trail as evidence, using only the public keys.
+pub(crate) fn check(trail: AuditTrail, policy: &Policy) -> anyhow::Result<CheckedLifecycle> {
     if trail.entries.iter().all(|event| event.path.is_none()) {
-        return Ok(Checked {
+        return Ok(CheckedLifecycle {
             trail,
             report: None,
         });
     }
-    let question = Question {
+    let expected = Question {
         origin: Some(trail.origin.clone()),
         tenant: Some(trail.tenant.clone()),
         subject: Some(trail.subject.to_string()),
     };
-    let report = Some(verify_evidence(&trail.evidence(&[])?, policy, &question));
-    Ok(Checked { trail, report })
+    let report = Some(verify_evidence(&trail.evidence(&[])?, policy, &expected));
+    Ok(CheckedLifecycle { trail, report })
 }
 
-impl Checked {
-    /// Nothing shown contradicts anything else, and what is sealed is proved.
-    pub(crate) fn holds(&self) -> bool {
-        let sealed_holds = match &self.report {
+impl CheckedLifecycle {
+    /// Returns whether the lifecycle has no gaps and all its sealed events are proved.
+    pub(crate) fn is_valid(&self) -> bool {
+        let is_proved = match &self.report {
             None => true,
             Some(report) => report.outcome == Outcome::Proved,
         };
-        sealed_holds && self.gaps() == 0
+        is_proved && self.gaps() == 0
     }
 
-    /// What an auditor may attest after this.
+    /// Returns the verdict that an auditor can attest to.
     pub(crate) fn finding(&self) -> candor_ledger::entry::Verdict {
         use candor_ledger::entry::Verdict;
         match self.report.as_ref().map(|report| report.outcome) {
-            Some(Outcome::Proved) if self.holds() => Verdict::Proved,
+            Some(Outcome::Proved) if self.is_valid() => Verdict::Proved,
             Some(Outcome::Tampered) => Verdict::Refuted,
             _ => Verdict::NotProved,
         }
     }
 
-    /// Places where an event is missing between two that are shown, or before the first.
+    /// Counts the places where an event is missing, between two events or before the first.
     fn gaps(&self) -> usize {
-        let mut before: Option<&Entry> = None;
+        let mut previous: Option<&Entry> = None;
         let mut gaps = 0;
         for event in &self.trail.entries {
-            let (n, seq) = before.map_or((0, None), |entry| (entry.n, Some(entry.seq)));
+            let (n, seq) = previous.map_or((0, None), |entry| (entry.n, Some(entry.seq)));
             if event.entry.n != n + 1 || event.entry.subject_prev != seq {
                 gaps += 1;
             }
-            before = Some(&event.entry);
+            previous = Some(&event.entry);
         }
         gaps
     }
 
-    /// Entries whose bytes do not lead to the signed root.
+    /// Counts the entries that do not hash to the signed root.
     fn mismatches(&self) -> usize {
         let Some(report) = &self.report else { return 0 };
         let mut seqs: Vec<Seq> = report
             .findings
             .iter()
-            .filter_map(|found| found.seq)
+            .filter_map(|finding| finding.seq)
             .collect();
         seqs.sort_unstable();
         seqs.dedup();
@@ -95,7 +95,7 @@ impl Checked {
             .count()
     }
 
-    /// The lifecycle for people.
+    /// Renders the lifecycle as text.
     pub(crate) fn text(&self, full: bool) -> String {
         let mut text = Lines::default();
         for event in &self.trail.entries {
@@ -106,24 +106,24 @@ impl Checked {
     }
 
     fn footer(&self, text: &mut Lines) {
-        let (all, sealed) = (self.trail.entries.len(), self.sealed());
-        let verdict = match (self.holds(), sealed) {
+        let (total, sealed) = (self.trail.entries.len(), self.sealed());
+        let verdict = match (self.is_valid(), sealed) {
             (_, 0) => "NOT PROVED YET",
             (true, _) => "VALID",
             (false, _) => "NOT VALID",
         };
         text.push(format_args!(
-            "Chain integrity: {verdict} ({all} entries, {} gaps, {} hash mismatches)",
+            "Chain integrity: {verdict} ({total} entries, {} gaps, {} hash mismatches)",
             self.gaps(),
             self.mismatches()
         ));
-        if sealed < all {
-            let newest = match all - sealed {
+        if sealed < total {
+            let newest = match total - sealed {
                 1 => "the newest event is".to_owned(),
-                open => format!("the newest {open} events are"),
+                unsealed => format!("the newest {unsealed} events are"),
             };
             text.push(format_args!(
-                "  not sealed  {newest} so far the answering node's word"
+                "  not sealed  {newest} reported by the responding node, but not yet proved"
             ));
         }
         let Some(report) = &self.report else { return };
@@ -131,7 +131,7 @@ impl Checked {
             note_lines(text, note);
         }
         for finding in &report.findings {
-            text.push(format_args!("  found       {finding}"));
+            text.push(format_args!("  finding     {finding}"));
         }
         let caveat = self.trail.caveat();
         let caveat = caveat.trim_start_matches("complete: ");
@@ -141,7 +141,7 @@ impl Checked {
         }
     }
 
-    /// The lifecycle for programs.
+    /// Renders the lifecycle as JSON.
     pub(crate) fn to_json(&self) -> anyhow::Result<Value> {
         let mut events = Vec::new();
         for event in &self.trail.entries {
@@ -173,7 +173,7 @@ impl Checked {
             "origin": self.trail.origin,
             "tenant": self.trail.tenant,
             "subject": self.trail.subject.to_string(),
-            "valid": self.holds() && self.sealed() > 0,
+            "valid": self.is_valid() && self.sealed() > 0,
             "entries": self.trail.entries.len(),
             "sealed": self.sealed(),
             "gaps": self.gaps(),
@@ -200,68 +200,68 @@ fn note_lines(text: &mut Lines, note: &NoteReport) {
     for reason in &note.judgement.reasons {
         text.push(format_args!("              {reason}"));
     }
-    let listed = |names: Vec<String>| match names.as_slice() {
+    let join = |names: Vec<String>| match names.as_slice() {
         [] => "none".to_owned(),
         names => names.join(", "),
     };
     text.push(format_args!(
         "  signatures  {}",
-        listed(names(&note.signatures, Algorithm::title))
+        join(names(&note.signatures, Algorithm::title))
     ));
-    let nodes = listed(note.vouched.iter().map(ToString::to_string).collect());
+    let nodes = join(note.vouched.iter().map(ToString::to_string).collect());
     let witnesses = note.witnessed.iter().map(|name| shown(name).to_string());
-    let witnesses = listed(witnesses.collect());
+    let witnesses = join(witnesses.collect());
     text.push(format_args!(
-        "  vouched     nodes {nodes}; witnesses {witnesses}"
+        "  cosigned    nodes {nodes}; witnesses {witnesses}"
     ));
 }
 
-fn names(families: &[Algorithm], name: impl Fn(Algorithm) -> &'static str) -> Vec<String> {
-    families
+fn names(algorithms: &[Algorithm], name: impl Fn(Algorithm) -> &'static str) -> Vec<String> {
+    algorithms
         .iter()
-        .map(|family| name(*family).to_owned())
+        .map(|algorithm| name(*algorithm).to_owned())
         .collect()
 }
 
-/// Time, operation and what matters about it. Texts from entries are escaped.
+/// Renders an event's time, operation and main details. Strings from the entry are escaped.
 fn event_line(trail: &AuditTrail, event: &TrailEntry, full: bool) -> String {
     let entry = &event.entry;
-    let (word, what) = told(trail, event);
+    let (label, details) = describe_event(trail, event);
     let subject = match &entry.subject {
         candor_ledger::entry::Subject::Fingerprint(fingerprint) if full => {
             format!("fingerprint={}", fingerprint.to_hex())
         }
         candor_ledger::entry::Subject::Fingerprint(fingerprint) => {
-            format!("fingerprint={}", short(&fingerprint.to_hex()))
+            format!("fingerprint={}", abbreviate(&fingerprint.to_hex()))
         }
         other => format!("subject={}", shown(&other.to_string())),
     };
-    let place = if full {
+    let position = if full {
         format!(" seq={} n={}", entry.seq, entry.n)
     } else {
         String::new()
     };
-    let open = if event.path.is_some() {
+    let unsealed = if event.path.is_some() {
         ""
     } else {
         " (not sealed yet)"
     };
     format!(
-        "{} {word:<9} {subject} {what}{place}{open}",
+        "{} {label:<9} {subject} {details}{position}{unsealed}",
         time(entry.time, full)
     )
 }
 
-fn told(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, String) {
+fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, String) {
     let actor = shown(&event.entry.actor);
     match &event.entry.body {
         Body::Write(write) => ("WRITE", write_text(trail, event, write)),
         Body::ReadAsOf(read) => {
-            let moment = match read.time {
-                Some(moment) => time(moment, true),
+            let as_of = match read.time {
+                Some(as_of) => time(as_of, true),
                 None => format!("size {}", read.as_of),
             };
-            ("PAST", format!("client={actor} as_of={}", quoted(&moment)))
+            ("AS_OF", format!("client={actor} as_of={}", quoted(&as_of)))
         }
         Body::ReadHit(_) => {
             let verified = if is_write_verified(trail, event) {
@@ -279,14 +279,14 @@ fn told(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, String) {
             "CONFLICT",
             format!(
                 "client={actor} held={} offered={}",
-                short(&hex::encode(conflict.held)),
-                short(&hex::encode(conflict.offered))
+                abbreviate(&hex::encode(conflict.held)),
+                abbreviate(&hex::encode(conflict.offered))
             ),
         ),
         Body::Refused(refused) => (
             "REFUSED",
             format!(
-                "client={actor} asked={} status={} reason={}",
+                "client={actor} requested={} status={} reason={}",
                 refused.asked,
                 refused.state.as_str().to_uppercase(),
                 refused.refusal.code()
@@ -311,7 +311,7 @@ fn told(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, String) {
             "VERIFY",
             format!(
                 "auditor={} by={actor} size={} result={}",
-                short(&hex::encode(attestation.auditor)),
+                abbreviate(&hex::encode(attestation.auditor)),
                 attestation.size,
                 attestation.result.as_str().to_uppercase()
             ),
@@ -340,9 +340,9 @@ fn write_text(trail: &AuditTrail, event: &TrailEntry, write: &Write) -> String {
             shown(&fields.computation_type)
         ),
     };
-    let before = |other: &&TrailEntry| other.entry.seq < event.entry.seq;
-    let is_renewal = trail.entries.iter().filter(before).any(
-        |other| matches!(&other.entry.body, Body::Write(held) if held.version == write.version),
+    let is_earlier = |other: &&TrailEntry| other.entry.seq < event.entry.seq;
+    let is_renewal = trail.entries.iter().filter(is_earlier).any(
+        |other| matches!(&other.entry.body, Body::Write(earlier) if earlier.version == write.version),
     );
     let renewed = if is_renewal { " renewed=true" } else { "" };
     format!(
@@ -356,7 +356,11 @@ fn supersede_text(by: &SupersedeBy) -> String {
         SupersedeBy::Client {
             successor, reason, ..
         } => {
-            format!("→ {} reason={}", short(&successor.to_hex()), quoted(reason))
+            format!(
+                "→ {} reason={}",
+                abbreviate(&successor.to_hex()),
+                quoted(reason)
+            )
         }
         SupersedeBy::Model { cause, successor } => {
             format!("→ model {} cause={cause}", shown(&successor.to_string()))
@@ -369,13 +373,12 @@ fn revocation_text(body: &Revocation, event: &TrailEntry) -> String {
         "client={} version={} output={} reason={}",
         shown(&event.entry.actor),
         body.version,
-        short(&hex::encode(body.output_hash)),
+        abbreviate(&hex::encode(body.output_hash)),
         quoted(&body.reason)
     )
 }
 
-/// Whether the receipt of the write that a read disclosed was verified just now, and says what the
-/// read says.
+/// Returns whether the write that a read returned has just been verified and matches the read.
 fn is_write_verified(trail: &AuditTrail, event: &TrailEntry) -> bool {
     let Body::ReadHit(read) = &event.entry.body else {
         return false;
@@ -396,11 +399,11 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", shown(text))
 }
 
-fn short(digits: &str) -> String {
-    format!("{}...", digits.get(..SHORT).unwrap_or(digits))
+fn abbreviate(digits: &str) -> String {
+    format!("{}...", digits.get(..SHORT_HASH_LEN).unwrap_or(digits))
 }
 
-/// Whole seconds are enough for people.
+/// Formats a timestamp, truncated to seconds unless `full` is set.
 fn time(time: Micros, full: bool) -> String {
     let text = time.to_string();
     match text.split_once('.') {

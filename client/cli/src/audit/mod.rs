@@ -1,4 +1,5 @@
-//! Reading the ledger, verified: lifecycles, evidence, receipts, checkpoints, attestations.
+//! Commands that read and verify the ledger: `auditlog`, `evidence`, `checkpoint`, `receipt`,
+//! `attest` and `export`.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use candor_ledger::signature::AttestKey;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use self::timeline::{Form, Story};
+use self::timeline::{Format, Timeline};
 use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output, write_data, write_file};
@@ -30,158 +31,183 @@ pub(crate) mod export;
 mod lifecycle;
 mod timeline;
 
-/// Print a computation's lifecycle: every write, read, miss, revocation ... of it, verified.
+/// Print and verify the lifecycle of a cached result or other subject.
 ///
-/// One line for each event, oldest first. A read shows `verified=true` only if this command has
-/// verified the receipt of the write that was disclosed. The footer comes from checking the sealed
-/// events as an auditor would, with the public keys of your policy alone.
+/// Prints one line per event (write, read, miss, revocation and so on), oldest first. A read shows
+/// `verified=true` only if this command verified the receipt of the write that the read returned.
+/// The footer is the result of verifying the sealed events as an auditor would, using only the
+/// public keys in your trust policy.
 #[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor auditlog 3f9a1c07
+  candor auditlog decision:loan-17 --report")]
 pub(crate) struct AuditlogArgs {
-    /// A fingerprint in any spelling, 8 or more of its first digits, or another subject:
-    /// `model:<name>/<version>`, `ledger`, or `decision:<id>`, which also tells the results that were set
-    /// for it: to find them the whole ledger is read, with the right `audit`.
+    /// Subject to show: a fingerprint or a prefix of at least 8 hex digits,
+    /// `model:<name>/<version>`, `decision:<id>` or `ledger`.
+    ///
+    /// For a decision, the results cached for it are shown too. Finding them scans the entire
+    /// ledger and requires the `audit` right.
     subject: String,
-    /// Whole hashes, microseconds and places in the ledger.
+    /// Show full hashes, microsecond timestamps and sequence numbers.
     #[arg(long)]
     full: bool,
-    /// Write it for a reader who knows neither ledgers nor hashes.
+    /// Print a compliance report for non-technical readers.
     #[arg(long, conflicts_with_all = ["full", "as_of"])]
     report: bool,
-    /// As it stood at that time (UTC, such as 2026-05-14T10:00:00Z or 2026-05-14), or directly after
-    /// the entry with that number. Also says what a look-up would have found at that moment.
+    /// Show the lifecycle as of a UTC time (2026-05-14T10:00:00Z or 2026-05-14) or just after a
+    /// sequence number, and what a lookup would have returned then.
     #[arg(long, value_name = "TIME|SEQ", value_parser = point_in_time::parse_moment)]
     as_of: Option<Moment>,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Write a file with which anyone can check the lifecycle offline: `candor-audit verify FILE`.
+/// Write an evidence file that proves a subject's lifecycle offline.
 #[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor evidence decision:loan-17 --out evidence.json
+  candor audit verify evidence.json --trust policy")]
 pub(crate) struct EvidenceArgs {
-    /// A fingerprint in any spelling, 8 or more of its first digits, or another subject.
+    /// Subject of the evidence: a fingerprint or a prefix of at least 8 hex digits,
+    /// `model:<name>/<version>`, `decision:<id>` or `ledger`.
     subject: String,
-    /// Where to write it. Default: standard output.
+    /// Write the evidence to this file instead of standard output.
     #[arg(long, short = 'o', value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Put the value in as well, as it is stored: with a tenant key that is ciphertext. To get it, this
-    /// command looks it up, which leaves an entry.
+    /// Include the cached value as it is stored (as ciphertext, if you use a tenant key). Fetching
+    /// the value is a lookup, which is recorded in the ledger.
     #[arg(long)]
     value: bool,
-    /// Also open the value with the tenant key, and write it in plain text to this file. The evidence does
-    /// not prove these bytes to anyone who lacks the key.
+    /// Also decrypt the value with the tenant key and write the plaintext to this file. The
+    /// evidence proves the plaintext only to someone who has the key.
     #[arg(long, value_name = "FILE", requires = "value")]
     plain_text: Option<PathBuf>,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Print the newest checkpoint, verified: the signed statement about the whole ledger.
+/// Verify and print the latest checkpoint.
 ///
-/// Keep one from time to time. A log that was rewritten or cut is not consistent with it.
+/// A checkpoint is a signed statement about the entire ledger. Save one regularly: a ledger that
+/// was later rewritten or truncated is not consistent with it.
 #[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor checkpoint --out saved.note
+  candor checkpoint --since saved.note")]
 pub(crate) struct CheckpointArgs {
-    /// A checkpoint that you kept: prove that the newest one continues it.
+    /// Prove that the latest checkpoint is consistent with this saved checkpoint.
     #[arg(long, value_name = "FILE")]
     since: Option<PathBuf>,
-    /// Where to write it. Default: standard output.
+    /// Write the checkpoint to this file instead of standard output.
     #[arg(long, short = 'o', value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Print the receipt of one entry: its line, its path, and the checkpoint above it.
+/// Print an entry's receipt: the entry, its inclusion proof and the checkpoint.
 #[derive(Args)]
 pub(crate) struct ReceiptArgs {
-    /// The entry's sequence number, or the id of a request, to see what became of it.
-    #[arg(value_name = "SEQ|REQUEST_ID", value_parser = parse_wanted)]
-    entry: Wanted,
-    /// Where to write it. Default: standard output.
+    /// Sequence number of the entry, or the ID of the request that created it.
+    #[arg(value_name = "SEQ|REQUEST_ID", value_parser = parse_entry_selector)]
+    entry: EntrySelector,
+    /// Write the receipt to this file instead of standard output.
     #[arg(long, short = 'o', value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Record an auditor's finding about a computation, signed with the auditor's own key.
+/// Record an auditor's finding, signed with the auditor's own key.
 ///
-/// Without --finding, the lifecycle is verified first and the result is attested.
+/// Without --finding, verifies the lifecycle and attests to the result.
 #[derive(Args)]
 pub(crate) struct AttestArgs {
-    /// What was examined: a fingerprint, 8 or more of its first digits, or another subject.
+    /// Subject that was audited: a fingerprint or a prefix of at least 8 hex digits,
+    /// `model:<name>/<version>`, `decision:<id>` or `ledger`.
     subject: String,
-    /// The auditor's key file: `candor keys generate --purpose attest`.
+    /// Auditor's key file, created by `candor keys generate --purpose attest`.
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
-    /// What was found.
+    /// Finding to record.
     #[arg(long, value_enum)]
     finding: Option<Finding>,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// What an auditor found.
+/// The result of an audit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Finding {
-    /// It could not be decided.
+    /// The audit was inconclusive.
     NotProved,
-    /// It holds.
+    /// The lifecycle is valid.
     Proved,
-    /// It does not hold.
+    /// The lifecycle is invalid.
     Refuted,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Wanted {
+enum EntrySelector {
     Request(RequestId),
     Seq(Seq),
 }
 
-/// `candor auditlog`
+/// Runs `candor auditlog`.
 pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let (story, policy) = session::block_on(async {
+    let (timeline, policy) = session::block_on(async {
         let client = args.connection.client()?;
         let subject = client.subject(&args.subject).await?;
-        let story = Story::read(&client, &subject, args.as_of).await?;
-        Ok((story, client.present_policy()))
+        let timeline = Timeline::read(&client, &subject, args.as_of).await?;
+        Ok((timeline, client.present_policy()))
     })?;
     let form = match (args.report, args.full) {
-        (true, _) => Form::Report,
-        (_, true) => Form::FullLines,
-        _ => Form::Lines,
+        (true, _) => Format::Report,
+        (_, true) => Format::FullLines,
+        _ => Format::Lines,
     };
-    let told = story.tell(&policy, form)?;
-    output.print(told.fields, || told.text)?;
-    // A report says itself what is proved.
-    Ok(if told.holds || (args.report && output == Output::Table) {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    let rendered = timeline.render(&policy, form)?;
+    output.print(rendered.fields, || rendered.text)?;
+    // A compliance report states its own verdict, so the exit status does not repeat it.
+    Ok(
+        if rendered.is_valid || (args.report && output == Output::Table) {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        },
+    )
 }
 
-/// `candor evidence`
+/// Runs `candor evidence`.
 pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<ExitCode> {
     let mut settings = args.connection.settings()?;
-    // A client without the key gets a value as it is stored. So no plain text comes near the file.
+    // A client without the tenant key receives values as stored, so plaintext cannot reach the
+    // evidence file.
     let key = settings.tenant_key.take();
     if args.plain_text.is_some() && key.is_none() {
-        let problem = "`--plain-text` opens a value with the tenant key, and the configuration names \
-                       none: `--value` alone puts in what is stored";
-        return Err(Usage(problem.to_owned()).into());
+        let error = "`--plain-text` requires a tenant key, but the configuration has no \
+             `tenant_key_file`: use `--value` alone to include the stored value";
+        return Err(Usage(error.to_owned()).into());
     }
     let (evidence, value) = session::block_on(async {
         let client = args.connection.builder(settings)?.build()?;
         match client.subject(&args.subject).await? {
             Subject::Fingerprint(fingerprint) => {
-                evidence_of(&client, fingerprint, args.value).await
+                fingerprint_evidence(&client, fingerprint, args.value).await
             }
-            _ if args.value => Err(Usage(format!("`{}` has no value", args.subject)).into()),
-            subject => Ok((evidence_about(&client, &subject).await?, None)),
+            _ if args.value => Err(Usage(format!(
+                "`--value` requires a fingerprint: `{}` has no cached value",
+                args.subject
+            ))
+            .into()),
+            subject => Ok((subject_evidence(&client, &subject).await?, None)),
         }
     })?;
     let disclosed = value
-        .map(|value| Disclosed::of(&value, key.as_deref(), args.plain_text.as_deref()))
+        .map(|value| DisclosedValue::new(&value, key.as_deref(), args.plain_text.as_deref()))
         .transpose()?;
     let text = evidence.render();
     let Some(path) = &args.out else {
@@ -198,20 +224,20 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         "subject": evidence.subject,
         "entries": entries,
         "size": size.0,
-        "value": disclosed.as_ref().map(Disclosed::to_json),
+        "value": disclosed.as_ref().map(DisclosedValue::to_json),
     });
     output.print(fields, || {
-        let (path, end) = (path.display(), if entries == 1 { "y" } else { "ies" });
-        let wrote = format!("wrote {path}: {entries} entr{end} as of size {size}");
+        let (path, suffix) = (path.display(), if entries == 1 { "y" } else { "ies" });
+        let wrote = format!("wrote {path}: {entries} entr{suffix} as of size {size}");
         match disclosed {
-            None => format!("{wrote}; no value is in it"),
+            None => format!("{wrote}; the value is not included"),
             Some(disclosed) => format!("{wrote}\n{disclosed}"),
         }
     })
 }
 
-/// Evidence about a computation, with its value when that is asked for and there is one.
-pub(crate) async fn evidence_of(
+/// Fetches the evidence for a fingerprint, including the cached value if `with_value` is set.
+pub(crate) async fn fingerprint_evidence(
     client: &Client,
     fingerprint: Fingerprint,
     with_value: bool,
@@ -226,20 +252,20 @@ pub(crate) async fn evidence_of(
             Lookup::Hit(verified) => value = Some(*verified),
             Lookup::Miss(missed) => {
                 bail!(
-                    "there is no value to serve: {}",
-                    crate::cache::miss_words(&missed.reason).0
+                    "cannot include the value: cache miss ({})",
+                    crate::cache::describe_miss(&missed.reason).0
                 )
             }
         }
     }
     let trail = client.auditlog(&fingerprint.to_string()).await?;
-    refuse_empty(&trail)?;
+    require_entries(&trail)?;
     let values: Vec<&[u8]> = value.iter().map(|value| &value.value()[..]).collect();
     Ok((trail.evidence(&values)?, value))
 }
 
-/// Evidence about a subject that has no value.
-async fn evidence_about(client: &Client, subject: &Subject) -> anyhow::Result<Evidence> {
+/// Fetches the evidence for a subject that has no cached value.
+async fn subject_evidence(client: &Client, subject: &Subject) -> anyhow::Result<Evidence> {
     let trail = match (client.auditlog(&subject.to_string()).await, subject) {
         (Err(error), Subject::Decision(id)) if error.code() == "UNKNOWN_FINGERPRINT" => {
             let results = timeline::results_of(client, id).await?;
@@ -247,46 +273,46 @@ async fn evidence_about(client: &Client, subject: &Subject) -> anyhow::Result<Ev
             match results.as_slice() {
                 [] => return Err(error.into()),
                 results => bail!(
-                    "no entry is about `{subject}` itself; ask for evidence about what was set for \
-                     it: {}",
+                    "`{subject}` has no entries of its own; request evidence for its cached \
+                         results instead: {}",
                     results.join(", ")
                 ),
             }
         }
         (trail, _) => trail?,
     };
-    refuse_empty(&trail)?;
+    require_entries(&trail)?;
     Ok(trail.evidence(&[])?)
 }
 
-/// What left the tenant beside entries.
-struct Disclosed {
+/// A value that the evidence discloses in addition to the entries.
+struct DisclosedValue {
     write_seq: Seq,
     media_type: String,
     len: usize,
-    /// Whether the bytes in the evidence are ciphertext of the tenant's key.
-    is_sealed: bool,
+    /// Whether the evidence contains the value encrypted with the tenant key.
+    is_encrypted: bool,
     plain_text: Option<PathBuf>,
 }
 
-impl Disclosed {
-    /// What is in the evidence; writes the plain text too, where a file is named for it.
-    fn of(
+impl DisclosedValue {
+    /// Describes the disclosed value, and writes its plaintext to `plain_text` if that is set.
+    fn new(
         value: &Verified,
         key: Option<&TenantKey>,
         plain_text: Option<&Path>,
     ) -> anyhow::Result<Self> {
         let about = value.about();
-        let opened = key.map(|key| key.open(&about.media_type, value.value()));
-        if let (Some(path), Some(opened)) = (plain_text, &opened) {
-            let (_, bytes) = opened.as_ref().map_err(Clone::clone)?;
+        let decrypted = key.map(|key| key.open(&about.media_type, value.value()));
+        if let (Some(path), Some(decrypted)) = (plain_text, &decrypted) {
+            let (_, bytes) = decrypted.as_ref().map_err(Clone::clone)?;
             write_file(path, bytes)?;
         }
         Ok(Self {
             write_seq: about.write_seq,
             media_type: about.media_type.clone(),
             len: value.value().len(),
-            is_sealed: opened.is_some_and(|opened| opened.is_ok()),
+            is_encrypted: decrypted.is_some_and(|decrypted| decrypted.is_ok()),
             plain_text: plain_text.map(Path::to_owned),
         })
     }
@@ -296,63 +322,64 @@ impl Disclosed {
             "write_seq": self.write_seq.0,
             "media_type": self.media_type,
             "len": self.len,
-            "sealed_with_tenant_key": self.is_sealed,
+            "sealed_with_tenant_key": self.is_encrypted,
             "plain_text_file": self.plain_text.as_ref().map(|path| path.display().to_string()),
         })
     }
 }
 
-impl fmt::Display for Disclosed {
+impl fmt::Display for DisclosedValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (seq, len, media_type) = (self.write_seq, self.len, shown(&self.media_type));
-        let form = if self.is_sealed {
-            "as ciphertext of your tenant key"
+        let form = if self.is_encrypted {
+            "encrypted with your tenant key"
         } else {
-            "as it is stored, readable by anyone who gets the file"
+            "as stored, readable by anyone who has the file"
         };
         write!(
             f,
-            "disclosed in it: the value of entry {seq}, {len} bytes of `{media_type}`, {form}"
+            "the evidence discloses the value of entry {seq}: {len} bytes of \
+                 `{media_type}`, {form}"
         )?;
         match &self.plain_text {
             None => Ok(()),
             Some(path) => write!(
                 f,
-                "\ndisclosed in `{}`: the same value in plain text",
+                "\n`{}` discloses the same value in plaintext",
                 path.display()
             ),
         }
     }
 }
 
-/// `candor checkpoint`
+/// Runs `candor checkpoint`.
 pub(crate) fn checkpoint(args: &CheckpointArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let since = args.since.as_deref().map(session::text_of).transpose()?;
-    let (newest, old) = session::block_on(async {
+    let since = args.since.as_deref().map(session::read_text).transpose()?;
+    let (latest, old) = session::block_on(async {
         let client = args.connection.client()?;
         Ok(match &since {
             None => (client.checkpoint(None).await?, None),
             Some(note) => {
-                let (old, newest) = client.consistency(note).await?;
-                (newest, Some(old))
+                let (old, latest) = client.consistency(note).await?;
+                (latest, Some(old))
             }
         })
     })?;
-    let note = newest.note().encode();
+    let note = latest.note().encode();
     let old = old.map(|old| old.size());
-    let fields = checkpoint_json(&newest, &note, old);
-    output.give(note.as_bytes(), args.out.as_deref(), fields, || {
-        checkpoint_text(&newest, old)
+    let fields = checkpoint_json(&latest, &note, old);
+    output.print_data(note.as_bytes(), args.out.as_deref(), fields, || {
+        checkpoint_text(&latest, old)
     })
 }
 
-/// `candor receipt`
+/// Runs `candor receipt`.
 pub(crate) fn receipt(args: &ReceiptArgs, output: Output) -> anyhow::Result<ExitCode> {
     let recorded = session::block_on(async {
         let client = args.connection.client()?;
         Ok(match args.entry {
-            Wanted::Request(id) => client.receipt_of(id).await?,
-            Wanted::Seq(seq) => client.receipt(seq).await?,
+            EntrySelector::Request(id) => client.receipt_of(id).await?,
+            EntrySelector::Seq(seq) => client.receipt(seq).await?,
         })
     })?;
     let receipt = recorded
@@ -361,12 +388,12 @@ pub(crate) fn receipt(args: &ReceiptArgs, output: Output) -> anyhow::Result<Exit
         .encode();
     let text = String::from_utf8_lossy(&receipt);
     let fields = json!({ "entry": recorded_json(&recorded), "receipt": text });
-    output.give(&receipt, args.out.as_deref(), fields, || {
+    output.print_data(&receipt, args.out.as_deref(), fields, || {
         recorded_text(&recorded)
     })
 }
 
-/// `candor attest`
+/// Runs `candor attest`.
 pub(crate) fn attest(args: &AttestArgs, output: Output) -> anyhow::Result<ExitCode> {
     let key = AttestKey::parse_secret_text(&keys::read_secret(&args.key)?)
         .with_context(|| format!("`{}`", args.key.display()))?;
@@ -377,7 +404,7 @@ pub(crate) fn attest(args: &AttestArgs, output: Output) -> anyhow::Result<ExitCo
             finding.into()
         } else {
             let trail = client.auditlog(&subject.to_string()).await?;
-            refuse_empty(&trail)?;
+            require_entries(&trail)?;
             lifecycle::check(trail, &client.present_policy())?.finding()
         };
         let options = ChangeOptions::default();
@@ -407,7 +434,7 @@ impl From<Finding> for Verdict {
     }
 }
 
-/// `old` is the size of the checkpoint that was kept.
+/// Renders a checkpoint as JSON. `old` is the size of the checkpoint given with `--since`.
 fn checkpoint_json(
     checkpoint: &VerifiedCheckpoint,
     note: &str,
@@ -435,29 +462,32 @@ fn checkpoint_text(checkpoint: &VerifiedCheckpoint, old: Option<TreeSize>) -> St
     let nodes: Vec<_> = nodes.collect();
     let mut text = Lines::default();
     text.push(format_args!(
-        "verified: size {}, sealed {}; all three log signatures hold; vouched by nodes {}",
+        "verified: size {}, sealed {}; all three log signatures are valid; cosigned by \
+             nodes {}",
         checkpoint.size(),
         checkpoint.sealed(),
         nodes.join(", ")
     ));
     for caveat in checkpoint.caveats() {
-        text.push(format_args!("but: {caveat}"));
+        text.push(format_args!("caveat: {caveat}"));
     }
     if let Some(old) = old {
-        let way = if old <= checkpoint.size() {
+        let relation = if old <= checkpoint.size() {
             "continues"
         } else {
-            "is continued by"
+            "is extended by"
         };
-        text.push(format_args!("it {way} the one kept, of size {old}"));
+        text.push(format_args!(
+            "consistent: this checkpoint {relation} the saved one of size {old}"
+        ));
     }
     text.into_text()
 }
 
-fn refuse_empty(trail: &AuditTrail) -> anyhow::Result<()> {
+fn require_entries(trail: &AuditTrail) -> anyhow::Result<()> {
     if trail.entries.is_empty() {
         bail!(
-            "the ledger shows no entry of `{}` for tenant `{}`",
+            "the ledger has no entries for `{}` in tenant `{}`",
             trail.subject,
             trail.tenant
         );
@@ -465,11 +495,11 @@ fn refuse_empty(trail: &AuditTrail) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn parse_wanted(text: &str) -> Result<Wanted, String> {
+fn parse_entry_selector(text: &str) -> Result<EntrySelector, String> {
     if let Ok(seq) = text.parse() {
-        return Ok(Wanted::Seq(Seq(seq)));
+        return Ok(EntrySelector::Seq(Seq(seq)));
     }
     RequestId::parse(text)
-        .map(Wanted::Request)
-        .map_err(|_| "want a sequence number, or a request id (UUIDv7 in lower case)".to_owned())
+        .map(EntrySelector::Request)
+        .map_err(|_| "expected a sequence number or a request ID (a lower-case UUIDv7)".to_owned())
 }

@@ -1,5 +1,5 @@
-//! What `candor auditlog` tells: the lifecycle of one subject, and of a decision also those of the
-//! results that were set for it.
+//! The data behind `candor auditlog`: a subject's lifecycle and, for a decision, the lifecycles of
+//! the results cached for it.
 
 use std::sync::Arc;
 
@@ -14,36 +14,36 @@ use super::lifecycle;
 use crate::common::output;
 use crate::common::point_in_time;
 
-/// What was read of a subject.
-pub(crate) struct Story {
+/// A subject's events as read from the cluster.
+pub(crate) struct Timeline {
     trail: AuditTrail,
-    /// With a moment: what stood then.
+    /// The state at the time given with `--as-of`.
     past: Option<PastTrail>,
-    /// Of a decision: the stories of the results that were set for it.
-    results: Option<Vec<Story>>,
+    /// For a decision, the timelines of the results cached for it.
+    results: Option<Vec<Timeline>>,
 }
 
-/// How it is told to people.
+/// The text format of a timeline.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// Lines of events with short hashes.
+pub(crate) enum Format {
+    /// One line per event, with abbreviated hashes.
     Lines,
-    /// Lines of events with whole hashes.
+    /// One line per event, with full hashes.
     FullLines,
-    /// For a reader who knows neither ledgers nor hashes.
+    /// A compliance report for non-technical readers.
     Report,
 }
 
-/// A story for programs and for people.
-pub(crate) struct Told {
+/// A timeline rendered as JSON and as text.
+pub(crate) struct RenderedTimeline {
     pub(crate) fields: Value,
     pub(crate) text: String,
-    /// Whether all that is sealed was proved.
-    pub(crate) holds: bool,
+    /// Whether all sealed events were proved.
+    pub(crate) is_valid: bool,
 }
 
-impl Story {
-    /// Reads a subject's lifecycle, as it is or as it stood at a moment.
+impl Timeline {
+    /// Reads a subject's lifecycle, either current or as of a point in time.
     pub(crate) async fn read(
         client: &Client,
         subject: &Subject,
@@ -56,24 +56,22 @@ impl Story {
             Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => None,
             own => Some(own?),
         };
-        let found = match results_of(client, id).await {
+        let subjects = match results_of(client, id).await {
             Err(error) if own.is_some() => {
-                eprintln!("candor: what was set for `{subject}` is not told: {error:#}");
+                eprintln!("candor: cannot list the results cached for `{subject}`: {error:#}");
                 Vec::new()
             }
-            found => found?,
+            subjects => subjects?,
         };
-        if own.is_none() && found.is_empty() {
+        if own.is_none() && subjects.is_empty() {
             let tenant = client.tenant();
-            bail!(
-                "no entry is about `{subject}`, and no sealed result of `{tenant}` was set for it"
-            );
+            bail!("`{subject}` has no entries, and tenant `{tenant}` has no sealed results for it");
         }
         let mut results = Vec::new();
-        for result in found {
+        for result in subjects {
             results.push(Self::read_own(client, &result, as_of).await?);
         }
-        let nothing = || Self {
+        let empty = || Self {
             trail: AuditTrail {
                 origin: client.origin().to_owned(),
                 tenant: client.tenant().to_owned(),
@@ -86,7 +84,7 @@ impl Story {
         };
         Ok(Self {
             results: Some(results),
-            ..own.unwrap_or_else(nothing)
+            ..own.unwrap_or_else(empty)
         })
     }
 
@@ -110,49 +108,49 @@ impl Story {
         })
     }
 
-    /// Verifies what was read as an auditor would, and puts it into words.
-    pub(crate) fn tell(self, policy: &Policy, form: Form) -> anyhow::Result<Told> {
+    /// Verifies the timeline as an auditor would, and renders it.
+    pub(crate) fn render(self, policy: &Policy, form: Format) -> anyhow::Result<RenderedTimeline> {
         let Self {
             trail,
             past,
             results,
         } = self;
-        let mut told = match past {
-            Some(past) if trail.entries.is_empty() => Told {
+        let mut rendered = match past {
+            Some(past) if trail.entries.is_empty() => RenderedTimeline {
                 fields: point_in_time::json(&past),
                 text: point_in_time::text(&past),
-                holds: true,
+                is_valid: true,
             },
-            past => tell_trail(trail, past.as_ref(), policy, form)?,
+            past => render_trail(trail, past.as_ref(), policy, form)?,
         };
         if let Some(results) = results {
             let mut fields = Vec::new();
             for result in results {
-                let result = result.tell(policy, form)?;
-                if !told.text.is_empty() {
-                    told.text.push('\n');
+                let result = result.render(policy, form)?;
+                if !rendered.text.is_empty() {
+                    rendered.text.push('\n');
                 }
-                told.text.push_str(&result.text);
-                told.holds &= result.holds;
+                rendered.text.push_str(&result.text);
+                rendered.is_valid &= result.is_valid;
                 fields.push(result.fields);
             }
             if !fields.is_empty() {
-                insert(&mut told.fields, "valid", told.holds.into());
+                insert(&mut rendered.fields, "valid", rendered.is_valid.into());
             }
-            insert(&mut told.fields, "results", fields.into());
+            insert(&mut rendered.fields, "results", fields.into());
         }
-        Ok(told)
+        Ok(rendered)
     }
 }
 
-fn tell_trail(
+fn render_trail(
     trail: AuditTrail,
     past: Option<&PastTrail>,
     policy: &Policy,
-    form: Form,
-) -> anyhow::Result<Told> {
+    form: Format,
+) -> anyhow::Result<RenderedTimeline> {
     let is_empty = trail.entries.is_empty();
-    let report = (form == Form::Report).then(|| ComplianceReport::of(trail.clone()).to_string());
+    let report = (form == Format::Report).then(|| ComplianceReport::of(trail.clone()).to_string());
     let checked = lifecycle::check(trail, policy)?;
     let mut fields = checked.to_json()?;
     if let Some(past) = past {
@@ -162,14 +160,14 @@ fn tell_trail(
         _ if is_empty => String::new(),
         Some(report) => report,
         None => {
-            checked.text(form == Form::FullLines)
+            checked.text(form == Format::FullLines)
                 + &past.map(point_in_time::text).unwrap_or_default()
         }
     };
-    Ok(Told {
+    Ok(RenderedTimeline {
         fields,
         text,
-        holds: checked.holds(),
+        is_valid: checked.is_valid(),
     })
 }
 
@@ -179,19 +177,20 @@ fn insert(fields: &mut Value, name: &str, value: Value) {
     }
 }
 
-/// The fingerprints of the sealed results that name a decision, by their first such write.
+/// Returns the fingerprints of the sealed results that refer to a decision, ordered by the first
+/// write that does.
 ///
-/// No node keeps a list of them, so the whole ledger is read, each page proved.
+/// Nodes keep no index of these, so this scans the entire ledger and verifies each page.
 pub(crate) async fn results_of(client: &Client, decision: &str) -> anyhow::Result<Vec<Subject>> {
-    let under = client.checkpoint(None).await?;
-    let last = under.size().last().context("the ledger is empty")?;
-    let mut range = client.range(Seq(0), last, Arc::clone(&under))?;
-    let progress = output::bar(under.size().0, "entries");
-    let mut found = Vec::new();
+    let checkpoint = client.checkpoint(None).await?;
+    let last = checkpoint.size().last().context("the ledger is empty")?;
+    let mut range = client.range(Seq(0), last, Arc::clone(&checkpoint))?;
+    let progress = output::progress_bar(checkpoint.size().0, "entries");
+    let mut subjects = Vec::new();
     while let Some(page) = range
         .page()
         .await
-        .context("to find what was set for a decision takes the right `audit`")?
+        .context("finding the results of a decision requires the `audit` right")?
     {
         progress.inc(u64::try_from(page.len()).unwrap_or(0));
         for item in page {
@@ -199,15 +198,18 @@ pub(crate) async fn results_of(client: &Client, decision: &str) -> anyhow::Resul
                 continue;
             };
             let entry = Entry::parse(&line)?;
-            let names = match &entry.body {
+            let is_for_decision = match &entry.body {
                 Body::Write(write) => write.told.decision.as_deref() == Some(decision),
                 _ => false,
             };
-            if names && entry.tenant == client.tenant() && !found.contains(&entry.subject) {
-                found.push(entry.subject);
+            if is_for_decision
+                && entry.tenant == client.tenant()
+                && !subjects.contains(&entry.subject)
+            {
+                subjects.push(entry.subject);
             }
         }
     }
     progress.finish_and_clear();
-    Ok(found)
+    Ok(subjects)
 }

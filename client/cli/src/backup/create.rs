@@ -1,8 +1,9 @@
 //! `candor backup create`.
 //!
-//! Checkpoints come first, until there is no newer one: the last of them says where the backup ends, and
-//! all that an auditor will ask for are still kept by then. Then the entries, which are audited as they
-//! come, and the outputs that they name. The manifest comes last.
+//! Checkpoints are copied first, until there is no newer one. The last of them fixes where the
+//! backup ends, and at that point the cluster still retains every checkpoint that an auditor will
+//! need. Next come the entries, which are audited as they arrive, and the outputs they refer to.
+//! The manifest is written last.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -17,78 +18,81 @@ use candor_ledger::replay::LedgerReport;
 use candor_ledger::time::Micros;
 
 use super::manifest::{
-    DONE, File, Manifest, UNFINISHED, ValueName, notes_file, values, values_file,
+    File, MANIFEST, Manifest, UNFINISHED_MANIFEST, ValueName, encode_notes, encode_values, values,
 };
-use super::storage::Place;
-use super::verify::{Check, NotProved, size_of};
-use crate::common::output::bar;
+use super::storage::Storage;
+use super::verify::{BackupAudit, NotProved, tree_size_of};
+use crate::common::output::progress_bar;
 use crate::common::session::Connection;
 
-/// A file is written when it has this much: what a run loses at most when it is cut off.
+/// Size at which a file is written out. An interrupted run loses at most this much work.
 const FILE_BYTES: usize = 32 << 20;
-/// One call; a node reads 8 MiB from its disk for it.
+/// Timeout of one request, for which a node reads 8 MiB from disk.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Whom a client asks may lack entries that another node has covered already.
-const TRIES: u32 = 50;
-const PAUSE: Duration = Duration::from_millis(200);
+/// Attempts to fetch entries from a node that may lag behind the checkpoint.
+const FETCH_ATTEMPTS: u32 = 50;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// What a run has done.
-pub(super) struct Created {
+/// The result of a backup run.
+pub(super) struct BackupOutcome {
     pub(super) report: LedgerReport,
     pub(super) manifest: Manifest,
     pub(super) new_entries: u64,
     pub(super) new_values: u64,
 }
 
-/// Brings the backup at a place up to the cluster's newest checkpoint.
-pub(super) async fn create(connection: &Connection, place: &Place) -> anyhow::Result<Created> {
+/// Brings the backup in `storage` up to the cluster's latest checkpoint.
+pub(super) async fn create(
+    connection: &Connection,
+    storage: &Storage,
+) -> anyhow::Result<BackupOutcome> {
     let settings = connection.settings()?;
-    let surroundings = match connection.tls.files(Some(&connection.file()?))? {
+    let environment = match connection.tls.files(Some(&connection.file()?))? {
         Some(files) => Surroundings::real().with_tls(files)?,
         None => Surroundings::real(),
     };
     let (uris, token) = (&settings.endpoints, settings.token.as_deref());
-    let source = Source::among(surroundings, uris, token, CALL_TIMEOUT)?;
+    let source = Source::among(environment, uris, token, CALL_TIMEOUT)?;
     let policy = Policy::parse(&settings.policy)?;
-    let began = now();
+    let started = now();
 
-    let done = Manifest::load(place, DONE).await?;
-    if let Some(done) = &done {
-        remove_former(place, done).await?;
+    let completed = Manifest::load(storage, MANIFEST).await?;
+    if let Some(completed) = &completed {
+        remove_obsolete(storage, completed).await?;
     }
-    let mut run = Run {
+    let mut run = BackupRun {
         source,
-        place,
-        manifest: begin(place, done.as_ref()).await?,
+        storage,
+        manifest: starting_manifest(storage, completed.as_ref()).await?,
         new_values: 0,
     };
-    run.take_checkpoints().await?;
-    let progress = bar(run.manifest.sealed, "entries");
+    run.copy_checkpoints().await?;
+    let progress = progress_bar(run.manifest.sealed, "entries");
     let checkpoints = run.manifest.checkpoints.clone();
-    let mut check = Check::new(&policy, place, checkpoints, &progress);
-    check.stored(place, &run.manifest, |_| Ok(())).await?;
-    let before = done.map_or(0, |done| done.size);
+    let mut audit = BackupAudit::new(&policy, storage, checkpoints, &progress);
+    audit.stored(storage, &run.manifest, |_| Ok(())).await?;
+    let before = completed.map_or(0, |completed| completed.size);
     let audited = async {
-        run.take_entries(&mut check).await?;
-        run.forget(check.erased()).await?;
-        check.require_checkpoint_of(began);
-        check.finish().await
+        run.copy_entries(&mut audit).await?;
+        run.purge_erased(audit.erased()).await?;
+        audit.require_checkpoint_of(started);
+        audit.finish().await
     };
     let report = match audited.await {
         Ok(report) => report,
-        Err(problem) => {
-            if problem.is::<NotProved>() {
-                // The next run shall not go on from what may be at fault.
-                place.remove(UNFINISHED).await?;
+        Err(error) => {
+            if error.is::<NotProved>() {
+                // The next run must not resume from data that may have caused the failure.
+                storage.remove(UNFINISHED_MANIFEST).await?;
             }
-            return Err(problem);
+            return Err(error);
         }
     };
     progress.finish_and_clear();
-    run.manifest.store(place, DONE).await?;
-    place.remove(UNFINISHED).await?;
-    remove_former(place, &run.manifest).await?;
-    Ok(Created {
+    run.manifest.store(storage, MANIFEST).await?;
+    storage.remove(UNFINISHED_MANIFEST).await?;
+    remove_obsolete(storage, &run.manifest).await?;
+    Ok(BackupOutcome {
         report,
         new_entries: run.manifest.size - before,
         new_values: run.new_values,
@@ -96,21 +100,27 @@ pub(super) async fn create(connection: &Connection, place: &Place) -> anyhow::Re
     })
 }
 
-/// What a run that was cut off has left, else the backup that is there, else nothing.
-async fn begin(place: &Place, done: Option<&Manifest>) -> anyhow::Result<Manifest> {
-    let unfinished = Manifest::load(place, UNFINISHED).await?;
-    // One that knows fewer erasures than the backup names files that were removed since.
-    let is_further = |left: &Manifest| {
-        done.is_none_or(|done| left.sealed >= done.sealed && left.erased >= done.erased)
+/// Returns the manifest to start from: that of an interrupted run, else that of the existing
+/// backup, else an empty one.
+async fn starting_manifest(
+    storage: &Storage,
+    completed: Option<&Manifest>,
+) -> anyhow::Result<Manifest> {
+    let unfinished = Manifest::load(storage, UNFINISHED_MANIFEST).await?;
+    // A manifest with fewer erasures than the backup lists files that have since been removed.
+    let is_further = |unfinished: &Manifest| {
+        completed.is_none_or(|completed| {
+            unfinished.sealed >= completed.sealed && unfinished.erased >= completed.erased
+        })
     };
     let further = unfinished.filter(is_further);
-    Ok(further.or_else(|| done.cloned()).unwrap_or_default())
+    Ok(further.or_else(|| completed.cloned()).unwrap_or_default())
 }
 
-/// Files with outputs that were erased, which the newest backup does without.
-async fn remove_former(place: &Place, done: &Manifest) -> anyhow::Result<()> {
-    for name in &done.former {
-        place.remove(name).await?;
+/// Removes the files that contain erased outputs and that the latest backup no longer uses.
+async fn remove_obsolete(storage: &Storage, completed: &Manifest) -> anyhow::Result<()> {
+    for name in &completed.obsolete {
+        storage.remove(name).await?;
     }
     Ok(())
 }
@@ -120,38 +130,40 @@ fn now() -> Micros {
     Micros(u64::try_from(now.unwrap_or_default().as_micros()).unwrap_or(u64::MAX))
 }
 
-struct Run<'a> {
+struct BackupRun<'a> {
     source: Source,
-    place: &'a Place,
+    storage: &'a Storage,
     manifest: Manifest,
     new_values: u64,
 }
 
-impl Run<'_> {
-    /// Stores every newer checkpoint.
-    async fn take_checkpoints(&mut self) -> anyhow::Result<()> {
-        let (mut held, mut bytes) = (Vec::new(), 0);
+impl BackupRun<'_> {
+    /// Copies every checkpoint that is newer than the backup's.
+    async fn copy_checkpoints(&mut self) -> anyhow::Result<()> {
+        let (mut pending, mut bytes) = (Vec::new(), 0);
         let (mut first, mut newest) = (self.manifest.sealed, self.manifest.sealed);
         loop {
             let page = self.source.notes(TreeSize(newest)).await?;
             for note in &page {
-                let size = size_of(note)?;
+                let size = tree_size_of(note)?;
                 if size <= newest {
-                    bail!("a node shows checkpoints out of order");
+                    bail!("a node returned checkpoints out of order");
                 }
                 newest = size;
                 bytes += note.len();
             }
             let is_last = page.is_empty();
-            held.extend(page);
-            if !held.is_empty() && (is_last || bytes >= FILE_BYTES) {
+            pending.extend(page);
+            if !pending.is_empty() && (is_last || bytes >= FILE_BYTES) {
                 let name = format!("checkpoints/{first:012}");
-                let file = File::store(self.place, name, notes_file(&held)).await?;
+                let file = File::store(self.storage, name, encode_notes(&pending)).await?;
                 self.manifest.checkpoints.push(file);
                 self.manifest.sealed = newest;
-                self.manifest.store(self.place, UNFINISHED).await?;
+                self.manifest
+                    .store(self.storage, UNFINISHED_MANIFEST)
+                    .await?;
                 (first, bytes) = (newest, 0);
-                held.clear();
+                pending.clear();
             }
             if is_last {
                 return Ok(());
@@ -159,46 +171,46 @@ impl Run<'_> {
         }
     }
 
-    /// Stores every entry that the newest checkpoint covers, with its output.
-    async fn take_entries(&mut self, check: &mut Check<'_>) -> anyhow::Result<()> {
+    /// Copies every entry that the latest checkpoint covers, with its output.
+    async fn copy_entries(&mut self, audit: &mut BackupAudit<'_>) -> anyhow::Result<()> {
         let (mut lines, mut names, mut bytes) = (Vec::new(), self.manifest.missing()?, 0);
         self.manifest.missing.clear();
-        while check.size() < self.manifest.sealed {
-            for line in self.entries(check.size()).await? {
-                if check.size() == self.manifest.sealed {
+        while audit.size() < self.manifest.sealed {
+            for line in self.entries(audit.size()).await? {
+                if audit.size() == self.manifest.sealed {
                     break;
                 }
-                for value in check.entry(&line).await? {
+                for value in audit.entry(&line).await? {
                     bytes += usize::try_from(value.len)?;
                     names.push(value.name);
                 }
                 lines.extend_from_slice(&line);
                 lines.push(b'\n');
-                // Not once a page: its outputs may be gigabytes.
+                // Checked per entry, because the outputs of one page can add up to gigabytes.
                 if bytes + lines.len() >= FILE_BYTES {
                     let full = (std::mem::take(&mut lines), std::mem::take(&mut names));
-                    self.store(check.size(), full.0, full.1).await?;
+                    self.store(audit.size(), full.0, full.1).await?;
                     bytes = 0;
                 }
             }
         }
-        self.store(check.size(), lines, names).await
+        self.store(audit.size(), lines, names).await
     }
 
-    /// Entries from this one on; there are some.
+    /// Fetches a non-empty page of entries that starts at `from`.
     async fn entries(&self, from: u64) -> anyhow::Result<Vec<Bytes>> {
-        for _ in 0..TRIES {
+        for _ in 0..FETCH_ATTEMPTS {
             let page = self.source.entries(Seq(from)).await?;
             if !page.is_empty() {
                 return Ok(page);
             }
             self.source.turn();
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        bail!("no node has entry {from}, though a checkpoint covers it")
+        bail!("no node has entry {from}, although a checkpoint covers it")
     }
 
-    /// Stores entries up to `size`, and outputs.
+    /// Stores the entries up to `size`, and their outputs.
     async fn store(
         &mut self,
         size: u64,
@@ -210,71 +222,71 @@ impl Run<'_> {
         self.manifest.missing.extend(missing);
         if !values.is_empty() {
             let name = format!("values/{:012}", self.manifest.values.len());
-            let file = File::store(self.place, name, values_file(&values)).await?;
+            let file = File::store(self.storage, name, encode_values(&values)).await?;
             self.manifest.values.push(file);
             self.new_values += u64::try_from(values.len())?;
         }
         if !lines.is_empty() {
             let name = format!("entries/{:012}", self.manifest.size);
-            let file = File::store(self.place, name, lines).await?;
+            let file = File::store(self.storage, name, lines).await?;
             self.manifest.entries.push(file);
             self.manifest.size = size;
         }
-        self.manifest.store(self.place, UNFINISHED).await
+        self.manifest.store(self.storage, UNFINISHED_MANIFEST).await
     }
 
-    /// Writes files anew that hold what was erased since they were written.
-    async fn forget(&mut self, erased: &BTreeSet<ValueName>) -> anyhow::Result<()> {
+    /// Rewrites the files that contain values erased since the files were written.
+    async fn purge_erased(&mut self, erased: &BTreeSet<ValueName>) -> anyhow::Result<()> {
         let count = u64::try_from(erased.len())?;
         if count == self.manifest.erased {
             return Ok(());
         }
-        let is_kept = |name: &ValueName| !erased.contains(name);
+        let is_retained = |name: &ValueName| !erased.contains(name);
         for file in &mut self.manifest.values {
-            let bytes = file.load(self.place).await?;
-            let held = values(&bytes)?;
-            let kept = held
+            let bytes = file.load(self.storage).await?;
+            let stored = values(&bytes)?;
+            let retained = stored
                 .iter()
-                .filter(|(tenant, value)| is_kept(&(tenant.clone(), sha3_256(value))));
-            let kept = kept.map(|(tenant, value)| (tenant.clone(), bytes.slice_ref(value)));
-            let kept: Vec<_> = kept.collect();
-            if kept.len() < held.len() {
+                .filter(|(tenant, value)| is_retained(&(tenant.clone(), sha3_256(value))));
+            let retained = retained.map(|(tenant, value)| (tenant.clone(), bytes.slice_ref(value)));
+            let retained: Vec<_> = retained.collect();
+            if retained.len() < stored.len() {
                 let (number, _) = file.name.split_once('.').unwrap_or((&file.name, ""));
                 let name = format!("{number}.{count}");
-                let anew = File::store(self.place, name, values_file(&kept)).await?;
+                let rewritten = File::store(self.storage, name, encode_values(&retained)).await?;
                 self.manifest
-                    .former
-                    .push(std::mem::replace(file, anew).name);
+                    .obsolete
+                    .push(std::mem::replace(file, rewritten).name);
             }
         }
-        let missing = self.manifest.missing()?.into_iter().filter(is_kept);
+        let missing = self.manifest.missing()?.into_iter().filter(is_retained);
         self.manifest.missing = missing.map(Into::into).collect();
         self.manifest.erased = count;
-        self.manifest.store(self.place, UNFINISHED).await
+        self.manifest.store(self.storage, UNFINISHED_MANIFEST).await
     }
 
-    /// Outputs with their tenants, and the names of those that no node holds.
+    /// Fetches outputs. Returns them with their tenants, and the names of those that no node has.
     async fn values(
         &self,
         mut names: Vec<ValueName>,
     ) -> anyhow::Result<(Vec<(String, Bytes)>, Vec<ValueName>)> {
-        let mut found = Vec::new();
+        let mut fetched = Vec::new();
         for _ in 0..self.source.nodes() {
             let mut missing = Vec::new();
-            let mut left = names.as_slice();
-            while !left.is_empty() {
-                let page = self.source.values(left).await?;
-                let (asked, rest) = left
+            let mut remaining = names.as_slice();
+            while !remaining.is_empty() {
+                let page = self.source.values(remaining).await?;
+                let (requested, rest) = remaining
                     .split_at_checked(page.len())
-                    .filter(|(asked, _)| !asked.is_empty())
-                    .context("a node answers with other outputs than asked for")?;
-                for (name, value) in asked.iter().zip(page) {
+                    .filter(|(requested, _)| !requested.is_empty())
+                    .context("a node returned different outputs than were requested")?;
+                for (name, value) in requested.iter().zip(page) {
                     match value.filter(|value| sha3_256(value) == name.1) {
-                        Some(value) => found.push((name.0.clone(), value)),
+                        Some(value) => fetched.push((name.0.clone(), value)),
                         None => missing.push(name.clone()),
                     }
                 }
-                left = rest;
+                remaining = rest;
             }
             names = missing;
             if names.is_empty() {
@@ -282,6 +294,6 @@ impl Run<'_> {
             }
             self.source.turn();
         }
-        Ok((found, names))
+        Ok((fetched, names))
     }
 }

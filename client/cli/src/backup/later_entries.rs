@@ -1,4 +1,5 @@
-//! Reads what happened after a backup, from a node's folder, an export or a newer backup.
+//! Reads the entries written after a backup, from a node's data directory, an export or a newer
+//! backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -12,32 +13,32 @@ use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, par
 use candor_ledger::text;
 use candor_node::cluster::redo::Redo;
 
-use super::manifest::{DONE, Manifest, ValueName, lines};
-use super::storage::Place;
+use super::manifest::{MANIFEST, Manifest, ValueName, lines};
+use super::storage::Storage;
 
-/// Where later entries are.
+/// A source of entries that are newer than the backup.
 pub(super) struct Source {
     name: String,
-    form: Form,
+    kind: SourceKind,
 }
 
-enum Form {
-    /// Files of entries, in order; the first entry of the first has this number.
+enum SourceKind {
+    /// Entry files in order. The first file starts at sequence number `from`.
     Files {
         paths: Vec<PathBuf>,
         from: u64,
         genesis: Option<PathBuf>,
     },
-    Backup(Place, Manifest),
+    Backup(Storage, Manifest),
 }
 
 impl Source {
-    /// Finds out what a folder or bucket holds.
+    /// Opens a directory or bucket and detects which kind of source it is.
     pub(super) async fn open(name: &str) -> anyhow::Result<Self> {
         let folder = Path::new(name);
-        let form = if folder.join(EXPORT_FILE).exists() {
+        let kind = if folder.join(EXPORT_FILE).exists() {
             let description = text::read(&fs::read(folder.join(EXPORT_FILE))?)?;
-            Form::Files {
+            SourceKind::Files {
                 paths: vec![folder.join(ENTRIES_FILE)],
                 from: Export::parse(description.as_bytes())?.from.0,
                 genesis: Some(folder.join(GENESIS_FILE)),
@@ -47,45 +48,45 @@ impl Source {
             let mut paths: Vec<PathBuf> = paths.collect::<Result<_, _>>()?;
             paths.retain(|path| path.extension().is_some_and(|it| it == "jsonl"));
             paths.sort();
-            Form::Files {
+            SourceKind::Files {
                 paths,
                 from: 0,
                 genesis: None,
             }
         } else {
-            let place = Place::open(name, false)?;
-            let Some(manifest) = Manifest::load(&place, DONE).await? else {
-                bail!("`{name}` is not a node's folder, an export or a backup");
+            let storage = Storage::open(name, false)?;
+            let Some(manifest) = Manifest::load(&storage, MANIFEST).await? else {
+                bail!("`{name}` is not a node's data directory, an export or a backup");
             };
-            Form::Backup(place, manifest)
+            SourceKind::Backup(storage, manifest)
         };
         let name = name.to_owned();
-        Ok(Self { name, form })
+        Ok(Self { name, kind })
     }
 }
 
-/// What the sources add to a backup.
-pub(super) struct Later {
-    /// The backup's first entry, and the hash of its last.
+/// The entries that the sources add to a backup.
+pub(super) struct LaterEntries {
+    /// The backup's first entry and the hash of its last entry.
     genesis: Vec<u8>,
     head: ChainHash,
     backup_size: u64,
-    /// One past the last position that a source has.
+    /// One past the highest sequence number in any source.
     size: Option<u64>,
-    /// The runs of later positions whose entries were read.
+    /// The ranges of later sequence numbers whose entries were read.
     seen: Vec<(u64, u64)>,
-    to_repeat: BTreeMap<u64, String>,
+    to_reapply: BTreeMap<u64, String>,
     pub(super) erased: BTreeSet<ValueName>,
 }
 
-/// Where the reading of one source stands.
+/// The read position in one source.
 struct Cursor {
     seq: u64,
-    /// The hash of the entry before, if it is known.
+    /// The hash of the previous entry, if known.
     prev: Option<ChainHash>,
 }
 
-impl Later {
+impl LaterEntries {
     pub(super) fn after(genesis: Vec<u8>, head: ChainHash, backup_size: u64) -> Self {
         Self {
             genesis,
@@ -93,34 +94,36 @@ impl Later {
             backup_size,
             size: None,
             seen: Vec::new(),
-            to_repeat: BTreeMap::new(),
+            to_reapply: BTreeMap::new(),
             erased: BTreeSet::new(),
         }
     }
 
-    /// Reads a source. It must be of the same ledger, and continue the backup's hash chain.
+    /// Reads a source, which must belong to the same ledger and continue the backup's hash chain.
     pub(super) async fn read(&mut self, source: &Source) -> anyhow::Result<()> {
         let mut cursor = Cursor { seq: 0, prev: None };
         let read = async {
-            match &source.form {
-                Form::Files {
+            match &source.kind {
+                SourceKind::Files {
                     paths,
                     from,
                     genesis,
                 } => {
                     if let Some(receipt) = genesis {
                         let receipt = text::read(&fs::read(receipt)?)?;
-                        self.need_genesis(receipt.lines().next().unwrap_or_default().as_bytes())?;
+                        self.require_genesis(
+                            receipt.lines().next().unwrap_or_default().as_bytes(),
+                        )?;
                     }
                     cursor.seq = *from;
                     paths
                         .iter()
                         .try_for_each(|path| self.read_file(path, &mut cursor))
                 }
-                Form::Backup(place, manifest) => {
+                SourceKind::Backup(storage, manifest) => {
                     for file in &manifest.entries {
-                        let bytes = file.load(place).await?;
-                        lines(&bytes).try_for_each(|line| self.take(line, &mut cursor))?;
+                        let bytes = file.load(storage).await?;
+                        lines(&bytes).try_for_each(|line| self.push_entry(line, &mut cursor))?;
                     }
                     Ok(())
                 }
@@ -135,47 +138,48 @@ impl Later {
     fn read_file(&mut self, path: &Path, cursor: &mut Cursor) -> anyhow::Result<()> {
         let (mut file, mut line) = (BufReader::new(File::open(path)?), Vec::new());
         while file.read_until(b'\n', &mut line)? > 0 {
-            let bare = line
+            let trimmed = line
                 .strip_prefix(b"\xef\xbb\xbf")
                 .unwrap_or(&line)
                 .trim_ascii_end();
-            // A node that crashed may have written half of its last entry.
-            let is_torn = !line.ends_with(b"\n") && Entry::parse(bare).is_err();
-            if !is_torn && !bare.is_empty() {
-                self.take(bare, cursor)?;
+            // A node that crashed may have left its last entry partially written.
+            let is_torn = !line.ends_with(b"\n") && Entry::parse(trimmed).is_err();
+            if !is_torn && !trimmed.is_empty() {
+                self.push_entry(trimmed, cursor)?;
             }
             line.clear();
         }
         Ok(())
     }
 
-    fn take(&mut self, line: &[u8], cursor: &mut Cursor) -> anyhow::Result<()> {
+    fn push_entry(&mut self, line: &[u8], cursor: &mut Cursor) -> anyhow::Result<()> {
         let seq = cursor.seq;
         cursor.seq += 1;
         if seq == 0 {
-            return self.need_genesis(line);
+            return self.require_genesis(line);
         }
         if seq < self.backup_size || parse_hidden(line).is_some() {
             cursor.prev = None;
             return Ok(());
         }
-        let entry = Entry::parse(line).with_context(|| format!("entry {seq} is damaged"))?;
-        let before = cursor.prev.replace(ChainHash::of(line));
-        let before = if seq == self.backup_size {
+        let entry = Entry::parse(line).with_context(|| format!("entry {seq} is corrupt"))?;
+        let previous = cursor.prev.replace(ChainHash::of(line));
+        let previous = if seq == self.backup_size {
             Some(self.head)
         } else {
-            before
+            previous
         };
         ensure!(
-            entry.seq.0 == seq && before.is_none_or(|hash| hash == entry.prev),
-            "entry {seq} does not continue the entry before it: the source is damaged, or of another history"
+            entry.seq.0 == seq && previous.is_none_or(|hash| hash == entry.prev),
+            "entry {seq} does not continue the hash chain: the source is corrupt or has a \
+                 different history"
         );
         match self.seen.last_mut() {
             Some((_, end)) if *end == seq => *end += 1,
             _ => self.seen.push((seq, seq + 1)),
         }
         if Redo::repeats(&entry) {
-            self.to_repeat
+            self.to_reapply
                 .insert(seq, String::from_utf8(line.to_vec())?);
         }
         if let Body::Erase(erase) = entry.body {
@@ -184,20 +188,21 @@ impl Later {
         Ok(())
     }
 
-    fn need_genesis(&self, line: &[u8]) -> anyhow::Result<()> {
+    fn require_genesis(&self, line: &[u8]) -> anyhow::Result<()> {
         ensure!(
             line == self.genesis,
-            "it is of another ledger than the backup"
+            "it belongs to a different ledger than the backup"
         );
         Ok(())
     }
 
-    /// How many later entries no source shows: an export may start later, or hide other tenants.
+    /// Counts the later entries that no source contains: an export may start later or hide other
+    /// tenants' entries.
     pub(super) fn unseen(&self) -> u64 {
-        let mut runs = self.seen.clone();
-        runs.sort_unstable();
+        let mut ranges = self.seen.clone();
+        ranges.sort_unstable();
         let (mut next, mut unseen) = (self.backup_size, 0);
-        for (start, end) in runs {
+        for (start, end) in ranges {
             unseen += start.saturating_sub(next);
             next = next.max(end);
         }
@@ -208,7 +213,7 @@ impl Later {
         Redo {
             backup_size: self.backup_size,
             later_size: self.size,
-            entries: self.to_repeat.values().cloned().collect(),
+            entries: self.to_reapply.values().cloned().collect(),
         }
     }
 }

@@ -1,14 +1,14 @@
-//! What a backup consists of.
+//! The file format of a backup.
 //!
 //! ```text
-//! manifest                  the files that count, each with its digest; written last
-//! manifest.unfinished       the same of a run that has not ended, for the next one
-//! entries/000000000000      entries from this one on, one a line
-//! checkpoints/000000000000  signed notes of checkpoints that cover more entries than this
-//! values/000000000000       outputs and contents, the files counted from 0; `.N` after N erasures
+//! manifest                  the files of the backup, each with its digest; written last
+//! manifest.unfinished       the manifest of an incomplete run, from which the next resumes
+//! entries/000000000000      entries from this sequence number on, one per line
+//! checkpoints/000000000000  signed checkpoints with a tree size above this number
+//! values/000000000000       outputs and contents, numbered from 0; suffix `.N` after N erasures
 //! ```
-//! A file that a manifest names is never written again. A manifest is one line with the SHA3-256 of what
-//! follows it, then JSON.
+//! A file listed in a manifest is never rewritten. A manifest consists of one line with the
+//! SHA3-256 of the rest of the file, followed by JSON.
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
@@ -16,15 +16,15 @@ use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::digest::sha3_256;
 use serde::{Deserialize, Serialize};
 
-use super::storage::Place;
+use super::storage::Storage;
 
-/// The newest backup that was verified.
-pub(super) const DONE: &str = "manifest";
-/// What the next run goes on from.
-pub(super) const UNFINISHED: &str = "manifest.unfinished";
+/// Manifest of the latest verified backup.
+pub(super) const MANIFEST: &str = "manifest";
+/// Manifest from which the next run resumes.
+pub(super) const UNFINISHED_MANIFEST: &str = "manifest.unfinished";
 
-/// The first word of a manifest, with the version of all these files.
-const HEAD: &str = "candor-backup-1";
+/// The first word of a manifest, which includes the version of the backup format.
+const MAGIC: &str = "candor-backup-1";
 
 /// An output's tenant and SHA3-256.
 pub(super) type ValueName = (String, [u8; 32]);
@@ -33,32 +33,37 @@ pub(super) type ValueName = (String, [u8; 32]);
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Manifest {
-    /// How many entries there are.
+    /// Number of entries.
     pub(super) size: u64,
-    /// How many of them the newest checkpoint covers.
+    /// Number of entries that the latest checkpoint covers.
     pub(super) sealed: u64,
-    /// In the order of the ledger.
+    /// Entry files, in ledger order.
     pub(super) entries: Vec<File>,
-    /// By ascending size.
+    /// Checkpoint files, by ascending tree size.
     pub(super) checkpoints: Vec<File>,
-    /// In no order.
+    /// Value files, unordered.
     pub(super) values: Vec<File>,
-    /// Outputs that entries name and no node held; asked for again by each run.
-    pub(super) missing: Vec<Missing>,
-    /// How many erasures the files of outputs have followed.
+    /// Outputs that entries refer to but no node had. Each run requests them again.
+    pub(super) missing: Vec<MissingValue>,
+    /// Number of erasures that have been applied to the value files.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) erased: u64,
-    /// Files of earlier backups that hold what was erased: they go once this manifest counts.
+    /// Files of earlier backups that contain erased values. They are removed once this manifest is
+    /// committed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) former: Vec<String>,
+    #[serde(rename = "former")]
+    pub(super) obsolete: Vec<String>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde requires this signature"
+)]
 fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// A file that a manifest names.
+/// A file listed in a manifest.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
@@ -66,48 +71,48 @@ pub(super) struct File {
     sha3_256: String,
 }
 
-/// An output that was not to be had.
+/// An output that no node could provide.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Missing {
+pub(super) struct MissingValue {
     tenant: String,
     sha3_256: String,
 }
 
 impl Manifest {
-    /// Reads one; `None` when there is none.
-    pub(super) async fn load(place: &Place, name: &str) -> anyhow::Result<Option<Self>> {
-        let Some(bytes) = place.read(name).await? else {
+    /// Loads a manifest, or returns `None` if it does not exist.
+    pub(super) async fn load(storage: &Storage, name: &str) -> anyhow::Result<Option<Self>> {
+        let Some(bytes) = storage.read(name).await? else {
             return Ok(None);
         };
-        let damaged = || format!("{} is damaged", place.of(name));
+        let corrupt = || format!("{} is corrupt", storage.describe(name));
         let end = bytes.iter().position(|byte| *byte == b'\n');
-        let (head, body) = bytes.split_at(end.with_context(damaged)?);
+        let (head, body) = bytes.split_at(end.with_context(corrupt)?);
         match std::str::from_utf8(head).map(|head| head.split_once(' ')) {
-            Ok(Some((HEAD, digest))) if digest == hex::encode(sha3_256(body)) => {
-                Ok(Some(serde_json::from_slice(body).with_context(damaged)?))
+            Ok(Some((MAGIC, digest))) if digest == hex::encode(sha3_256(body)) => {
+                Ok(Some(serde_json::from_slice(body).with_context(corrupt)?))
             }
-            Ok(Some((other, _))) if other != HEAD && other.starts_with("candor-backup-") => {
+            Ok(Some((other, _))) if other != MAGIC && other.starts_with("candor-backup-") => {
                 bail!(
-                    "{} is of format `{other}`, this program reads `{HEAD}`",
-                    place.of(name)
+                    "{} has format `{other}`, but this version reads `{MAGIC}`",
+                    storage.describe(name)
                 )
             }
-            _ => bail!(damaged()),
+            _ => bail!(corrupt()),
         }
     }
 
-    /// Writes it, durable on return.
-    pub(super) async fn store(&self, place: &Place, name: &str) -> anyhow::Result<()> {
+    /// Writes the manifest durably.
+    pub(super) async fn store(&self, storage: &Storage, name: &str) -> anyhow::Result<()> {
         let body = format!("\n{}\n", serde_json::to_string_pretty(self)?);
         let digest = hex::encode(sha3_256(body.as_bytes()));
-        let bytes = format!("{HEAD} {digest}{body}");
-        place.write(name, bytes.into()).await
+        let bytes = format!("{MAGIC} {digest}{body}");
+        storage.write(name, bytes.into()).await
     }
 
-    /// The outputs that no node held.
+    /// Returns the outputs that no node had.
     pub(super) fn missing(&self) -> anyhow::Result<Vec<ValueName>> {
-        let parsed = |missing: &Missing| {
+        let parsed = |missing: &MissingValue| {
             let mut hash = [0; 32];
             hex::decode_to_slice(&missing.sha3_256, &mut hash)?;
             Ok((missing.tenant.clone(), hash))
@@ -116,7 +121,7 @@ impl Manifest {
     }
 }
 
-impl From<ValueName> for Missing {
+impl From<ValueName> for MissingValue {
     fn from((tenant, hash): ValueName) -> Self {
         let sha3_256 = hex::encode(hash);
         Self { tenant, sha3_256 }
@@ -124,32 +129,37 @@ impl From<ValueName> for Missing {
 }
 
 impl File {
-    /// Writes a new file, durable on return.
-    pub(super) async fn store(place: &Place, name: String, bytes: Vec<u8>) -> anyhow::Result<Self> {
+    /// Writes a new file durably.
+    pub(super) async fn store(
+        storage: &Storage,
+        name: String,
+        bytes: Vec<u8>,
+    ) -> anyhow::Result<Self> {
         let sha3_256 = hex::encode(sha3_256(&bytes));
-        place.write(&name, bytes.into()).await?;
+        storage.write(&name, bytes.into()).await?;
         Ok(Self { name, sha3_256 })
     }
 
-    /// Its bytes, which are those that were written.
-    pub(super) async fn load(&self, place: &Place) -> anyhow::Result<Bytes> {
-        let bytes = place.read(&self.name).await?;
-        let bytes = bytes.with_context(|| format!("{} is missing", place.of(&self.name)))?;
+    /// Reads the file and verifies its digest.
+    pub(super) async fn load(&self, storage: &Storage) -> anyhow::Result<Bytes> {
+        let bytes = storage.read(&self.name).await?;
+        let bytes =
+            bytes.with_context(|| format!("{} is missing", storage.describe(&self.name)))?;
         if hex::encode(sha3_256(&bytes)) != self.sha3_256 {
-            bail!("{} is damaged", place.of(&self.name));
+            bail!("{} is corrupt", storage.describe(&self.name));
         }
         Ok(bytes)
     }
 }
 
-/// Entries as they lie in a file.
+/// Splits an entry file into lines.
 pub(super) fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
     lines.map(|line| line.strip_suffix(b"\n").unwrap_or(line))
 }
 
-/// A file of notes.
-pub(super) fn notes_file(notes: &[Bytes]) -> Vec<u8> {
+/// Encodes a file of checkpoint notes.
+pub(super) fn encode_notes(notes: &[Bytes]) -> Vec<u8> {
     let mut file = Writer::default();
     file.varint_count(notes.len());
     for note in notes {
@@ -158,7 +168,7 @@ pub(super) fn notes_file(notes: &[Bytes]) -> Vec<u8> {
     file.finish()
 }
 
-/// The notes of a file.
+/// Decodes a file of checkpoint notes.
 pub(super) fn notes(bytes: &[u8]) -> Result<Vec<Vec<u8>>, Malformed> {
     let mut reader = Reader::new("notes", bytes);
     let count = reader.varint()?;
@@ -168,8 +178,8 @@ pub(super) fn notes(bytes: &[u8]) -> Result<Vec<Vec<u8>>, Malformed> {
     Ok(notes)
 }
 
-/// A file of outputs, each with its tenant.
-pub(super) fn values_file(values: &[(String, Bytes)]) -> Vec<u8> {
+/// Encodes a file of outputs, each with its tenant.
+pub(super) fn encode_values(values: &[(String, Bytes)]) -> Vec<u8> {
     let mut file = Writer::default();
     file.varint_count(values.len());
     for (tenant, value) in values {
@@ -178,7 +188,7 @@ pub(super) fn values_file(values: &[(String, Bytes)]) -> Vec<u8> {
     file.finish()
 }
 
-/// The outputs of a file.
+/// Decodes a file of outputs.
 pub(super) fn values(bytes: &[u8]) -> Result<Vec<(String, &[u8])>, Malformed> {
     let mut reader = Reader::new("outputs", bytes);
     let count = reader.varint()?;

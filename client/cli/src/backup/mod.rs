@@ -1,4 +1,5 @@
-//! `candor backup`: a copy of everything that a cluster recorded, audited before it counts.
+//! `candor backup`: copies everything that a cluster has recorded, and audits the copy before
+//! committing it.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -9,11 +10,11 @@ use candor_ledger::policy::Policy;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use self::manifest::{DONE, Manifest, UNFINISHED};
-use self::storage::Place;
-use self::verify::Check;
-use crate::common::output::{Count, Output, bar};
-use crate::common::session::{Connection, block_on, text_of};
+use self::manifest::{MANIFEST, Manifest, UNFINISHED_MANIFEST};
+use self::storage::Storage;
+use self::verify::BackupAudit;
+use crate::common::output::{Count, Output, progress_bar};
+use crate::common::session::{Connection, block_on, read_text};
 
 mod create;
 #[cfg(feature = "server")]
@@ -26,50 +27,59 @@ mod verify;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Bring a backup up to the cluster's newest checkpoint, or make the first one.
+    /// Create a backup, or update it to the cluster's latest checkpoint.
     ///
-    /// Only what is new is copied, while the cluster goes on. The whole ledger is audited before the new
-    /// backup takes the place of the former. A run that was cut off is gone on with by the next. The token
-    /// needs the right `backup`.
+    /// Backups are incremental and run while the cluster is serving. The entire ledger is audited
+    /// before the new backup replaces the previous one. An interrupted run is resumed by the next.
+    /// Requires a token with the `backup` right.
+    #[command(after_help = "\
+Example:
+  candor backup create s3://backups/candor --config backup.toml")]
     Create(CreateArgs),
-    /// Audit a backup, and compare each stored output with its entry.
+    /// Audit a backup and check each stored output against its entry.
     Verify(VerifyArgs),
-    /// Make a node's folder of a backup, which is audited on the way.
+    /// Restore a backup into a new data directory, auditing it on the way.
     #[cfg(feature = "server")]
+    #[command(after_help = "\
+Examples:
+  candor backup restore --from s3://backups/candor --folder node-4 --trust policy
+  candor node recover --config node-4.toml --force-new-cluster")]
     Restore(restore::Arguments),
 }
 
 #[derive(Args)]
 pub(crate) struct CreateArgs {
-    /// The backup's folder, made if need be, or `s3://bucket/prefix`.
-    place: String,
+    /// Backup directory (created if missing) or `s3://bucket/prefix`.
+    #[arg(value_name = "LOCATION")]
+    location: String,
     #[command(flatten)]
     connection: Connection,
 }
 
 #[derive(Args)]
 pub(crate) struct VerifyArgs {
-    /// The backup's folder, or `s3://bucket/prefix`.
-    place: String,
+    /// Backup directory or `s3://bucket/prefix`.
+    #[arg(value_name = "LOCATION")]
+    location: String,
     #[command(flatten)]
-    trust: Trust,
+    trust: TrustArgs,
 }
 
-/// Whom an audit believes.
+/// The flags that select the trust policy for an audit.
 #[derive(Args)]
-struct Trust {
-    /// Trust policy. Default: that of the client configuration.
+struct TrustArgs {
+    /// Trust policy file. Default: the policy in the client configuration.
     #[arg(long, value_name = "FILE")]
     trust: Option<PathBuf>,
-    /// Client configuration. Default: `$CANDOR_CONFIG`, else `./.candor-dev/client.toml`.
+    /// Client configuration file. Default: `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`.
     #[arg(long, value_name = "FILE", conflicts_with = "trust")]
     config: Option<PathBuf>,
 }
 
-impl Trust {
+impl TrustArgs {
     fn policy(&self) -> anyhow::Result<Policy> {
         let text = match &self.trust {
-            Some(path) => text_of(path)?,
+            Some(path) => read_text(path)?,
             None => Config::read(&find_config(self.config.as_deref())?)?.policy,
         };
         Ok(Policy::parse(&text)?)
@@ -86,8 +96,8 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
 }
 
 async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let place = Place::open(&args.place, true)?;
-    let created = create::create(&args.connection, &place).await?;
+    let storage = Storage::open(&args.location, true)?;
+    let created = create::create(&args.connection, &storage).await?;
     let missing = created.manifest.missing.len();
     let fields = json!({
         "entries": created.manifest.size,
@@ -99,21 +109,21 @@ async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
     output.print(fields, || {
         let new = [created.new_entries, created.new_values].map(Count);
         let [entries, outputs] = new;
-        let all = Count(created.manifest.size);
-        format!("proved; entries: {all}, new: {entries}; new outputs: {outputs}")
-            + &of_missing(missing)
+        let total = Count(created.manifest.size);
+        format!("proved; entries: {total}, new: {entries}; new outputs: {outputs}")
+            + &missing_note(missing)
     })
 }
 
 async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let (policy, place) = (args.trust.policy()?, Place::open(&args.place, false)?);
-    let manifest = backup_at(&place).await?;
-    let progress = bar(manifest.size, "entries");
+    let (policy, storage) = (args.trust.policy()?, Storage::open(&args.location, false)?);
+    let manifest = load_manifest(&storage).await?;
+    let progress = progress_bar(manifest.size, "entries");
     let checkpoints = manifest.checkpoints.clone();
-    let mut check = Check::new(&policy, &place, checkpoints, &progress);
-    check.stored(&place, &manifest, |_| Ok(())).await?;
-    let outputs = check.values(&place, &manifest, |_, _| Ok(())).await?;
-    let report = check.finish().await?;
+    let mut audit = BackupAudit::new(&policy, &storage, checkpoints, &progress);
+    audit.stored(&storage, &manifest, |_| Ok(())).await?;
+    let outputs = audit.values(&storage, &manifest, |_, _| Ok(())).await?;
+    let report = audit.finish().await?;
     progress.finish_and_clear();
     let missing = manifest.missing.len();
     let fields = json!({
@@ -124,22 +134,28 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
     });
     output.print(fields, || {
         let (entries, outputs) = (Count(manifest.size), Count(outputs));
-        format!("proved; entries: {entries}; outputs: {outputs}") + &of_missing(missing)
+        format!("proved; entries: {entries}; outputs: {outputs}") + &missing_note(missing)
     })
 }
 
-async fn backup_at(place: &Place) -> anyhow::Result<Manifest> {
-    let found = Manifest::load(place, DONE).await?;
-    found.with_context(|| {
-        let (done, unfinished) = (place.of(DONE), place.of(UNFINISHED));
-        format!("there is no {done}. If there is {unfinished}, no run has ended yet: start another")
+async fn load_manifest(storage: &Storage) -> anyhow::Result<Manifest> {
+    let manifest = Manifest::load(storage, MANIFEST).await?;
+    manifest.with_context(|| {
+        let (done, unfinished) = (
+            storage.describe(MANIFEST),
+            storage.describe(UNFINISHED_MANIFEST),
+        );
+        format!(
+            "{done} does not exist; if {unfinished} exists, no backup run has completed yet: \
+             run `candor backup create` again"
+        )
     })
 }
 
-fn of_missing(missing: usize) -> String {
+fn missing_note(missing: usize) -> String {
     match missing {
         0 => String::new(),
-        1 => "\n1 output is not there: no node held it".to_owned(),
-        more => format!("\n{more} outputs are not there: no node held them"),
+        1 => "\n1 output is missing: no node had it".to_owned(),
+        count => format!("\n{count} outputs are missing: no node had them"),
     }
 }

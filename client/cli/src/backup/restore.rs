@@ -11,44 +11,45 @@ use candor_node::env::real::RealEnv;
 use clap::Args;
 use serde_json::json;
 
-use super::later_entries::{Later, Source};
+use super::later_entries::{LaterEntries, Source};
 use super::manifest::{lines, notes};
-use super::storage::Place;
-use super::verify::Check;
-use super::{Trust, backup_at, of_missing};
-use crate::common::output::{Count, Output, bar};
+use super::storage::Storage;
+use super::verify::BackupAudit;
+use super::{TrustArgs, load_manifest, missing_note};
+use crate::common::output::{Count, Output, progress_bar};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The backup's folder, or `s3://bucket/prefix`.
-    #[arg(long, value_name = "PLACE")]
+    /// Backup directory or `s3://bucket/prefix`.
+    #[arg(long, value_name = "LOCATION")]
     from: String,
-    /// The node's new folder, empty but for the log's keys.
-    #[arg(long)]
+    /// New data directory for the node. It must be empty, except for the log keys.
+    #[arg(long, value_name = "DIR")]
     folder: PathBuf,
-    /// A surviving node's folder, an export or a newer backup. The erasures and revocations that it
-    /// has after the backup are applied before the node serves. Repeat it for several sources.
-    #[arg(long, value_name = "SOURCE")]
-    later: Vec<String>,
+    /// Reapply the erasures and revocations made after the backup, before the node serves. SOURCE
+    /// is a surviving node's data directory, an export or a newer backup. Repeatable.
+    #[arg(long, alias = "later", value_name = "SOURCE")]
+    reapply_from: Vec<String>,
     #[command(flatten)]
-    trust: Trust,
+    trust: TrustArgs,
 }
 
-/// Goes through the backup once: what is written was audited, and counts once the audit has ended.
+/// Restores in a single pass: data is audited as it is written, and the directory becomes valid
+/// only when the audit completes.
 pub(super) async fn restore(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let (policy, place) = (args.trust.policy()?, Place::open(&args.from, false)?);
-    let manifest = backup_at(&place).await?;
+    let (policy, storage) = (args.trust.policy()?, Storage::open(&args.from, false)?);
+    let manifest = load_manifest(&storage).await?;
     let mut sources = Vec::new();
-    for name in &args.later {
+    for name in &args.reapply_from {
         sources.push(Source::open(name).await?);
     }
     let folder = args.folder.display();
-    let made = || format!("`{folder}`");
-    let env = RealEnv::open(&args.folder).with_context(made)?;
-    let mut node = Restore::begin(env).with_context(made)?;
-    let progress = bar(manifest.size, "entries");
+    let context = || format!("`{folder}`");
+    let env = RealEnv::open(&args.folder).with_context(context)?;
+    let mut node = Restore::begin(env).with_context(context)?;
+    let progress = progress_bar(manifest.size, "entries");
     let checkpoints = manifest.checkpoints.clone();
-    let mut check = Check::new(&policy, &place, checkpoints, &progress);
+    let mut audit = BackupAudit::new(&policy, &storage, checkpoints, &progress);
     let written = async {
         let (mut genesis, mut head) = (None, ChainHash::EMPTY);
         let entries = |file: &[u8]| {
@@ -59,32 +60,32 @@ pub(super) async fn restore(args: &Arguments, output: Output) -> anyhow::Result<
             head = lines.last().map_or(head, |line| ChainHash::of(line));
             Ok(node.entries(&lines)?)
         };
-        check.stored(&place, &manifest, entries).await?;
-        let mut later = Later::after(genesis.unwrap_or_default(), head, manifest.size);
+        audit.stored(&storage, &manifest, entries).await?;
+        let mut later = LaterEntries::after(genesis.unwrap_or_default(), head, manifest.size);
         for source in &sources {
             later.read(source).await?;
         }
-        let mut left_out = 0;
+        let mut skipped = 0;
         let value = |tenant: &str, value: &[u8]| {
             if later.erased.contains(&(tenant.to_owned(), sha3_256(value))) {
-                left_out += 1;
+                skipped += 1;
                 return Ok(());
             }
             Ok(node.value(tenant, value)?)
         };
-        let outputs = check.values(&place, &manifest, value).await? - left_out;
+        let outputs = audit.values(&storage, &manifest, value).await? - skipped;
         for file in &manifest.checkpoints {
-            node.checkpoints(&notes(&file.load(&place).await?)?)?;
+            node.checkpoints(&notes(&file.load(&storage).await?)?)?;
         }
-        check.finish().await?;
+        audit.finish().await?;
         let redo = later.redo();
         node.redo(&redo)?;
         node.finish()?;
         anyhow::Ok((outputs, redo, later.unseen()))
     };
-    let (outputs, redo, unseen) = written
-        .await
-        .with_context(|| format!("`{folder}` is half made and of no use: delete it"))?;
+    let (outputs, redo, unseen) = written.await.with_context(|| {
+        format!("the restore into `{folder}` is incomplete and unusable: delete the directory")
+    })?;
     progress.finish_and_clear();
     let warnings = warnings(&redo, unseen);
     for warning in &warnings {
@@ -100,44 +101,43 @@ pub(super) async fn restore(args: &Arguments, output: Output) -> anyhow::Result<
     });
     output.print(fields, || {
         let (entries, outputs) = (Count(manifest.size), Count(outputs));
-        format!("proved and written to `{folder}`; entries: {entries}; outputs: {outputs}")
-            + &of_missing(missing)
+        format!("proved and restored to `{folder}`; entries: {entries}; outputs: {outputs}")
+            + &missing_note(missing)
             + &match redo.entries.len() {
                 0 => String::new(),
                 count => {
-                    format!("\nlater erasures and revocations that the node applies first: {count}")
+                    format!("\nlater erasures and revocations to reapply at startup: {count}")
                 }
             }
     })
 }
 
-/// What the operator must know before the node starts.
+/// Returns the warnings that the operator must see before starting the node.
 fn warnings(redo: &Redo, unseen: u64) -> Vec<String> {
     const ROLLBACK: &str = "auditors and clients that hold a later checkpoint will see a rollback";
-    const COMES_BACK: &str =
-        "contents that were erased, and results and tokens that were revoked, come back";
+    const COMES_BACK: &str = "erased contents, revoked results and revoked tokens come back";
     let size = Count(redo.backup_size);
     let Some(later_size) = redo.later_size else {
         return vec![
             format!(
-                "no `--later` source was given: after the backup's {size} entries, {COMES_BACK}"
+                "no `--reapply-from` source was given: if they were removed after the \
+                     backup's {size} entries, {COMES_BACK}"
             ),
             format!("if the ledger had more than {size} entries, {ROLLBACK}"),
         ];
     };
     let mut warnings = vec![match later_size.saturating_sub(redo.backup_size) {
         0 => format!(
-            "no source goes beyond the backup: if the ledger did, {COMES_BACK}, and {ROLLBACK}"
+            "no source is newer than the backup: if the ledger was, {COMES_BACK}, and \
+                 {ROLLBACK}"
         ),
-        lost => format!(
-            "the ledger loses {} or more entries: {ROLLBACK}",
-            Count(lost)
-        ),
+        lost => format!("at least {} entries are lost: {ROLLBACK}", Count(lost)),
     }];
     if unseen > 0 {
         let unseen = Count(unseen);
         warnings.push(format!(
-            "no source shows {unseen} of the later entries: there, {COMES_BACK}"
+            "no source contains {unseen} of the later entries: if those removed anything, \
+                 {COMES_BACK}"
         ));
     }
     warnings

@@ -1,4 +1,4 @@
-//! Where a backup lies: files by name, each written whole or not at all.
+//! Backup storage: named files, each written atomically.
 
 use std::sync::Arc;
 
@@ -8,21 +8,23 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt as _};
 
-/// A folder, or with feature `s3` a bucket.
-pub(super) struct Place {
+/// A local directory or, with the `s3` feature, a bucket.
+pub(super) struct Storage {
     store: Arc<dyn ObjectStore>,
-    /// As the user named it.
+    /// The location as given on the command line.
     name: String,
 }
 
-impl Place {
-    /// The place that the user named; a folder is made where `make` says so.
-    pub(super) fn open(name: &str, make: bool) -> anyhow::Result<Self> {
+impl Storage {
+    /// Opens a location. If `create` is set, a missing directory is created.
+    pub(super) fn open(name: &str, create: bool) -> anyhow::Result<Self> {
         let store = match name.split_once("://") {
-            None => folder(name, make),
-            Some(("s3", place)) => bucket(place),
+            None => folder(name, create),
+            Some(("s3", location)) => bucket(location),
             Some(_) => {
-                bail!("`{name}` is neither a folder nor an address like `s3://bucket/prefix`")
+                bail!(
+                    "invalid backup location `{name}`: expected a directory or `s3://bucket/prefix`"
+                )
             }
         };
         let (store, name) = (
@@ -32,55 +34,60 @@ impl Place {
         Ok(Self { store, name })
     }
 
-    /// A file's bytes; `None` when there is none.
+    /// Reads a file, or returns `None` if it does not exist.
     pub(super) async fn read(&self, file: &str) -> anyhow::Result<Option<Bytes>> {
         let read = async { self.store.get(&Path::from(file)).await?.bytes().await };
         match read.await {
             Ok(bytes) => Ok(Some(bytes)),
             Err(Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("cannot read {}", self.of(file))),
+            Err(error) => {
+                Err(error).with_context(|| format!("cannot read {}", self.describe(file)))
+            }
         }
     }
 
-    /// Writes a file, durable on return.
+    /// Writes a file durably.
     pub(super) async fn write(&self, file: &str, bytes: Bytes) -> anyhow::Result<()> {
         let written = self.store.put(&Path::from(file), bytes.into()).await;
-        written.with_context(|| format!("cannot write {}", self.of(file)))?;
+        written.with_context(|| format!("cannot write {}", self.describe(file)))?;
         Ok(())
     }
 
-    /// Removes a file, if it is there.
+    /// Removes a file if it exists.
     pub(super) async fn remove(&self, file: &str) -> anyhow::Result<()> {
         match self.store.delete(&Path::from(file)).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(error).with_context(|| format!("cannot remove {}", self.of(file))),
+            Err(error) => {
+                Err(error).with_context(|| format!("cannot remove {}", self.describe(file)))
+            }
         }
     }
 
-    /// A file as an error names it.
-    pub(super) fn of(&self, file: &str) -> String {
+    /// Formats a file's path for error messages.
+    pub(super) fn describe(&self, file: &str) -> String {
         format!("`{}/{file}`", self.name.trim_end_matches('/'))
     }
 }
 
-fn folder(path: &str, make: bool) -> anyhow::Result<Arc<dyn ObjectStore>> {
-    if make {
+fn folder(path: &str, create: bool) -> anyhow::Result<Arc<dyn ObjectStore>> {
+    if create {
         std::fs::create_dir_all(path)?;
     }
     let folder = LocalFileSystem::new_with_prefix(path)?;
     Ok(Arc::new(folder.with_fsync(true)))
 }
 
-/// The rest is said by the usual variables: `AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL` and so on.
+/// Opens a bucket. Other settings come from the usual variables, such as `AWS_ACCESS_KEY_ID` and
+/// `AWS_ENDPOINT_URL`.
 #[cfg(feature = "s3")]
-fn bucket(place: &str) -> anyhow::Result<Arc<dyn ObjectStore>> {
+fn bucket(location: &str) -> anyhow::Result<Arc<dyn ObjectStore>> {
     use object_store::ClientConfigKey;
     use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
     use object_store::prefix::PrefixStore;
 
-    /// A file of 40 MiB passes a line of 1 Mbit/s.
+    /// Long enough to transfer a 40 MiB file at 1 Mbit/s.
     const TIMEOUT: &str = "10 minutes";
-    let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+    let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
     let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
     let store = AmazonS3Builder::from_env()
         .with_bucket_name(bucket)
@@ -91,5 +98,5 @@ fn bucket(place: &str) -> anyhow::Result<Arc<dyn ObjectStore>> {
 
 #[cfg(not(feature = "s3"))]
 fn bucket(_: &str) -> anyhow::Result<Arc<dyn ObjectStore>> {
-    bail!("this build knows no buckets: it lacks the feature `s3`")
+    bail!("this build does not support S3: rebuild with the `s3` feature")
 }

@@ -1,4 +1,4 @@
-//! The auditor's whole audit, over a ledger that comes from a backup's files or from a cluster.
+//! Runs a full audit of a ledger that is read from a backup's files or from a cluster.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,38 +14,38 @@ use candor_ledger::verify::Outcome;
 use indicatif::ProgressBar;
 
 use super::manifest::{File, Manifest, ValueName, lines, notes, values};
-use super::storage::Place;
+use super::storage::Storage;
 
-/// What clocks may differ by, and a checkpoint takes.
+/// Allowance for clock skew and for the time it takes to seal a checkpoint.
 const GRACE_MS: u64 = 60_000;
 
-/// The audit has found something.
+/// The audit failed; the message lists the findings.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct NotProved(String);
 
-/// An audit under way.
-pub(super) struct Check<'a> {
+/// An audit in progress.
+pub(super) struct BackupAudit<'a> {
     policy: &'a Policy,
     replay: Replay<'a>,
     notes: StoredNotes<'a>,
-    /// Outputs and contents of records that the entries name, without those that were erased.
-    named: BTreeSet<ValueName>,
+    /// The outputs and record contents that the entries refer to, excluding erased ones.
+    referenced: BTreeSet<ValueName>,
     erased: BTreeSet<ValueName>,
     progress: &'a ProgressBar,
 }
 
-/// An output or a content that an entry is the first to name.
+/// An output or record content that an entry refers to for the first time.
 pub(super) struct NewValue {
     pub(super) name: ValueName,
     pub(super) len: u64,
 }
 
-impl<'a> Check<'a> {
-    /// Of a ledger whose checkpoints are stored already.
+impl<'a> BackupAudit<'a> {
+    /// Starts an audit of a ledger whose checkpoints are already stored.
     pub(super) fn new(
         policy: &'a Policy,
-        place: &'a Place,
+        storage: &'a Storage,
         checkpoints: Vec<File>,
         progress: &'a ProgressBar,
     ) -> Self {
@@ -53,18 +53,18 @@ impl<'a> Check<'a> {
             policy,
             replay: Replay::new(policy),
             notes: StoredNotes {
-                place,
+                storage,
                 files: checkpoints.into(),
                 read: VecDeque::new(),
             },
-            named: BTreeSet::new(),
+            referenced: BTreeSet::new(),
             erased: BTreeSet::new(),
             progress,
         }
     }
 
-    /// Demands a checkpoint as young as a living log has at this time: a node that stands still shows an
-    /// old one for ever.
+    /// Requires a checkpoint as recent as a live log would have at `time`. Otherwise a stalled node
+    /// could serve an old checkpoint indefinitely.
     pub(super) fn require_checkpoint_of(&mut self, time: Micros) {
         if let Some(log) = self.replay.log() {
             let silence_ms = log.params.max_silence_ms.saturating_add(GRACE_MS);
@@ -73,20 +73,20 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// How many entries were taken.
+    /// Returns the number of entries audited so far.
     pub(super) fn size(&self) -> u64 {
         self.replay.size().0
     }
 
-    /// Takes the entries that a backup has, and gives each file's to `each`.
+    /// Audits the entries in a backup, and passes the contents of each file to `each`.
     pub(super) async fn stored(
         &mut self,
-        place: &Place,
+        storage: &Storage,
         manifest: &Manifest,
         mut each: impl FnMut(&[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         for file in &manifest.entries {
-            let bytes = file.load(place).await?;
+            let bytes = file.load(storage).await?;
             for line in lines(&bytes) {
                 self.entry(line).await?;
             }
@@ -94,7 +94,7 @@ impl<'a> Check<'a> {
         }
         if self.size() != manifest.size {
             bail!(
-                "the entries end at {}, not at {}",
+                "the backup has {} entries, but its manifest lists {}",
                 self.size(),
                 manifest.size
             );
@@ -102,26 +102,26 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    /// What the entries so far have erased. A backup may have it from before.
+    /// Returns the values erased by the entries so far. An older backup may still contain them.
     pub(super) fn erased(&self) -> &BTreeSet<ValueName> {
         &self.erased
     }
 
-    /// Takes the next entry, with the checkpoint that covers it as the last. Returns the outputs and contents
-    /// that it is the first to name.
+    /// Audits the next entry and any checkpoint that ends with it. Returns the outputs and contents
+    /// that the entry refers to for the first time.
     pub(super) async fn entry(&mut self, line: &[u8]) -> anyhow::Result<Vec<NewValue>> {
         if !self.replay.push_entry(line, &mut |_, _, _| ()) {
-            let begun_anew = Replay::new(self.policy);
-            let report = std::mem::replace(&mut self.replay, begun_anew).finish();
-            proved(report)?;
+            let fresh = Replay::new(self.policy);
+            let report = std::mem::replace(&mut self.replay, fresh).finish();
+            require_proved(report)?;
         }
         self.progress.inc(1);
         while let Some((size, note)) = self.notes.next_upto(self.size()).await? {
-            let place = format!("the checkpoint of size {size}");
-            self.replay.push_checkpoint(&place, &note);
+            let label = format!("the checkpoint of size {size}");
+            self.replay.push_checkpoint(&label, &note);
         }
         let entry = Entry::parse(line)?;
-        let named: Vec<([u8; 32], u64)> = match entry.body {
+        let referenced: Vec<([u8; 32], u64)> = match entry.body {
             Body::Write(write) => vec![(write.output_hash, write.output_len)],
             Body::RecordAdd(record) => {
                 let contents = record.content.values();
@@ -131,74 +131,74 @@ impl<'a> Check<'a> {
             }
             Body::Erase(erase) => {
                 let name = (entry.tenant, erase.digest);
-                self.named.remove(&name);
+                self.referenced.remove(&name);
                 self.erased.insert(name);
                 return Ok(Vec::new());
             }
             _ => Vec::new(),
         };
         let mut new = Vec::new();
-        for (digest, len) in named {
+        for (digest, len) in referenced {
             let name = (entry.tenant.clone(), digest);
-            if !self.erased.contains(&name) && self.named.insert(name.clone()) {
+            if !self.erased.contains(&name) && self.referenced.insert(name.clone()) {
                 new.push(NewValue { name, len });
             }
         }
         Ok(new)
     }
 
-    /// Takes all outputs that a backup has, and gives each to `each`.
+    /// Audits all outputs in a backup, and passes each to `each`.
     pub(super) async fn values(
         &mut self,
-        place: &Place,
+        storage: &Storage,
         manifest: &Manifest,
         mut each: impl FnMut(&str, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<u64> {
         let mut count = 0;
         for file in &manifest.values {
-            let bytes = file.load(place).await?;
+            let bytes = file.load(storage).await?;
             for (tenant, value) in values(&bytes)? {
                 let name = (tenant, sha3_256(value));
                 if self.erased.contains(&name) {
                     continue;
                 }
                 each(&name.0, value)?;
-                if !self.named.remove(&name) {
+                if !self.referenced.remove(&name) {
                     bail!(
-                        "{} holds an output that no entry names",
-                        place.of(&file.name)
+                        "{} contains an output that no entry refers to",
+                        storage.describe(&file.name)
                     );
                 }
                 count += 1;
             }
         }
         for missing in manifest.missing()? {
-            self.named.remove(&missing);
+            self.referenced.remove(&missing);
         }
-        match self.named.first() {
+        match self.referenced.first() {
             None => Ok(count),
             Some((tenant, hash)) => bail!(
-                "{} outputs are not there, such as {} of `{tenant}`",
-                self.named.len(),
+                "{} outputs are missing, such as {} of tenant `{tenant}`",
+                self.referenced.len(),
                 hex::encode(hash)
             ),
         }
     }
 
-    /// Ends the audit.
+    /// Completes the audit.
     ///
     /// # Errors
-    /// Every finding.
+    /// Fails with all findings if the ledger is not proved.
     pub(super) async fn finish(mut self) -> anyhow::Result<LedgerReport> {
         while let Some((size, note)) = self.notes.next_upto(u64::MAX).await? {
-            let place = format!("the checkpoint of size {size}");
-            self.replay.push_beyond(&place, &note);
+            let label = format!("the checkpoint of size {size}");
+            self.replay.push_beyond(&label, &note);
         }
-        proved(self.replay.finish())
+        require_proved(self.replay.finish())
     }
 }
 
-fn proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
+fn require_proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
     if report.outcome == Outcome::Proved {
         return Ok(report);
     }
@@ -208,21 +208,21 @@ fn proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
     Err(NotProved(format!("{outcome}: {findings}")).into())
 }
 
-/// The checkpoints of a backup, one after the other.
+/// A reader of a backup's checkpoints, in order.
 struct StoredNotes<'a> {
-    place: &'a Place,
+    storage: &'a Storage,
     files: VecDeque<File>,
     read: VecDeque<(u64, Vec<u8>)>,
 }
 
 impl StoredNotes<'_> {
-    /// The next one, if it covers no more than `size` entries.
+    /// Returns the next checkpoint if it covers at most `size` entries.
     async fn next_upto(&mut self, size: u64) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
         while self.read.is_empty()
             && let Some(file) = self.files.pop_front()
         {
-            for note in notes(&file.load(self.place).await?)? {
-                self.read.push_back((size_of(&note)?, note));
+            for note in notes(&file.load(self.storage).await?)? {
+                self.read.push_back((tree_size_of(&note)?, note));
             }
         }
         let is_due = self.read.front().is_some_and(|(next, _)| *next <= size);
@@ -230,9 +230,9 @@ impl StoredNotes<'_> {
     }
 }
 
-/// How many entries a note says that it covers.
-pub(super) fn size_of(note: &[u8]) -> anyhow::Result<u64> {
-    let stated =
+/// Returns the tree size that a checkpoint note states, without verifying the note.
+pub(super) fn tree_size_of(note: &[u8]) -> anyhow::Result<u64> {
+    let parse =
         || -> anyhow::Result<u64> { Ok(Checkpoint::parse(&Note::parse(note)?.text)?.size.0) };
-    stated().context("a checkpoint cannot be read")
+    parse().context("cannot parse a checkpoint")
 }

@@ -1,4 +1,4 @@
-//! `candor batch`: many results at once, a few hundred in one call.
+//! `candor batch`: gets and sets many results, a few hundred per request.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,18 +11,19 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::common::error::{MISSED, Usage};
+use crate::common::error::{CACHE_MISS, Usage};
 use crate::common::output::{Lines, write_data};
 use crate::common::session::{self, Connection};
 
-/// Look up or record many results at once.
+/// Look up or store many results at once.
 ///
-/// Each line of the file is a JSON object with the `request` as it goes to the model and its `model_version`. One with
-/// an `output` is recorded, for `ttl_s` seconds; the others are looked up. For each line there is one in the answer, in
-/// the same order. The exit status is 3 when a result is missing.
+/// Each input line is a JSON object with `request` (the body sent to the model) and
+/// `model_version`. A line with an `output` is stored for `ttl_s` seconds (default 3600); any other
+/// line is looked up. Prints one JSON line per input line, in the same order. Exits with status 3
+/// if any lookup misses.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The file, `-` for standard input.
+    /// JSON Lines file, or `-` for standard input.
     file: PathBuf,
     #[command(flatten)]
     connection: Connection,
@@ -30,7 +31,7 @@ pub(crate) struct Arguments {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct BatchItem {
     request: Value,
     model_version: String,
     hardware_class: Option<String>,
@@ -43,7 +44,7 @@ fn an_hour() -> u64 {
     3_600
 }
 
-impl Line {
+impl BatchItem {
     fn fields(&self) -> Result<FieldsWithParameters, Error> {
         let hardware = self
             .hardware_class
@@ -60,24 +61,24 @@ pub(crate) fn run(args: &Arguments) -> anyhow::Result<ExitCode> {
     let text = if args.file.as_os_str() == "-" {
         std::io::read_to_string(std::io::stdin())?
     } else {
-        session::text_of(&args.file)?
+        session::read_text(&args.file)?
     };
     let lines = text
         .lines()
         .zip(1..)
         .filter(|(line, _)| !line.trim().is_empty());
     let lines = lines.map(|(line, number)| {
-        let line: Line = serde_json::from_str(line)
-            .map_err(|problem| Usage(format!("line {number}: {problem}")))?;
+        let line: BatchItem =
+            serde_json::from_str(line).map_err(|error| Usage(format!("line {number}: {error}")))?;
         let fields = line
             .fields()
-            .map_err(|problem| Usage(format!("line {number}: {problem}")))?;
+            .map_err(|error| Usage(format!("line {number}: {error}")))?;
         Ok((line, fields))
     });
-    let lines: Vec<(Line, FieldsWithParameters)> = lines.collect::<Result<_, Usage>>()?;
+    let lines: Vec<(BatchItem, FieldsWithParameters)> = lines.collect::<Result<_, Usage>>()?;
     let outcomes = session::block_on(async {
         let client = args.connection.client()?;
-        Ok(ask(&client, &lines).await?)
+        Ok(execute(&client, &lines).await?)
     })?;
     let is_missing = outcomes
         .iter()
@@ -92,12 +93,15 @@ pub(crate) fn run(args: &Arguments) -> anyhow::Result<ExitCode> {
     write_data(text.into_text().as_bytes(), false)?;
     Ok(match (failed, is_missing) {
         (true, _) => ExitCode::FAILURE,
-        (false, true) => ExitCode::from(MISSED),
+        (false, true) => ExitCode::from(CACHE_MISS),
         (false, false) => ExitCode::SUCCESS,
     })
 }
 
-async fn ask(client: &Client, lines: &[(Line, FieldsWithParameters)]) -> Result<Vec<Value>, Error> {
+async fn execute(
+    client: &Client,
+    lines: &[(BatchItem, FieldsWithParameters)],
+) -> Result<Vec<Value>, Error> {
     let (mut gets, mut sets): (Vec<&(dyn Fields + Sync)>, _) = (Vec::new(), Vec::new());
     for (line, fields) in lines {
         match &line.output {
@@ -109,21 +113,21 @@ async fn ask(client: &Client, lines: &[(Line, FieldsWithParameters)]) -> Result<
             )?),
         }
     }
-    // First what is recorded: a line may ask for it.
+    // Run the sets first, because a lookup in the same batch may depend on one.
     let mut sets = client.set_batch(sets, None, None).await?.into_iter();
     let mut gets = client
         .get_batch(&gets, GetOptions::default())
         .await?
         .into_iter();
-    let failed = |error: Error| json!({ "error": error.code(), "message": error.to_string() });
+    let error_json = |error: Error| json!({ "error": error.code(), "message": error.to_string() });
     let outcomes = lines.iter().filter_map(|(line, _)| {
         Some(if line.output.is_some() {
-            sets.next()?.map_or_else(failed, |set| {
+            sets.next()?.map_or_else(error_json, |set| {
                 let seq = set.recorded.seq().0;
                 json!({ "fingerprint": set.fingerprint.to_string(), "version": set.version, "seq": seq })
             })
         } else {
-            gets.next()?.map_or_else(failed, |found| match found {
+            gets.next()?.map_or_else(error_json, |lookup| match lookup {
                 Lookup::Hit(hit) => json!({ "output": String::from_utf8_lossy(hit.value()) }),
                 Lookup::Miss(missed) => json!({ "output": null, "reason": missed.reason.as_str() }),
             })

@@ -1,4 +1,4 @@
-//! The conditions of a computation as flags.
+//! The flags that make up a fingerprint.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -18,95 +18,101 @@ use serde_json::Value;
 use crate::common::error::Usage;
 use crate::common::session;
 
-/// The conditions of the computation: everything that can change its output.
+/// The fingerprint fields: everything that can change a computation's output.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Fingerprint")]
 pub(crate) struct FieldArgs {
-    /// What names the computation.
+    /// Cache pattern, which determines the fields in the fingerprint.
     #[arg(long, value_enum, default_value_t = Pattern::Exact)]
     pub(crate) pattern: Pattern,
-    /// File with the whole request, as JSON, that goes to the model: chat completions, completions,
-    /// responses or messages. Everything in it counts but what cannot change the answer, such as
-    /// `stream` and `user`. It replaces all flags but --model-version, --hardware-class and --param.
+    /// JSON file with the complete request body sent to the model (chat completions, completions,
+    /// responses or messages).
+    ///
+    /// Every field is part of the fingerprint, except those that cannot change the response, such
+    /// as `stream` and `user`. Replaces all fingerprint flags except --model-version,
+    /// --hardware-class and --param.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "pattern", "model_name", "prompts", "system_prompts", "temperature", "top_p",
     ])]
     pub(crate) request: Option<PathBuf>,
-    /// The model as its provider calls it, or its path.
+    /// Model name as the provider spells it, or the model's path.
     #[arg(long, value_name = "NAME")]
     pub(crate) model_name: Option<String>,
-    /// Its exact version or checkpoint.
+    /// Exact model version or checkpoint.
     #[arg(long, value_name = "VERSION")]
     pub(crate) model_version: Option<String>,
-    /// The whole prompt as sent; only its hash leaves this machine. With `--pattern semantic` the
-    /// canonical prompt.
+    /// Complete prompt as sent to the model; only its hash leaves this machine. With `--pattern
+    /// semantic`, the canonical prompt.
     #[arg(long, value_name = "TEXT", group = "prompts")]
     pub(crate) prompt: Option<String>,
-    /// The prompt's digest: `sha3-256:`, `sha-256:` or `hmac-sha3-256:` and 64 hex digits, or the
-    /// bare digits of a SHA3-256.
+    /// Digest of the prompt: `sha3-256:`, `sha-256:` or `hmac-sha3-256:` followed by 64 hex digits.
+    /// Bare digits are read as SHA3-256.
     #[arg(long, value_name = "DIGEST", group = "prompts")]
     pub(crate) prompt_hash: Option<String>,
-    /// File with the prompt, byte by byte as sent.
+    /// File with the prompt, byte for byte as sent.
     #[arg(long, value_name = "FILE", group = "prompts")]
     pub(crate) prompt_file: Option<PathBuf>,
-    /// Take what editors add to --prompt-file as no part of the prompt: a byte-order mark, and line
-    /// ends at the end.
+    /// Strip a byte-order mark and trailing newlines from --prompt-file.
     #[arg(long, requires = "prompt_file")]
     pub(crate) trim: bool,
-    /// The system prompt; leave it out when there was none, which differs from an empty one.
+    /// System prompt. Omit it if there was none; an empty one gives a different fingerprint.
     #[arg(long, value_name = "TEXT", group = "system_prompts")]
     pub(crate) system_prompt: Option<String>,
-    /// The system prompt's digest, as --prompt-hash.
+    /// Digest of the system prompt, in the format of --prompt-hash.
     #[arg(long, value_name = "DIGEST", group = "system_prompts")]
     pub(crate) system_prompt_hash: Option<String>,
-    /// Sampling temperature as decimal text; leave it out when the provider chose, which differs
-    /// from every number.
+    /// Sampling temperature. Omit it if the provider's default was used; that gives a different
+    /// fingerprint than any number.
     #[arg(long, value_name = "DECIMAL", allow_hyphen_values = true)]
     pub(crate) temperature: Option<String>,
-    /// Nucleus sampling bound, as --temperature.
+    /// Nucleus sampling threshold. Omit it if the provider's default was used.
     #[arg(long, value_name = "DECIMAL", allow_hyphen_values = true)]
     pub(crate) top_p: Option<String>,
-    /// What the model ran on, such as `a100-80gb`; `undisclosed` when its provider does not say.
+    /// Hardware that ran the model, such as `a100-80gb`, or `undisclosed` if the provider does not
+    /// say.
     #[arg(long, value_name = "CLASS")]
     pub(crate) hardware_class: Option<String>,
-    /// Anything else that can change the output; repeat it. Whole numbers, `true` and `false` are
-    /// taken as such, all else as text; quote a text that looks like a number: `stop='"7"'`.
+    /// Any other parameter that can change the output. Repeatable.
+    ///
+    /// Integers, `true` and `false` keep their type; everything else is a string. Quote a string
+    /// that looks like a number: `stop='"7"'`.
     #[arg(long = "param", value_name = "NAME=VALUE", value_parser = parse_parameter)]
     pub(crate) parameters: Vec<Parameter>,
-    /// With `--pattern semantic`: the prompt that was really asked.
+    /// Prompt that was actually submitted (`--pattern semantic` only).
     #[arg(long, value_name = "TEXT", group = "originals")]
     pub(crate) original_prompt: Option<String>,
-    /// With `--pattern semantic`: its digest.
+    /// Digest of the original prompt (`--pattern semantic` only).
     #[arg(long, value_name = "DIGEST", group = "originals")]
     pub(crate) original_prompt_hash: Option<String>,
-    /// With `--pattern semantic`: how similar it is to the canonical prompt, decimal text.
+    /// Similarity of the original prompt to the canonical prompt (`--pattern semantic` only).
     #[arg(long, value_name = "DECIMAL")]
     pub(crate) similarity: Option<String>,
-    /// With `--pattern result-only`: what was computed, such as `fraud-score`.
+    /// Kind of computation, such as `fraud-score` (`--pattern result-only` only).
     #[arg(long, value_name = "NAME")]
     pub(crate) computation_type: Option<String>,
 }
 
-/// What some editors write before a text.
+/// The UTF-8 byte-order mark, which some editors write at the start of a file.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// What names a computation.
+/// A cache pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Pattern {
-    /// The whole prompt.
+    /// Match on the complete prompt.
     Exact,
-    /// A canonical prompt that stands for many.
+    /// Match on a canonical prompt that represents many similar prompts.
     Semantic,
-    /// Nothing about the input: a record for audit that never answers a lookup.
+    /// Record the result for audit without its input; lookups never return it.
     ResultOnly,
 }
 
-/// One `--param`.
+/// A parsed `--param`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Parameter {
     name: String,
     value: ParameterValue,
-    /// The number that an unquoted text spells in another way: `2048` for `2048.0`.
+    /// The canonical form of an unquoted string that is a number in another notation: `2048` for
+    /// `2048.0`.
     number: Option<Decimal>,
 }
 
@@ -117,13 +123,13 @@ enum ParameterValue {
     Text(String),
 }
 
-/// The flags, checked and in the one spelling that is hashed.
-pub(crate) struct Conditions {
+/// The validated fingerprint fields, in the canonical form that is hashed.
+pub(crate) struct ValidatedFields {
     fields: Computation,
     semantic: Option<SemanticMatch>,
 }
 
-impl Fields for Conditions {
+impl Fields for ValidatedFields {
     fn to_fingerprint_fields(&self) -> Result<Computation, FieldError> {
         Ok(self.fields.clone())
     }
@@ -134,7 +140,7 @@ impl Fields for Conditions {
 }
 
 impl FieldArgs {
-    /// Whether any flag that names a computation was given.
+    /// Returns whether any flag that identifies a computation was given.
     pub(crate) fn any(&self) -> bool {
         self.pattern != Pattern::Exact
             || self.model_name.is_some()
@@ -145,12 +151,12 @@ impl FieldArgs {
             || self.request.is_some()
     }
 
-    /// The conditions that the flags say.
+    /// Validates the flags and returns the fingerprint fields.
     ///
     /// # Errors
-    /// Names the flag that is missing, does not belong to the pattern, or cannot be read.
-    pub(crate) fn conditions(&self) -> anyhow::Result<Conditions> {
-        self.refuse_foreign()?;
+    /// Fails if a flag is missing, invalid or not part of the pattern. The error names the flag.
+    pub(crate) fn conditions(&self) -> anyhow::Result<ValidatedFields> {
+        self.reject_unused_flags()?;
         self.check_parameters()?;
         if let Some(file) = &self.request {
             return conditions(&self.of_request(file)?);
@@ -162,22 +168,22 @@ impl FieldArgs {
                     self.original_prompt.as_deref(),
                     self.original_prompt_hash.as_deref(),
                 );
-                let original = need(original, "--original-prompt or --original-prompt-hash")?;
-                let similarity = need(self.similarity.clone(), "--similarity")?;
+                let original = require(original, "--original-prompt or --original-prompt-hash")?;
+                let similarity = require(self.similarity.clone(), "--similarity")?;
                 conditions(&self.exact()?.semantic(original, similarity))
             }
             Pattern::ResultOnly => conditions(&ResultOnlyFields {
-                model_version: need(self.model_version.clone(), "--model-version")?,
-                computation_type: need(self.computation_type.clone(), "--computation-type")?,
+                model_version: require(self.model_version.clone(), "--model-version")?,
+                computation_type: require(self.computation_type.clone(), "--computation-type")?,
                 parameters: self.parameters(),
-                hardware_class: need(self.hardware_class.clone(), "--hardware-class")?,
+                hardware_class: require(self.hardware_class.clone(), "--hardware-class")?,
             }),
         }
     }
 
     fn exact(&self) -> anyhow::Result<FieldsWithParameters> {
         let prompt = match &self.prompt_file {
-            Some(file) => Some(digest_of(&self.prompt_in(file)?)),
+            Some(file) => Some(prompt_digest(&self.read_prompt(file)?)),
             None => text_or_digest(self.prompt.as_deref(), self.prompt_hash.as_deref()),
         };
         let system = text_or_digest(
@@ -185,56 +191,57 @@ impl FieldArgs {
             self.system_prompt_hash.as_deref(),
         );
         let fields = FingerprintFields {
-            model_name: need(self.model_name.clone(), "--model-name")?,
-            model_version: need(self.model_version.clone(), "--model-version")?,
-            prompt_hash: need(prompt, "--prompt, --prompt-hash or --prompt-file")?,
+            model_name: require(self.model_name.clone(), "--model-name")?,
+            model_version: require(self.model_version.clone(), "--model-version")?,
+            prompt_hash: require(prompt, "--prompt, --prompt-hash or --prompt-file")?,
             temperature: self.temperature.clone().unwrap_or_default(),
             top_p: self.top_p.clone().unwrap_or_default(),
             system_prompt_hash: system.unwrap_or_default(),
-            hardware_class: need(self.hardware_class.clone(), "--hardware-class")?,
+            hardware_class: require(self.hardware_class.clone(), "--hardware-class")?,
         };
         Ok(fields.with_parameters(self.parameters()))
     }
 
-    /// The conditions that a request states, and the parameters beside it.
+    /// Builds the fields from a request body and any additional `--param` flags.
     fn of_request(&self, file: &Path) -> anyhow::Result<FieldsWithParameters> {
-        let version = need(self.model_version.clone(), "--model-version")?;
-        let hardware = need(self.hardware_class.clone(), "--hardware-class")?;
-        let body = session::text_of(file)?;
+        let version = require(self.model_version.clone(), "--model-version")?;
+        let hardware = require(self.hardware_class.clone(), "--hardware-class")?;
+        let body = session::read_text(file)?;
         let mut fields = FieldsWithParameters::of_request(body, version, hardware)?;
         for parameter in &self.parameters {
             let before = fields.parameters.clone();
             fields.parameters = parameter.add_to(fields.parameters);
             if fields.parameters.len() == before.len() {
                 let name = &parameter.name;
-                let problem = format!("`--param {name}`: the request has a `{name}` already");
-                return Err(Usage(problem).into());
+                let error = format!("`--param {name}` conflicts with `{name}` in the request file");
+                return Err(Usage(error).into());
             }
         }
         Ok(fields)
     }
 
-    /// The bytes that count as the prompt. Two files that look alike can differ in what editors add.
-    fn prompt_in(&self, file: &Path) -> anyhow::Result<Vec<u8>> {
-        let shown = file.display();
-        let bytes = std::fs::read(file).with_context(|| format!("cannot read `{shown}`"))?;
+    /// Reads the prompt from a file, and warns about invisible bytes that change its hash.
+    fn read_prompt(&self, file: &Path) -> anyhow::Result<Vec<u8>> {
+        let path = file.display();
+        let bytes = std::fs::read(file).with_context(|| format!("cannot read `{path}`"))?;
         let inner = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
         let end = inner.iter().rposition(|byte| !b"\r\n".contains(byte));
         let inner = inner.get(..end.map_or(0, |end| end + 1)).unwrap_or(inner);
         if text::read(&bytes) == Err(TextError::Utf16) {
-            eprintln!(
-                "note: `{shown}` is UTF-16, or no text, and counts as it is: save it as UTF-8"
-            );
+            eprintln!("note: `{path}` is UTF-16 or binary and is hashed as is; save it as UTF-8");
         } else if inner.windows(2).any(|two| two == b"\r\n") {
-            eprintln!("note: `{shown}` has CRLF at line ends; with LF it is another prompt");
+            eprintln!(
+                "note: `{path}` has CRLF line endings; the same text with LF has a different \
+                 fingerprint"
+            );
         }
         if self.trim {
             return Ok(inner.to_vec());
         }
         if inner.len() < bytes.len() {
             eprintln!(
-                "note: the byte-order mark or last line end of `{shown}` counts as part of the \
-                 prompt; `--trim` leaves it out"
+                "note: the byte-order mark or trailing newline in `{path}` is part of the \
+                     prompt; use `--trim` to strip it"
             );
         }
         Ok(bytes)
@@ -246,25 +253,33 @@ impl FieldArgs {
             .fold(Parameters::new(), |all, parameter| parameter.add_to(all))
     }
 
-    /// Of two values of one name only one could enter the fingerprint.
+    /// Warns about non-canonical numbers and rejects duplicate names, since only one value per name
+    /// can enter the fingerprint.
     fn check_parameters(&self) -> Result<(), Usage> {
         for Parameter { name, number, .. } in &self.parameters {
             if let Some(number) = number {
                 eprintln!(
-                    "note: `--param {name}` is taken as text, which is not the number {number}; for \
-                     that, write `{name}={number}`"
+                    "note: `--param {name}` is treated as a string, not as the number \
+                         {number}; for the number, write `{name}={number}`"
                 );
             }
         }
         let mut names = BTreeSet::new();
-        match self.parameters.iter().find(|one| !names.insert(&one.name)) {
-            Some(twice) => Err(Usage(format!("`--param {}` is given twice", twice.name))),
+        match self
+            .parameters
+            .iter()
+            .find(|parameter| !names.insert(&parameter.name))
+        {
+            Some(duplicate) => Err(Usage(format!(
+                "`--param {}` is given twice",
+                duplicate.name
+            ))),
             None => Ok(()),
         }
     }
 
-    /// A flag that the pattern has no field for would be lost in silence.
-    fn refuse_foreign(&self) -> Result<(), Usage> {
+    /// Rejects flags that the pattern has no field for, which would otherwise be ignored silently.
+    fn reject_unused_flags(&self) -> Result<(), Usage> {
         let semantic = self.pattern == Pattern::Semantic;
         let result_only = self.pattern == Pattern::ResultOnly;
         for (given, allowed, flag) in [
@@ -305,7 +320,7 @@ impl FieldArgs {
                 let pattern = self.pattern.to_possible_value();
                 let pattern = pattern.as_ref().map_or("", |value| value.get_name());
                 return Err(Usage(format!(
-                    "`{flag}` has no place in the pattern `{pattern}`"
+                    "`{flag}` cannot be used with `--pattern {pattern}`"
                 )));
             }
         }
@@ -324,31 +339,31 @@ impl Parameter {
     }
 }
 
-/// The digest of a text as it is hashed into a fingerprint.
-pub(crate) fn digest_of(bytes: &[u8]) -> String {
+/// Returns the tagged digest with which a prompt enters a fingerprint.
+pub(crate) fn prompt_digest(bytes: &[u8]) -> String {
     TaggedDigest::sha3(sha3_256(bytes)).to_string()
 }
 
-fn conditions(fields: &dyn Fields) -> anyhow::Result<Conditions> {
-    Ok(Conditions {
+fn conditions(fields: &dyn Fields) -> anyhow::Result<ValidatedFields> {
+    Ok(ValidatedFields {
         fields: fields.to_fingerprint_fields()?,
         semantic: fields.semantic_match()?,
     })
 }
 
 fn text_or_digest(text: Option<&str>, digest: Option<&str>) -> Option<String> {
-    text.map(|text| digest_of(text.as_bytes()))
+    text.map(|text| prompt_digest(text.as_bytes()))
         .or_else(|| digest.map(ToOwned::to_owned))
 }
 
-fn need<T>(value: Option<T>, flag: &str) -> Result<T, Usage> {
-    value.ok_or_else(|| Usage(format!("{flag} is needed")))
+fn require<T>(value: Option<T>, flag: &str) -> Result<T, Usage> {
+    value.ok_or_else(|| Usage(format!("{flag} is required")))
 }
 
 fn parse_parameter(text: &str) -> Result<Parameter, String> {
-    let (name, value) = text.split_once('=').ok_or("want NAME=VALUE")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     if name.is_empty() {
-        return Err("want a name before the `=`".to_owned());
+        return Err("expected a name before the `=`".to_owned());
     }
     let digits = value.strip_prefix('-').unwrap_or(value);
     let number = Decimal::normalise(value).ok();
@@ -356,7 +371,7 @@ fn parse_parameter(text: &str) -> Result<Parameter, String> {
         "true" => ParameterValue::Bool(true),
         "false" => ParameterValue::Bool(false),
         _ if !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) => {
-            // What has more than 64 bits is text, as the SDK makes of every big number.
+            // An integer wider than 64 bits becomes a string, as it does in the SDK.
             match value.parse() {
                 Ok(number) => ParameterValue::Int(number),
                 Err(_) => ParameterValue::Text(value.to_owned()),
@@ -364,15 +379,15 @@ fn parse_parameter(text: &str) -> Result<Parameter, String> {
         }
         _ if value.starts_with('"') => match serde_json::from_str(value) {
             Ok(Value::String(text)) => ParameterValue::Text(text),
-            _ => return Err(format!("`{value}` is not a quoted JSON text")),
+            _ => return Err(format!("`{value}` is not a valid JSON string")),
         },
         _ => ParameterValue::Text(value.to_owned()),
     };
-    let is_other =
+    let is_non_canonical =
         |number: &Decimal| matches!(&value, ParameterValue::Text(text) if text != number.as_str());
     Ok(Parameter {
         name: name.to_owned(),
-        number: number.filter(is_other),
+        number: number.filter(is_non_canonical),
         value,
     })
 }
@@ -385,25 +400,25 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct TestArgs {
         #[command(flatten)]
         fields: FieldArgs,
     }
 
-    fn line(words: &str) -> FieldArgs {
-        Line::try_parse_from(["x"].into_iter().chain(words.split(' ')))
+    fn parse_flags(flags: &str) -> FieldArgs {
+        TestArgs::try_parse_from(["x"].into_iter().chain(flags.split(' ')))
             .unwrap()
             .fields
     }
 
-    fn refused(words: &str) -> String {
-        line(words).conditions().err().unwrap().to_string()
+    fn error_message(flags: &str) -> String {
+        parse_flags(flags).conditions().err().unwrap().to_string()
     }
 
     const EXACT: &str = "--model-name m --model-version 1 --prompt hello --hardware-class c";
 
     #[test]
-    fn flags_say_the_same_as_the_sdk() {
+    fn flags_give_the_same_fingerprint_as_the_sdk() {
         let flags = format!(
             "{EXACT} --temperature 0.70 --top-p 1e0 --param seed=7 --param json=true --param stop=x"
         );
@@ -424,7 +439,7 @@ mod tests {
             .with_parameters(parameters)
             .to_fingerprint_fields()
             .unwrap();
-        let by_flags = line(&flags).conditions().unwrap().fields;
+        let by_flags = parse_flags(&flags).conditions().unwrap().fields;
         assert_eq!(by_flags.fingerprint(), by_sdk.fingerprint());
     }
 
@@ -446,25 +461,36 @@ mod tests {
             assert!(parse_parameter(text).is_err(), "{text}");
         }
         let written = |n: &str| {
-            let fields = line(&format!("{EXACT} --param n={n}")).exact().unwrap();
+            let fields = parse_flags(&format!("{EXACT} --param n={n}"))
+                .exact()
+                .unwrap();
             fields.parameters.to_text()
         };
         for seed in ["9007199254740993", "18446744073709551615"] {
             assert_eq!(written(seed), format!(r#"{{"n":"{seed}"}}"#));
         }
-        let twice = refused(&format!("{EXACT} --param seed=1 --param seed=2"));
-        assert!(twice.contains("`--param seed` is given twice"), "{twice}");
+        let duplicate = error_message(&format!("{EXACT} --param seed=1 --param seed=2"));
+        assert!(
+            duplicate.contains("`--param seed` is given twice"),
+            "{duplicate}"
+        );
     }
 
     #[test]
-    fn a_request_counts_whole_and_what_editors_add_to_a_prompt_can_be_left_out() {
+    fn the_complete_request_is_hashed_and_a_prompt_file_can_be_trimmed() {
         let folder = tempfile::tempdir().unwrap();
         let file = |name: &str, text: &str| {
             let path = folder.path().join(name);
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };
-        let fingerprint = |words: &str| line(words).conditions().unwrap().fields.fingerprint();
+        let fingerprint = |words: &str| {
+            parse_flags(words)
+                .conditions()
+                .unwrap()
+                .fields
+                .fingerprint()
+        };
         let request = |name: &str, max_tokens: u32| {
             let body = format!(r#"{{"model":"m","prompt":"x","max_tokens":{max_tokens}}}"#);
             let path = file(name, &body);
@@ -474,30 +500,32 @@ mod tests {
         assert_ne!(fingerprint(&short), fingerprint(&long));
         let provider = format!("{short} --param provider=a");
         assert_ne!(fingerprint(&short), fingerprint(&provider));
-        assert!(refused(&format!("{short} --param max_tokens=1")).contains("max_tokens"));
+        assert!(error_message(&format!("{short} --param max_tokens=1")).contains("max_tokens"));
         let both = format!("x {short} --temperature 1");
-        assert!(Line::try_parse_from(both.split(' ')).is_err());
+        assert!(TestArgs::try_parse_from(both.split(' ')).is_err());
 
         let base = EXACT.replace("--prompt hello ", "");
         let saved = file("prompt", "\u{feff}hello\r\n");
         let trimmed = format!("{base} --trim --prompt-file {saved}");
         assert_eq!(fingerprint(&trimmed), fingerprint(EXACT));
-        let as_it_is = format!("{base} --prompt-file {saved}");
-        assert_ne!(fingerprint(&as_it_is), fingerprint(EXACT));
+        let untrimmed = format!("{base} --prompt-file {saved}");
+        assert_ne!(fingerprint(&untrimmed), fingerprint(EXACT));
     }
 
     #[test]
-    fn what_is_missing_or_out_of_place_is_named() {
-        assert!(refused("--model-name m").contains("--model-version"));
-        assert!(refused("--model-name m --model-version 1").contains("--prompt"));
-        assert!(refused(&format!("{EXACT} --temperature warm")).contains("temperature"));
-        assert!(refused(&format!("{EXACT} --similarity 1")).contains("--similarity"));
-        assert!(refused(&format!("{EXACT} --pattern semantic")).contains("--original-prompt"));
-        let result_only = "--pattern result-only --model-version 1 --hardware-class c";
-        assert!(refused(result_only).contains("--computation-type"));
-        assert!(refused(&format!("{result_only} --prompt x")).contains("--prompt"));
+    fn errors_name_the_missing_or_conflicting_flag() {
+        assert!(error_message("--model-name m").contains("--model-version"));
+        assert!(error_message("--model-name m --model-version 1").contains("--prompt"));
+        assert!(error_message(&format!("{EXACT} --temperature warm")).contains("temperature"));
+        assert!(error_message(&format!("{EXACT} --similarity 1")).contains("--similarity"));
         assert!(
-            line(&format!("{result_only} --computation-type score"))
+            error_message(&format!("{EXACT} --pattern semantic")).contains("--original-prompt")
+        );
+        let result_only = "--pattern result-only --model-version 1 --hardware-class c";
+        assert!(error_message(result_only).contains("--computation-type"));
+        assert!(error_message(&format!("{result_only} --prompt x")).contains("--prompt"));
+        assert!(
+            parse_flags(&format!("{result_only} --computation-type score"))
                 .conditions()
                 .is_ok()
         );

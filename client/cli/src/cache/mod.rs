@@ -1,4 +1,5 @@
-//! `set`, `get` and what ends a result's life.
+//! The cache commands: `set`, `get`, `batch`, `revoke`, `reinstate`, `supersede` and
+//! `supersede-model`.
 
 use std::io::{IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
@@ -19,8 +20,8 @@ use serde_json::{Value, json};
 
 use self::fingerprint::FieldArgs;
 use crate::common::duration;
-use crate::common::entry_status::{finish_words, recorded_json, recorded_text};
-use crate::common::error::{MISSED, Usage};
+use crate::common::entry_status::{describe_finish_reason, recorded_json, recorded_text};
+use crate::common::error::{CACHE_MISS, Usage};
 use crate::common::output::Output;
 use crate::common::point_in_time;
 use crate::common::session::{self, Connection};
@@ -28,98 +29,109 @@ use crate::common::session::{self, Connection};
 pub(crate) mod batch;
 pub(crate) mod fingerprint;
 
-/// Until when a reply waits.
+/// The durability level that a command waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Wait {
-    /// On the disks of a quorum of nodes.
+    /// The entry is on disk on a quorum of nodes.
     Committed,
-    /// Under a checkpoint with all signatures; the receipt is verified.
+    /// The entry is covered by a fully signed checkpoint, and its receipt is verified.
     Sealed,
 }
 
-/// Record an output with the conditions it was computed in, and wait until it is sealed.
+/// Store a model output in the cache.
 ///
-/// The output is read from FILE, or from standard input. If these conditions already have a result
-/// with other bytes, the new output is refused and the conflict is recorded: the model was not
-/// deterministic.
+/// Reads the output from FILE or standard input, stores it under its fingerprint, and by default
+/// waits until the entry is sealed. If the fingerprint already has a different output, the model
+/// was not deterministic: the new output is rejected and the conflict is recorded.
 #[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor set response.json --ttl 7d --request request.json \\
+    --model-version 2026-05-01 --hardware-class undisclosed")]
 pub(crate) struct SetArgs {
-    /// File with the output, `-` for standard input.
+    /// File with the output, or `-` for standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     value: PathBuf,
-    /// How long the result may be served.
-    #[arg(long, value_name = "SPAN", default_value = "1h", value_parser = duration::parse_positive)]
+    /// How long the result may be served, such as `90s`, `1h` or `7d`.
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration::parse_positive)]
     ttl: Duration,
-    /// Media type. Default: `text/plain; charset=utf-8` for UTF-8, `application/octet-stream` else.
+    /// Media type of the output. Default: `text/plain; charset=utf-8` for valid UTF-8, otherwise
+    /// `application/octet-stream`.
     #[arg(long, value_name = "TYPE")]
     media_type: Option<String>,
     #[command(flatten)]
     fields: FieldArgs,
     #[command(flatten)]
-    told: ToldArgs,
-    /// Until when to wait.
-    #[arg(long, value_enum, default_value_t = Wait::Sealed)]
+    metadata: MetadataArgs,
+    /// Durability level to wait for.
+    #[arg(long, value_enum, default_value_t = Wait::Sealed, value_name = "LEVEL")]
     wait: Wait,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// What you say about how the output came about. Recorded as your word; no one checks it.
+/// Caller-supplied metadata about an inference. It is recorded but not verified.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Told")]
-struct ToldArgs {
+#[command(next_help_heading = "Metadata")]
+struct MetadataArgs {
     /// Digest of the model's weights.
     #[arg(long, value_name = "DIGEST")]
     model_checksum: Option<String>,
-    /// The version that the provider's answer named; another than --model-version is refused.
+    /// Model version reported in the provider's response. The write is rejected if it differs from
+    /// --model-version.
     #[arg(long, value_name = "VERSION")]
     observed_model_version: Option<String>,
-    /// Why the model stopped, in its provider's word: `stop`, `length`, `max_tokens`. Recorded in the
-    /// media type. A provider's whole response says it by itself.
-    #[arg(long, value_name = "WORD")]
+    /// Provider's finish reason, such as `stop`, `length` or `max_tokens`. Stored in the media
+    /// type. Not needed if the output is the provider's complete response.
+    #[arg(long, value_name = "REASON")]
     finish_reason: Option<String>,
-    /// Tokens of the prompt.
+    /// Number of prompt tokens.
     #[arg(long, value_name = "N")]
     input_tokens: Option<u64>,
-    /// Tokens of the output.
+    /// Number of output tokens.
     #[arg(long, value_name = "N")]
     output_tokens: Option<u64>,
-    /// How long the inference took, in milliseconds.
+    /// Inference latency in milliseconds.
     #[arg(long, value_name = "MS")]
     latency_ms: Option<u64>,
-    /// Your trace id.
+    /// Trace ID from your tracing system.
     #[arg(long, value_name = "ID")]
     trace_id: Option<String>,
-    /// Your id of the decision that the output serves.
+    /// ID of the decision that uses this output.
     #[arg(long, value_name = "ID")]
     decision: Option<String>,
-    /// Pseudonym of the person concerned: a digest, never a name.
+    /// Pseudonym of the person concerned. Must be a digest, never a name.
     #[arg(long, value_name = "DIGEST")]
     person: Option<String>,
 }
 
-/// Look a result up, verify it, and write its bytes to standard output.
+/// Look up a cached result, verify it, and print it.
 ///
-/// Give the conditions, or a fingerprint. Every look-up leaves an entry. When there is no result to
-/// serve, the exit status is 3 and the reason is on standard error. A value that fails any check is
-/// not written.
+/// Identify the result by its fingerprint or by the fingerprint flags. Every lookup is recorded in
+/// the ledger. On a miss, exits with status 3 and prints the reason to standard error. A value that
+/// fails verification is never printed.
 #[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor get --request request.json --model-version 2026-05-01 --hardware-class undisclosed
+  candor get 3f9a1c07 --as-of 2026-05-14T10:00:00Z")]
 pub(crate) struct GetArgs {
-    /// The fingerprint, in any spelling, or 8 or more of its first digits.
+    /// Fingerprint, or a prefix of at least 8 hex digits.
     #[arg(value_name = "FINGERPRINT")]
     fingerprint: Option<String>,
-    /// Write the value to this file instead.
+    /// Write the value to this file instead of standard output.
     #[arg(long, short = 'o', value_name = "FILE")]
     out: Option<PathBuf>,
-    /// The checkpoint that proves the result may be this old. Default: 10 s.
-    #[arg(long, value_name = "SPAN", value_parser = duration::parse)]
+    /// Maximum age of the checkpoint that proves the result. Default: 10s.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     max_age: Option<Duration>,
     #[command(flatten)]
     fields: FieldArgs,
-    /// What a get was answered, or would have been, at that time (2026-05-14T10:00:00Z,
-    /// 2026-05-14T12:00+02:00, or 2026-05-14 in UTC), or directly after the entry with that number. For auditors: needs the right
-    /// `audit`, and leaves an entry that names the moment. The value is the one that was active at
-    /// that moment; it may have been revoked since.
+    /// Return the result that was active at a past time (2026-05-14T10:00:00Z,
+    /// 2026-05-14T12:00+02:00, or 2026-05-14 in UTC) or just after a sequence number.
+    ///
+    /// The value may have been revoked since. Requires the `audit` right. The lookup is recorded,
+    /// including the time requested.
     #[arg(
         long,
         value_name = "TIME|SEQ",
@@ -127,85 +139,98 @@ pub(crate) struct GetArgs {
         conflicts_with_all = ["max_age", "wait"]
     )]
     as_of: Option<Moment>,
-    /// Until when to wait: `sealed` has a majority of nodes vouch that the result was active when
-    /// it was read.
-    #[arg(long, value_enum, default_value_t = Wait::Committed)]
+    /// Durability level to wait for. With `sealed`, a majority of nodes confirm that the result was
+    /// active when it was read.
+    #[arg(long, value_enum, default_value_t = Wait::Committed, value_name = "LEVEL")]
     wait: Wait,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Why a result ends or comes back, for readers of the ledger.
+/// The flags shared by the commands that change a result's status.
 #[derive(Args, Clone, Debug)]
 struct ReasonArgs {
-    /// Why, in your words. It is never edited or erased: no personal data.
+    /// Reason for the change. It can never be edited or erased, so do not include personal data.
     #[arg(long = "reason", value_name = "TEXT")]
     text: String,
-    /// Until when to wait.
-    #[arg(long, value_enum, default_value_t = Wait::Sealed)]
+    /// Durability level to wait for.
+    #[arg(long, value_enum, default_value_t = Wait::Sealed, value_name = "LEVEL")]
     wait: Wait,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// End a result in favour of another one, which look-ups then name.
+/// Replace a cached result with another one.
+///
+/// Later lookups of the old result miss, and report the successor.
 #[derive(Args)]
 pub(crate) struct SupersedeArgs {
-    /// The result that ends.
+    /// Fingerprint of the result to replace.
     fingerprint: String,
-    /// The result that takes its place; it exists already.
+    /// Fingerprint of its successor, which must already exist.
     successor: String,
     #[command(flatten)]
     reason: ReasonArgs,
 }
 
-/// Withdraw a result: its bytes are refused under this fingerprint until they are reinstated.
+/// Revoke a cached result.
+///
+/// The output is neither served nor accepted under this fingerprint until it is reinstated.
 #[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor revoke 3f9a1c07 --reason hallucination")]
 pub(crate) struct RevokeArgs {
-    /// Whose result.
+    /// Fingerprint of the result, or a prefix of at least 8 hex digits.
     fingerprint: String,
-    /// Digest of the bytes to withdraw. Default: those that were set last.
+    /// Digest of the output to revoke. Default: the most recently stored output.
     #[arg(long, value_name = "DIGEST")]
     output_hash: Option<String>,
     #[command(flatten)]
     reason: ReasonArgs,
 }
 
-/// Take a revocation back. The deadline of the result is not renewed.
+/// Undo the revocation of a cached result.
+///
+/// The result keeps its original expiry time.
 #[derive(Args)]
 pub(crate) struct ReinstateArgs {
-    /// Whose result.
+    /// Fingerprint of the result, or a prefix of at least 8 hex digits.
     fingerprint: String,
-    /// Digest of the bytes to accept again. Default: those that were revoked last.
+    /// Digest of the output to reinstate. Default: the most recently revoked output.
     #[arg(long, value_name = "DIGEST")]
     output_hash: Option<String>,
     #[command(flatten)]
     reason: ReasonArgs,
 }
 
-/// End all results of one model version, at once for every look-up.
+/// Supersede all cached results of a model version at once.
 #[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor supersede-model credit-risk/4.1 credit-risk/4.2 --reason retired")]
 pub(crate) struct SupersedeModelArgs {
-    /// The version that ends, `NAME/VERSION`; `/` and `%` in a name are written `%2F` and `%25`.
+    /// Model version to retire, as `NAME/VERSION`. Write `/` and `%` inside a name as `%2F` and
+    /// `%25`.
     #[arg(value_parser = parse_model)]
     from: Model,
-    /// The version that takes its place.
+    /// Model version that replaces it, as `NAME/VERSION`.
     #[arg(value_parser = parse_model)]
     to: Model,
     #[command(flatten)]
     reason: ReasonArgs,
 }
 
-/// `candor set`
+/// Runs `candor set`.
 pub(crate) fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
     let conditions = args.fields.conditions()?;
     let mut options = SetOptions {
         media_type: args.media_type.clone(),
-        told: args.told.told()?,
+        told: args.metadata.to_metadata()?,
         wait_for: Some(args.wait.into()),
         timeout: None,
     };
-    if let Some(reason) = &args.told.finish_reason {
+    if let Some(reason) = &args.metadata.finish_reason {
         options = options.finished(reason)?;
     }
     let value = read_value(&args.value)?;
@@ -219,7 +244,7 @@ pub(crate) fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// `candor get`
+/// Runs `candor get`.
 pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
     let options = GetOptions {
         wait_for: Some(args.wait.into()),
@@ -227,8 +252,8 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
         timeout: None,
     };
     if args.fingerprint.is_some() && args.fields.any() {
-        let problem = "give a fingerprint or the conditions it is taken of, not both";
-        return Err(Usage(problem.to_owned()).into());
+        let error = "pass either a fingerprint or the fingerprint flags, not both";
+        return Err(Usage(error.to_owned()).into());
     }
     let conditions = match args.fingerprint {
         Some(_) => None,
@@ -238,8 +263,8 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
         let client = args.connection.client()?;
         let fingerprint = match (&conditions, &args.fingerprint) {
             (Some(conditions), _) => client.fingerprint(conditions)?,
-            (None, named) => {
-                session::fingerprint(&client, named.as_deref().unwrap_or_default()).await?
+            (None, text) => {
+                session::fingerprint(&client, text.as_deref().unwrap_or_default()).await?
             }
         };
         let out = args.out.as_deref();
@@ -250,18 +275,18 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
                 output,
             );
         }
-        let found = match &conditions {
+        let lookup = match &conditions {
             Some(conditions) => client.get(conditions, options).await?,
             None => client.look_up(fingerprint, None, options).await?,
         };
-        match found {
-            Lookup::Hit(verified) => hit(&verified, out, output),
-            Lookup::Miss(missed) => miss(&missed, output),
+        match lookup {
+            Lookup::Hit(verified) => print_hit(&verified, out, output),
+            Lookup::Miss(missed) => print_miss(&missed, output),
         }
     })
 }
 
-/// `candor supersede`
+/// Runs `candor supersede`.
 pub(crate) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<ExitCode> {
     args.reason.change(async |client, reason, options| {
         let from = session::fingerprint(&client, &args.fingerprint).await?;
@@ -281,7 +306,7 @@ pub(crate) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<
     })
 }
 
-/// `candor revoke`
+/// Runs `candor revoke`.
 pub(crate) fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCode> {
     let output_hash = args.output_hash.as_deref();
     change_output(
@@ -293,7 +318,7 @@ pub(crate) fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCo
     )
 }
 
-/// `candor reinstate`
+/// Runs `candor reinstate`.
 pub(crate) fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<ExitCode> {
     let output_hash = args.output_hash.as_deref();
     change_output(
@@ -305,7 +330,7 @@ pub(crate) fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<
     )
 }
 
-/// Revokes an output, or reinstates it, as `op` says.
+/// Revokes or reinstates an output, depending on `op`.
 fn change_output(
     op: Op,
     fingerprint: &str,
@@ -317,16 +342,16 @@ fn change_output(
     let revokes = op == Op::CacheRevoke;
     reason.change(async |client, reason, options| {
         let fingerprint = session::fingerprint(&client, fingerprint).await?;
-        let made_by = if revokes {
+        let source_op = if revokes {
             Op::CacheWrite
         } else {
             Op::CacheRevoke
         };
         let hash = match output_hash {
             Some(hash) => hash,
-            None => newest_output(&client, fingerprint, made_by).await?,
+            None => newest_output(&client, fingerprint, source_op).await?,
         };
-        let (what, done) = if revokes {
+        let (action, outcome) = if revokes {
             (
                 "revoked",
                 client.revoke(fingerprint, hash, reason, options).await?,
@@ -337,24 +362,24 @@ fn change_output(
                 client.reinstate(fingerprint, hash, reason, options).await?,
             )
         };
-        let hash = TaggedDigest::sha3(done.output_hash).to_string();
+        let hash = TaggedDigest::sha3(outcome.output_hash).to_string();
         let fields = json!({
             "fingerprint": fingerprint.to_string(),
-            "version": done.version,
+            "version": outcome.version,
             "output_hash": hash,
-            "entry": recorded_json(&done.recorded),
+            "entry": recorded_json(&outcome.recorded),
         });
         output.print(fields, || {
             format!(
-                "{what} version {} of {fingerprint}\noutput     {hash}\n{}",
-                done.version,
-                recorded_text(&done.recorded)
+                "{action} version {} of {fingerprint}\noutput     {hash}\n{}",
+                outcome.version,
+                recorded_text(&outcome.recorded)
             )
         })
     })
 }
 
-/// `candor supersede-model`
+/// Runs `candor supersede-model`.
 pub(crate) fn supersede_model(
     args: &SupersedeModelArgs,
     output: Output,
@@ -391,23 +416,21 @@ impl From<Wait> for WaitFor {
 impl ReasonArgs {
     fn change(
         &self,
-        work: impl AsyncFnOnce(Client, &str, ChangeOptions) -> anyhow::Result<ExitCode>,
+        operation: impl AsyncFnOnce(Client, &str, ChangeOptions) -> anyhow::Result<ExitCode>,
     ) -> anyhow::Result<ExitCode> {
         if self.text.trim().is_empty() {
-            return Err(
-                Usage("`--reason` is empty: say why, for those who will ask".to_owned()).into(),
-            );
+            return Err(Usage("`--reason` must not be empty".to_owned()).into());
         }
         let options = ChangeOptions {
             wait_for: Some(self.wait.into()),
             timeout: None,
         };
-        session::block_on(async { work(self.connection.client()?, &self.text, options).await })
+        session::block_on(async { operation(self.connection.client()?, &self.text, options).await })
     }
 }
 
-impl ToldArgs {
-    fn told(&self) -> Result<Told, Usage> {
+impl MetadataArgs {
+    fn to_metadata(&self) -> Result<Told, Usage> {
         Ok(Told {
             decision: self.decision.clone(),
             input_tokens: self.input_tokens,
@@ -434,11 +457,12 @@ fn attested_json(attested: &Attested, finish_reason: Option<&str>) -> Value {
 
 fn attested_text(attested: &Attested, finish_reason: Option<&str>) -> String {
     let renewed = if attested.renewed {
-        ", held already: its deadline is new"
+        ", already cached: expiry renewed"
     } else {
         ""
     };
-    let finish = finish_reason.map(|reason| format!("finish     {}\n", finish_words(reason)));
+    let finish =
+        finish_reason.map(|reason| format!("finish     {}\n", describe_finish_reason(reason)));
     format!(
         "{}\nversion    {}{renewed}\nexpires    {}\n{}{}",
         attested.fingerprint,
@@ -449,14 +473,15 @@ fn attested_text(attested: &Attested, finish_reason: Option<&str>) -> String {
     )
 }
 
-fn hit(verified: &Verified, out: Option<&Path>, output: Output) -> anyhow::Result<ExitCode> {
+fn print_hit(verified: &Verified, out: Option<&Path>, output: Output) -> anyhow::Result<ExitCode> {
     let about = verified.about();
     let finish = verified.finish_reason();
-    let finish = finish.map(|reason| format!("; finish reason {}", finish_words(&reason)));
-    output.give(verified.value(), out, hit_json(verified, out), || {
+    let finish =
+        finish.map(|reason| format!("; finish reason {}", describe_finish_reason(&reason)));
+    output.print_data(verified.value(), out, hit_json(verified, out), || {
         format!(
-            "hit: version {} by {}, written {} (entry {}), expires {}; verified under the checkpoint \
-             of size {} sealed {}; this read is entry {}{}",
+            "hit: version {} by {}, written {} (entry {}), expires {}; verified against the \
+                 checkpoint of size {} sealed {}; lookup recorded as entry {}{}",
             about.version,
             shown(&about.writer),
             about.written,
@@ -503,8 +528,8 @@ fn hit_json(verified: &Verified, out: Option<&Path>) -> Value {
     })
 }
 
-fn miss(missed: &Missed, output: Output) -> anyhow::Result<ExitCode> {
-    let (reason, successor) = miss_words(&missed.reason);
+fn print_miss(missed: &Missed, output: Output) -> anyhow::Result<ExitCode> {
+    let (reason, successor) = describe_miss(&missed.reason);
     if output == Output::Json {
         let fields = json!({
             "outcome": "miss",
@@ -517,13 +542,16 @@ fn miss(missed: &Missed, output: Output) -> anyhow::Result<ExitCode> {
         let by = successor
             .map(|successor| format!(" by {successor}"))
             .unwrap_or_default();
-        eprintln!("miss: {reason}{by}; this read is entry {}", missed.seq);
+        eprintln!(
+            "miss: {reason}{by}; lookup recorded as entry {}",
+            missed.seq
+        );
     }
-    Ok(ExitCode::from(MISSED))
+    Ok(ExitCode::from(CACHE_MISS))
 }
 
-/// The reason of a miss as in the ledger, and what took the result's place.
-pub(crate) fn miss_words(reason: &MissReason) -> (&'static str, Option<String>) {
+/// Returns the miss reason as the ledger spells it, and the successor of a superseded result.
+pub(crate) fn describe_miss(reason: &MissReason) -> (&'static str, Option<String>) {
     match reason {
         MissReason::Absent => ("absent", None),
         MissReason::Erased => ("erased", None),
@@ -540,7 +568,7 @@ fn read_value(path: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut stdin = std::io::stdin();
     if stdin.is_terminal() {
-        eprintln!("reading the output from standard input; Ctrl-D ends it");
+        eprintln!("reading the output from standard input; press Ctrl-D to finish");
     }
     stdin
         .read_to_end(&mut bytes)
@@ -551,7 +579,7 @@ fn read_value(path: &Path) -> anyhow::Result<Vec<u8>> {
 fn parse_digest(flag: &str, text: Option<&str>) -> Result<Option<TaggedDigest>, Usage> {
     text.map(TaggedDigest::parse)
         .transpose()
-        .map_err(|problem| Usage(format!("`{flag}`: {problem}")))
+        .map_err(|error| Usage(format!("`{flag}`: {error}")))
 }
 
 fn parse_output_hash(text: Option<&str>) -> anyhow::Result<Option<[u8; 32]>> {
@@ -560,12 +588,12 @@ fn parse_output_hash(text: Option<&str>) -> anyhow::Result<Option<[u8; 32]>> {
     };
     ensure!(
         digest.to_string().starts_with("sha3-256:"),
-        Usage("`--output-hash` is a SHA3-256 digest".to_owned())
+        Usage("`--output-hash` must be a SHA3-256 digest".to_owned())
     );
     Ok(Some(digest.bytes))
 }
 
-/// The output that was set last, or revoked last, by the verified lifecycle.
+/// Returns the hash of the most recently written or revoked output in the verified lifecycle.
 async fn newest_output(
     client: &Client,
     fingerprint: Fingerprint,
@@ -582,14 +610,14 @@ async fn newest_output(
         Body::Revoke(revoked) => Some(revoked.output_hash),
         _ => None,
     });
-    output.with_context(|| format!("{fingerprint} has no `{op}` entry: name the --output-hash"))
+    output.with_context(|| format!("{fingerprint} has no `{op}` entry: pass `--output-hash`"))
 }
 
 fn parse_model(text: &str) -> Result<Model, String> {
     if let Ok(Subject::Model(model)) = Subject::parse(&format!("model:{text}")) {
         return Ok(model);
     }
-    // A name with spaces or in another script, which the SDK spells for the ledger.
+    // Accept a name with spaces or non-ASCII characters; the SDK escapes it for the ledger.
     let parts: Vec<&str> = text.split('/').collect();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
     let part = |part: &str| part.replace("%2F", "/").replace("%25", "%");
@@ -598,6 +626,9 @@ fn parse_model(text: &str) -> Result<Model, String> {
             name: part(name),
             version: part(version),
         }),
-        _ => Err("want NAME/VERSION, with `/` and `%` inside a part as `%2F` and `%25`".to_owned()),
+        _ => Err(
+            "expected NAME/VERSION, with `/` and `%` inside a part written as `%2F` and `%25`"
+                .to_owned(),
+        ),
     }
 }

@@ -1,4 +1,4 @@
-//! `candor cluster add`: a new node joins, catches up and gets its vote.
+//! `candor cluster add`: a new node joins, catches up and becomes a voter.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use candor_ledger::shown::shown;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{Cluster, LOOK_EVERY, LOOK_TIMEOUT, member_of};
+use super::{Cluster, POLL_INTERVAL, PROBE_TIMEOUT, member_of};
 use crate::common::output::{Count, Output};
 
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 
-/// Whether the node asks for patience rather than for another request.
-fn is_passing(error: &Error) -> bool {
+/// Returns whether the same request may succeed if it is retried later.
+fn is_transient(error: &Error) -> bool {
     match error {
         Error::Unavailable { .. } => true,
         Error::Rejected { code, .. } => {
@@ -34,7 +34,7 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
     let joining = cluster.to(new)?;
     let identity = joining.identity().await?;
     if !identity.has_log_keys {
-        bail!("the new node holds no log keys: `candor keys install`, then restart it");
+        bail!("the new node has no log keys: run `candor keys install`, then restart it");
     }
     let (genesis, agreed) = agreed_genesis(cluster, &leader).await?;
     let members = leader.status().await?.members.into_iter();
@@ -42,32 +42,35 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
     let stored = joining.prepare_to_join(genesis, members).await?;
     if stored != agreed {
         bail!(
-            "the new node stored a genesis with digest {}",
+            "the new node stored a different genesis, with digest {}",
             shown(&stored)
         );
     }
     let node = member_of(&identity)?;
     let node_id = node.node_id;
     let seq = leader.add_node(node).await?;
-    eprintln!("entry {seq} names node {node_id}; it catches up");
+    eprintln!("added node {node_id} as a learner (entry {seq}); waiting for it to catch up");
     let deadline = Instant::now() + cluster.timeout;
     let mut reported = Instant::now();
     let voters = loop {
         match leader.promote_node(node_id).await {
             Ok(voters) => break voters,
-            Err(problem) if is_passing(&problem) && Instant::now() < deadline => {
+            Err(error) if is_transient(&error) && Instant::now() < deadline => {
                 if reported.elapsed() >= REPORT_EVERY {
                     reported = Instant::now();
                     report_progress(&leader, &joining).await;
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
-            Err(problem) => return Err(problem).context("it is a learner, and does not vote yet"),
+            Err(error) => {
+                return Err(error)
+                    .context("the node was added as a learner, but is not a voter yet");
+            }
         }
     };
     let fields = json!({ "node_id": node_id, "seq": seq, "voters": voters });
     output.print(fields, || {
-        format!("node {node_id} votes; voters {voters:?}")
+        format!("node {node_id} is now a voter; voters {voters:?}")
     })
 }
 
@@ -76,15 +79,15 @@ async fn report_progress(leader: &Operator, joining: &Operator) {
         return;
     };
     let fetched = joining.catch_up.map_or(0, |catch_up| catch_up.entries_done);
-    let (here, all) = (joining.ledger_size.max(fetched), leader.ledger_size);
-    eprintln!("catching up: {} of {} entries", Count(here), Count(all));
+    let (done, total) = (joining.ledger_size.max(fetched), leader.ledger_size);
+    eprintln!("catching up: {} of {} entries", Count(done), Count(total));
 }
 
-/// The genesis body that the members agreed on, with its digest: the new node joins that cluster and
-/// no other.
+/// Returns the genesis body that the members agree on, and its digest. It binds the new node to
+/// this cluster.
 ///
-/// The leader tells the body; a majority of the members, asked each by itself, must name its digest
-/// and none may name another.
+/// The leader supplies the body. Each member is then queried directly: a majority must report the
+/// same digest, and none may report a different one.
 async fn agreed_genesis(cluster: &Cluster, leader: &Operator) -> anyhow::Result<(Vec<u8>, String)> {
     let genesis = leader.identity().await?.genesis;
     let digest = TaggedDigest::sha3(sha3_256(&genesis)).to_string();
@@ -92,30 +95,33 @@ async fn agreed_genesis(cluster: &Cluster, leader: &Operator) -> anyhow::Result<
     let mut agreeing = 0;
     for node in members.iter().filter_map(|member| member.node.as_ref()) {
         let quick = Cluster {
-            timeout: cluster.timeout.min(LOOK_TIMEOUT),
+            timeout: cluster.timeout.min(PROBE_TIMEOUT),
             ..cluster.clone()
         };
         match quick.to(&node.client_address)?.identity().await {
             Ok(identity) if identity.genesis_digest == digest => agreeing += 1,
-            Ok(identity) if identity.node.as_ref().map(|at| at.node_id) != Some(node.node_id) => {
+            Ok(identity)
+                if identity.node.as_ref().map(|reported| reported.node_id)
+                    != Some(node.node_id) =>
+            {
                 bail!(
-                    "another node answers at `{}`, which is node {lost}'s address; if node {lost} is lost, \
-                     begin with `candor cluster remove {lost}`",
+                    "a different node is running at `{}`, the address of node {lost}; if \
+                         node {lost} is lost, first run `candor cluster remove {lost}`",
                     node.client_address,
                     lost = node.node_id,
                 )
             }
             Ok(identity) => bail!(
-                "the leader tells a genesis with digest {digest}; node {} has {}",
+                "genesis mismatch: the leader has digest {digest}, but node {} has {}",
                 node.node_id,
                 shown(&identity.genesis_digest)
             ),
-            Err(problem) => eprintln!("node {}: {}", node.node_id, shown(&problem.to_string())),
+            Err(error) => eprintln!("node {}: {}", node.node_id, shown(&error.to_string())),
         }
     }
     if agreeing * 2 <= members.len() {
-        let all = members.len();
-        bail!("{agreeing} of {all} members confirm the genesis; it takes a majority");
+        let total = members.len();
+        bail!("only {agreeing} of {total} members confirmed the genesis; a majority is required");
     }
     Ok((genesis.to_vec(), digest))
 }

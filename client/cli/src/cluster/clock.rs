@@ -8,23 +8,24 @@ use serde_json::json;
 use super::Cluster;
 use crate::common::output::{Lines, Output};
 
-/// Asks every member. It needs no leader, for a cluster with wrong clocks may have none.
+/// Sends the request to every member directly, because a cluster with wrong clocks may have no
+/// leader.
 pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<ExitCode> {
     let members = cluster.status().await?.members;
     let (mut fields, mut text, mut code) = (Vec::new(), Lines::default(), ExitCode::SUCCESS);
     for node in members.into_iter().filter_map(|member| member.node) {
         let id = node.node_id;
         let accepted = cluster.to(&node.client_address)?.accept_clock().await;
-        let accepted = accepted.map_err(|problem| problem.to_string());
+        let accepted = accepted.map_err(|error| error.to_string());
         match &accepted {
             Ok(Some(ms)) => text.push(format_args!(
-                "node {id}: accepted a step of {:+} s",
+                "node {id}: accepted a clock step of {:+} s",
                 ms / 1_000
             )),
-            Ok(None) => text.push(format_args!("node {id}: no step")),
-            Err(problem) => {
+            Ok(None) => text.push(format_args!("node {id}: no clock step to accept")),
+            Err(error) => {
                 code = ExitCode::FAILURE;
-                text.push(format_args!("node {id}: {}", shown(problem)));
+                text.push(format_args!("node {id}: {}", shown(error)));
             }
         }
         let (step_ms, error) = (accepted.clone().ok().flatten(), accepted.err());

@@ -1,4 +1,4 @@
-//! Founding a cluster of nodes that run.
+//! `candor cluster init`: initializes a cluster from running nodes.
 
 use std::path::Path;
 
@@ -12,12 +12,12 @@ use candor_ledger::signature::{KeySet, SUITE_1};
 use candor_local::{found_after, node_of};
 use tokio::time::Instant;
 
-use super::{Cluster, LOOK_EVERY};
-use crate::common::session::text_of;
+use super::{Cluster, POLL_INTERVAL};
+use crate::common::session::read_text;
 use crate::keys::fill_random;
 
-/// Founds a cluster of these nodes and returns its trust policy. Founding again what was founded
-/// half is refused by the nodes only where another genesis is stored already.
+/// Initializes a cluster and returns its trust policy. After a partial initialization, a node
+/// rejects a retry only if it already stores a different genesis.
 pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::Result<String> {
     let deadline = Instant::now() + cluster.timeout;
     let mut operators = Vec::new();
@@ -35,20 +35,25 @@ pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::R
         .as_ref()
         .is_some_and(|former| former.origin == keys.origin())
     {
-        bail!("a ledger that replaces another needs a new origin: `candor keys generate --origin`");
+        bail!(
+            "a ledger that replaces another needs a new origin: run `candor keys generate \
+             --origin`"
+        );
     }
     found_after(&operators, &keys, id, former).await?;
-    eprintln!("founded cluster {id} with {} nodes", operators.len());
-    let first = operators.first().context("a cluster needs a node")?;
-    first_checkpoint(first, deadline).await?;
+    eprintln!("initialized cluster {id} with {} nodes", operators.len());
+    let first = operators
+        .first()
+        .context("a cluster needs at least one node")?;
+    wait_for_first_checkpoint(first, deadline).await?;
     Ok(first.policy().await?)
 }
 
-/// The ledger of the checkpoint in this file, as its successor names it.
+/// Reads the last checkpoint of a previous ledger, for the new genesis to refer to.
 pub(super) fn former(note: &Path, cause: String) -> anyhow::Result<Former> {
-    let no_checkpoint = || format!("`{}` is not a checkpoint", note.display());
-    let signed = Note::parse(text_of(note)?.as_bytes()).with_context(no_checkpoint)?;
-    let checkpoint = Checkpoint::parse(&signed.text).with_context(no_checkpoint)?;
+    let invalid = || format!("`{}` is not a checkpoint", note.display());
+    let signed = Note::parse(read_text(note)?.as_bytes()).with_context(invalid)?;
+    let checkpoint = Checkpoint::parse(&signed.text).with_context(invalid)?;
     Ok(Former {
         origin: checkpoint.origin,
         size: checkpoint.size,
@@ -57,7 +62,7 @@ pub(super) fn former(note: &Path, cause: String) -> anyhow::Result<Former> {
     })
 }
 
-/// What a node says of itself; one that was started a moment ago is waited for.
+/// Fetches a node's identity, retrying while the node is still starting.
 async fn identity(
     operator: &Operator,
     address: &str,
@@ -65,39 +70,47 @@ async fn identity(
 ) -> anyhow::Result<GetIdentityResponse> {
     loop {
         match operator.identity().await {
-            Err(Error::Unavailable { .. }) if Instant::now() + LOOK_EVERY < deadline => {
-                tokio::time::sleep(LOOK_EVERY).await;
+            Err(Error::Unavailable { .. }) if Instant::now() + POLL_INTERVAL < deadline => {
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
-            answer => return answer.with_context(|| format!("node at `{address}`")),
+            response => return response.with_context(|| format!("node at `{address}`")),
         }
     }
 }
 
-/// The cluster works once a majority has recomputed and cosigned its first checkpoint.
-async fn first_checkpoint(node: &Operator, deadline: Instant) -> anyhow::Result<()> {
+/// Waits until a majority has recomputed and cosigned the first checkpoint.
+async fn wait_for_first_checkpoint(node: &Operator, deadline: Instant) -> anyhow::Result<()> {
     loop {
         let status = node.status().await?;
         if status.sealed_size > 0 {
             return Ok(());
         }
         if Instant::now() >= deadline {
-            bail!("the cluster is founded, but no checkpoint came in time; see `cluster status`");
+            bail!(
+                "the cluster is initialized, but its first checkpoint timed out: check `candor \
+                 cluster status`"
+            );
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The log's keys, which all nodes must hold.
+/// Returns the log's key set, after checking that all nodes have the same one.
 fn common_keys(identities: &[GetIdentityResponse]) -> anyhow::Result<KeySet> {
-    let first = identities.first().context("a cluster needs a node")?;
+    let first = identities
+        .first()
+        .context("a cluster needs at least one node")?;
     for identity in identities {
         let node = node_of(identity.clone())?;
         if identity.keyset_id != first.keyset_id {
-            bail!("node {} holds other log keys", node.node_id);
+            bail!(
+                "node {} has different log keys than the first node",
+                node.node_id
+            );
         }
     }
     let [a, b, c] = first.log_keys.as_slice() else {
-        bail!("a key set has three keys")
+        bail!("expected three keys in the log's key set")
     };
     Ok(KeySet::from_vkeys(&first.origin, SUITE_1, [a, b, c])?)
 }

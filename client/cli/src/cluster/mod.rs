@@ -1,4 +1,4 @@
-//! `candor cluster`: founding, status and membership.
+//! `candor cluster`: initialization, status and membership changes.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -22,28 +22,29 @@ mod init;
 mod revoke_token;
 mod status;
 
-/// One look at a node that may be down.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
-/// One call: below the longest deadline that nodes accept by default, 60 s.
+/// Timeout for probing a node that may be down.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of one request. It is below the longest deadline that nodes accept by default, 60 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Elections, founding and catching up are looked at this often.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Polling interval while waiting for an election, initialization or catch-up.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Client address of a node, `host:port`; for `init` give all of them. Default: the endpoints
-    /// of the client configuration.
-    #[arg(long = "node", global = true, value_name = "ADDRESS", value_parser = address)]
+    /// Client address of a node. Repeatable; for `init`, list every node. Default: the endpoints in
+    /// the client configuration.
+    #[arg(long = "node", global = true, value_name = "HOST:PORT", value_parser = address)]
     nodes: Vec<String>,
-    /// File with an operator's token, `-` for standard input. Default: `operator.token` beside the client configuration.
+    /// File with an operator token, or `-` for standard input. Default: `operator.token` next to
+    /// the client configuration.
     #[arg(long, global = true, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Client configuration that fills in what is not given. Default: `$CANDOR_CONFIG`, else
+    /// Client configuration file that supplies the defaults. Default: `$CANDOR_CONFIG`, then
     /// `./.candor-dev/client.toml`.
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Give up after this long.
-    #[arg(long, global = true, value_name = "SPAN", default_value = "30s",
+    /// Timeout for the command.
+    #[arg(long, global = true, value_name = "DURATION", default_value = "30s",
           value_parser = duration::parse_positive)]
     timeout: Duration,
     #[command(flatten)]
@@ -54,74 +55,88 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Accept the nodes' clocks as they are now, after a large step.
+    /// Accept the nodes' current clocks after a large clock step.
     ///
-    /// Make sure that they are right: ledger time never goes back.
+    /// Check first that the clocks are correct: ledger time never moves backward.
     AcceptClock,
-    /// Add a node: the ledger names it, it catches up as a learner, then it votes.
+    /// Add a node to the cluster.
+    ///
+    /// The membership change is recorded in the ledger. The node catches up as a learner and is
+    /// then promoted to voter.
     Add {
-        /// Client address of the new node, `host:port`; it runs with the log's keys installed.
-        #[arg(value_parser = address)]
+        /// Client address of the new node. It must be running, with the log keys installed.
+        #[arg(value_parser = address, value_name = "HOST:PORT")]
         new: String,
     },
-    /// Found a cluster: every node stores the same genesis before consensus starts. Prints the trust
-    /// policy.
+    /// Initialize a new cluster and print its trust policy.
+    ///
+    /// Every node stores the same genesis before consensus starts.
+    #[command(after_help = "\
+Example:
+  candor cluster init --node node-1:7401 --node node-2:7401 --node node-3:7401 \\
+    --token-file operator.token --policy-out policy")]
     Init {
-        /// Write the trust policy (public keys only) here instead.
+        /// Write the trust policy (public keys only) to this file instead of standard output.
         #[arg(long, value_name = "FILE")]
         policy_out: Option<PathBuf>,
-        /// The last checkpoint of a ledger that this one replaces. The genesis names it.
-        #[arg(long, value_name = "FILE", requires = "cause")]
-        former: Option<PathBuf>,
-        /// Why that ledger ended.
-        #[arg(long, value_name = "TEXT", requires = "former")]
+        /// Last checkpoint of a ledger that this one replaces. It is recorded in the genesis.
+        #[arg(long, alias = "former", value_name = "FILE", requires = "cause")]
+        previous_checkpoint: Option<PathBuf>,
+        /// Reason why the previous ledger ended.
+        #[arg(long, value_name = "TEXT", requires = "previous_checkpoint")]
         cause: Option<String>,
     },
-    /// Tell all members that one of them is reached at another address.
+    /// Update a member's address.
     ///
-    /// Change `advertise` (or `listen`) in its configuration and restart it before.
+    /// First change `advertise` (or `listen`) in the node's configuration and restart the node.
     Move {
-        /// Its new client address, `host:port`.
-        #[arg(value_parser = address)]
+        /// New client address of the member.
+        #[arg(value_name = "HOST:PORT", value_parser = address)]
         to: String,
     },
-    /// Print the present trust policy: clients and auditors check everything by it.
+    /// Print the current trust policy, which clients and auditors verify against.
     Policy {
-        /// Write it here instead.
+        /// Write the policy to this file instead of standard output.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
-        /// A policy that you trust. The present one must follow from it, by changes of members that
-        /// the members before them signed. Without it, compare the output with another source.
+        /// Verify that the current policy follows from this trusted policy, through membership
+        /// changes signed by the preceding members. Without this flag, compare the output with an
+        /// independent source.
         #[arg(long, value_name = "FILE")]
         trust: Option<PathBuf>,
-        /// Leave out the `former` lines, with which the policy also verifies evidence from before
-        /// the changes. Programs of earlier releases cannot read them.
-        #[arg(long, requires = "trust")]
-        present_only: bool,
+        /// Omit the `former` lines, which let the policy verify evidence from before the membership
+        /// changes. Earlier releases cannot parse these lines.
+        #[arg(long, alias = "present-only", requires = "trust")]
+        current_only: bool,
     },
-    /// Remove a node for ever; its number is not used again.
+    /// Remove a node permanently. Its ID is never reused.
     Remove {
-        /// Number of the node that leaves.
+        /// ID of the node to remove.
+        #[arg(value_name = "NODE_ID")]
         id: u64,
     },
-    /// Revoke tokens on every node, for ever, whatever the token files say.
+    /// Revoke tokens permanently on all nodes, overriding their token files.
     RevokeToken(revoke_token::RevokeArgs),
-    /// Bring all nodes to one place in the log. Until a new entry comes, their `ledger/` folders are
-    /// then the same, byte for byte.
+    /// Wait until all nodes have applied the same log index.
+    ///
+    /// Their `ledger/` directories are then byte-for-byte identical until the next entry is
+    /// written.
     Settle,
-    /// Show what a node sees of the cluster.
+    /// Show the cluster's status as seen by one node.
     Status,
-    /// Hand leadership over.
+    /// Transfer leadership to another node.
     Transfer {
-        /// Number of the node that is to lead. Default: the one that has most of the log.
+        /// ID of the new leader. Default: the most up-to-date node.
+        #[arg(value_name = "NODE_ID")]
         to: Option<u64>,
     },
-    /// Put the newest rules of the ledger in force, once every node runs a program that knows them. An older
-    /// program cannot join after that.
+    /// Activate the latest version of the ledger rules.
+    ///
+    /// Every node must run a release that supports them. Older releases cannot join afterward.
     Upgrade,
 }
 
-/// Does what an operator asked.
+/// Runs `candor cluster`.
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let (cluster, command) = arguments.resolve()?;
     session::block_on(async {
@@ -130,33 +145,37 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
             Command::Add { new } => add::add(&cluster, &new, output).await,
             Command::Init {
                 policy_out,
-                former,
+                previous_checkpoint,
                 cause,
             } => {
-                let former = former
+                let former = previous_checkpoint
                     .zip(cause)
                     .map(|(note, cause)| init::former(&note, cause));
                 let policy = init::init(&cluster, former.transpose()?).await?;
-                hand_out(&policy, policy_out.as_deref())
+                write_policy(&policy, policy_out.as_deref())
             }
             Command::Move { to } => move_node(&cluster, &to, output).await,
             Command::Policy {
                 out,
                 trust,
-                present_only,
+                current_only,
             } => {
-                let policy = policy(&cluster, trust.as_deref(), present_only).await?;
-                hand_out(&policy, out.as_deref())
+                let policy = policy(&cluster, trust.as_deref(), current_only).await?;
+                write_policy(&policy, out.as_deref())
             }
             Command::Remove { id } => {
                 let leader = cluster.leader().await?;
-                let done = leader.remove_node(id).await?;
-                let fields = json!({ "node_id": id, "seq": done.seq, "voters": done.voters });
-                output.print(fields, || match done.seq {
-                    0 => format!("node {id} was no member any more; voters {:?}", done.voters),
+                let response = leader.remove_node(id).await?;
+                let fields =
+                    json!({ "node_id": id, "seq": response.seq, "voters": response.voters });
+                output.print(fields, || match response.seq {
+                    0 => format!(
+                        "node {id} was already removed; voters {:?}",
+                        response.voters
+                    ),
                     seq => format!(
-                        "removed node {id} with entry {seq}; voters {:?}",
-                        done.voters
+                        "removed node {id} (entry {seq}); voters {:?}",
+                        response.voters
                     ),
                 })
             }
@@ -173,18 +192,24 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
             }
             Command::Transfer { to } => {
                 let leader = cluster.leader().await?;
-                let done = leader.transfer_leadership(to).await?;
-                let fields = json!({ "leader_id": done.leader_id, "term": done.term });
+                let response = leader.transfer_leadership(to).await?;
+                let fields = json!({ "leader_id": response.leader_id, "term": response.term });
                 output.print(fields, || {
-                    format!("node {} leads in term {}", done.leader_id, done.term)
+                    format!(
+                        "node {} is the leader in term {}",
+                        response.leader_id, response.term
+                    )
                 })
             }
             Command::Upgrade => {
-                let done = cluster.leader().await?.upgrade_rules().await?;
-                let fields = json!({ "rules": done.rules, "seq": done.seq });
-                output.print(fields, || match done.seq {
-                    Some(seq) => format!("rules {} are in force from entry {seq} on", done.rules),
-                    None => format!("rules {} were in force already", done.rules),
+                let response = cluster.leader().await?.upgrade_rules().await?;
+                let fields = json!({ "rules": response.rules, "seq": response.seq });
+                output.print(fields, || match response.seq {
+                    Some(seq) => format!(
+                        "rules version {} is active from entry {seq}",
+                        response.rules
+                    ),
+                    None => format!("rules version {} is already active", response.rules),
                 })
             }
         }
@@ -204,11 +229,11 @@ async fn move_node(cluster: &Cluster, to: &str, output: Output) -> anyhow::Resul
     let fields = json!({ "node_id": node_id, "peer_address": peer_address,
                                      "client_address": client_address });
     output.print(fields, || {
-        format!("node {node_id} is at {peer_address}, for clients at {client_address}")
+        format!("node {node_id} is at {peer_address} (peers) and {client_address} (clients)")
     })
 }
 
-fn hand_out(policy: &str, path: Option<&Path>) -> anyhow::Result<ExitCode> {
+fn write_policy(policy: &str, path: Option<&Path>) -> anyhow::Result<ExitCode> {
     match path {
         Some(path) => std::fs::write(path, policy)
             .with_context(|| format!("cannot write `{}`", path.display()))?,
@@ -217,32 +242,35 @@ fn hand_out(policy: &str, path: Option<&Path>) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The present policy, from the leader: a node that lags knows an older one.
+/// Fetches the current policy from the leader, because a lagging node may have an older one.
 async fn policy(
     cluster: &Cluster,
     trust: Option<&Path>,
-    present_only: bool,
+    current_only: bool,
 ) -> anyhow::Result<String> {
     let leader = cluster.leader().await?;
     let Some(path) = trust else {
         return Ok(leader.policy().await?);
     };
-    let trusted = Policy::parse(&session::text_of(path)?)
+    let trusted = Policy::parse(&session::read_text(path)?)
         .with_context(|| format!("cannot use `{}`", path.display()))?;
-    let followed = if present_only {
+    let verified = if current_only {
         leader.policy_from(&trusted).await?
     } else {
         leader.policy_with_former(&trusted).await?
     };
-    let followed = followed.with_context(|| {
+    let verified = verified.with_context(|| {
         format!(
-            "the present policy does not follow from `{}` by signed changes of members: compare it \
-             with one from someone you trust",
+            "the current policy does not follow from `{}` through signed membership \
+                 changes: compare it with a copy from a source you trust",
             path.display()
         )
     })?;
-    eprintln!("followed from `{}`", path.display());
-    Ok(followed.to_text())
+    eprintln!(
+        "verified: the current policy follows from `{}`",
+        path.display()
+    );
+    Ok(verified.to_text())
 }
 
 impl Arguments {
@@ -269,7 +297,7 @@ impl Arguments {
         let token = if token_file.as_os_str() == "-" {
             std::io::read_to_string(std::io::stdin()).context("cannot read the token")?
         } else {
-            session::text_of(&token_file)?
+            session::read_text(&token_file)?
         };
         let token = token.trim().to_owned();
         let config = connection.file().ok();
@@ -285,8 +313,8 @@ impl Arguments {
     }
 }
 
-/// `host:port`, or that as an `https://` or `http://` URL. Whatever is dialled gets the operator's token, so a
-/// number or a name alone is refused before.
+/// Parses `host:port`, optionally with an `https://` or `http://` prefix. The operator's token is
+/// sent to this address, so a bare number or name is rejected before connecting.
 fn address(text: &str) -> Result<String, String> {
     let rest = ["https://", "http://"]
         .into_iter()
@@ -297,28 +325,28 @@ fn address(text: &str) -> Result<String, String> {
     let is_host = !host.is_empty() && !host.contains(['/', '@']);
     match port.parse::<u16>() {
         Ok(1..) if is_host => Ok(text.to_owned()),
-        _ => Err("want a client address, `host:port`".to_owned()),
+        _ => Err("expected a client address, `host:port`".to_owned()),
     }
 }
 
-/// A cluster as an operator reaches it.
+/// The addresses and credentials with which an operator reaches a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
     /// Client addresses.
     pub(crate) nodes: Vec<String>,
     /// An operator's token.
     pub(crate) token: String,
-    /// Where they speak TLS.
+    /// TLS files, if the nodes use TLS.
     pub(crate) tls: Option<TlsFiles>,
-    /// For one command, all its calls together.
+    /// Timeout for one command, including all its requests.
     pub(crate) timeout: Duration,
 }
 
 impl Cluster {
-    /// A connection to one node.
+    /// Connects to one node.
     pub(crate) fn to(&self, address: &str) -> anyhow::Result<Operator> {
         let has_scheme = address.contains("://");
-        // A cluster's nodes all speak TLS, or none does.
+        // Either all nodes of a cluster use TLS or none does.
         let is_secured =
             self.tls.is_some() || self.nodes.iter().any(|node| node.starts_with("https://"));
         let uri = match (has_scheme, is_secured) {
@@ -326,54 +354,57 @@ impl Cluster {
             (false, true) => format!("https://{address}"),
             (false, false) => format!("http://{address}"),
         };
-        let around = Surroundings::real();
-        let around = match &self.tls {
-            Some(files) => around.with_tls(files.clone())?,
-            None => around,
+        let environment = Surroundings::real();
+        let environment = match &self.tls {
+            Some(files) => environment.with_tls(files.clone())?,
+            None => environment,
         };
         Ok(Operator::within(
-            around,
+            environment,
             &uri,
             Some(&self.token),
             self.timeout.min(CALL_TIMEOUT),
         )?)
     }
 
-    /// The view of the first node that answers.
+    /// Returns the status from the first reachable node.
     pub(crate) async fn status(&self) -> anyhow::Result<GetStatusResponse> {
-        let mut problem = anyhow::anyhow!("no node is named");
+        let mut last_error = anyhow::anyhow!("no node address was given");
         for address in &self.nodes {
             match self.to(address)?.status().await {
                 Ok(status) => return Ok(status),
-                Err(error) => problem = error.into(),
+                Err(error) => last_error = error.into(),
             }
         }
-        Err(problem)
+        Err(last_error)
     }
 
-    /// The leader, waiting out an election.
+    /// Connects to the leader, waiting for an election if necessary.
     pub(crate) async fn leader(&self) -> anyhow::Result<Operator> {
         let deadline = Instant::now() + self.timeout;
         loop {
-            let mut problem = "no node knows one".to_owned();
+            let mut last_error = "no node knows of a leader".to_owned();
             for address in &self.nodes {
-                match self.leader_by(address).await {
+                match self.leader_according_to(address).await {
                     Ok(Some(leader)) => return Ok(leader),
                     Ok(None) => {}
-                    Err(error) => problem = error.to_string(),
+                    Err(error) => last_error = error.to_string(),
                 }
             }
-            if Instant::now() + LOOK_EVERY >= deadline {
-                bail!("no leader within {} s: {problem}", self.timeout.as_secs());
+            if Instant::now() + POLL_INTERVAL >= deadline {
+                bail!(
+                    "no leader within {} s: {last_error}",
+                    self.timeout.as_secs()
+                );
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The leader as this node sees it, if that node agrees.
-    async fn leader_by(&self, address: &str) -> anyhow::Result<Option<Operator>> {
+    /// Connects to the node that `address` reports as the leader, if that node confirms it.
+    async fn leader_according_to(&self, address: &str) -> anyhow::Result<Option<Operator>> {
         let quick = Self {
-            timeout: self.timeout.min(LOOK_TIMEOUT),
+            timeout: self.timeout.min(PROBE_TIMEOUT),
             ..self.clone()
         };
         let status = quick.to(address)?.status().await?;
@@ -383,8 +414,8 @@ impl Cluster {
         if status.leader_address.is_empty() {
             return Ok(None);
         }
-        let of_leader = quick.to(&status.leader_address)?.status().await?;
-        let agrees = of_leader.leader_id == Some(of_leader.node_id);
+        let leader_status = quick.to(&status.leader_address)?.status().await?;
+        let agrees = leader_status.leader_id == Some(leader_status.node_id);
         Ok(if agrees {
             Some(self.to(&status.leader_address)?)
         } else {
@@ -393,8 +424,8 @@ impl Cluster {
     }
 }
 
-/// A node as a member: what it says of itself.
+/// Extracts the member description from a node's identity.
 fn member_of(identity: &GetIdentityResponse) -> anyhow::Result<Node> {
     let node = identity.node.clone().filter(|node| node.node_id > 0);
-    node.context("a node does not say its number")
+    node.context("the node did not report its ID")
 }

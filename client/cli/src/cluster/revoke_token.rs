@@ -9,17 +9,17 @@ use serde_json::json;
 
 use super::Cluster;
 use crate::common::output::{Lines, Output};
-use crate::common::session::text_of;
+use crate::common::session::read_text;
 
 #[derive(Args)]
 pub(super) struct RevokeArgs {
-    /// Every token and certificate name of this actor in the leader's token file.
+    /// Revoke every token and certificate name that the leader's token file lists for this actor.
     #[arg(long, required_unless_present = "token")]
     actor: Option<String>,
-    /// Only those of this tenant.
+    /// Limit --actor to this tenant.
     #[arg(long, requires = "actor")]
     tenant: Option<String>,
-    /// The token in this file.
+    /// Revoke the token in this file.
     #[arg(long, value_name = "FILE", conflicts_with = "actor")]
     token: Option<PathBuf>,
 }
@@ -29,21 +29,25 @@ pub(super) async fn revoke(
     args: RevokeArgs,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
-    let token = args.token.as_deref().map(text_of).transpose()?;
+    let token = args.token.as_deref().map(read_text).transpose()?;
     let request = RevokeTokenRequest {
         token: token.unwrap_or_default().trim().to_owned(),
         actor: args.actor.unwrap_or_default(),
         tenant: args.tenant.unwrap_or_default(),
     };
-    let done = cluster.leader().await?.revoke_token(request).await?;
-    let (ids, unconfirmed) = (&done.token_ids, &done.unconfirmed_nodes);
+    let response = cluster.leader().await?.revoke_token(request).await?;
+    let (ids, unconfirmed) = (&response.token_ids, &response.unconfirmed_nodes);
     let fields = json!({ "token_ids": ids, "unconfirmed_nodes": unconfirmed });
     output.print(fields, || {
         let mut text = Lines::default();
-        text.push(format_args!("revoked for the whole cluster: {}", ids.join(", ")));
+        text.push(format_args!(
+            "revoked for the whole cluster: {}",
+            ids.join(", ")
+        ));
         for node in unconfirmed {
             text.push(format_args!(
-                "node {node} did not confirm: it accepts the token until it has caught up on this release"
+                "node {node} did not confirm: it accepts the token until it runs this \
+                     release and has caught up"
             ));
         }
         text.into_text()

@@ -1,4 +1,5 @@
-//! A cluster's state, for people and for programs. Nothing of it is proved: it is what nodes say.
+//! Renders a cluster's status as text and JSON. The status is reported by the nodes and is not
+//! verified.
 
 use std::process::ExitCode;
 
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::common::output::{Lines, Output};
 
-/// A node's view of the cluster as lines and a table.
+/// Renders a node's view of the cluster as text.
 pub(crate) fn status_text(status: &GetStatusResponse) -> String {
     let origin = if status.origin.is_empty() {
         "-"
@@ -44,27 +45,29 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
         text.push(format_args!("catch-up {}", catch_up_text(catch_up)));
     }
     if status.members.len() == 1 {
-        text.push("note     a single node has no other to ask about its clock or a lost folder");
+        text.push(
+            "note     a single node has no peers to detect a wrong clock or a lost data directory",
+        );
     }
-    for trouble in &status.trouble {
-        text.push(format_args!("trouble  {}", shown(trouble)));
+    for alarm in &status.trouble {
+        text.push(format_args!("alarm    {}", shown(alarm)));
     }
     let mut table = Table::new();
     table.load_style(NOTHING);
     table.set_header([
         "node",
-        "part",
+        "role",
         "peers",
         "clients",
-        "log on disk",
-        "silent ms",
+        "matched index",
+        "last contact (ms)",
     ]);
     for member in &status.members {
         let node = member.node.clone().unwrap_or_default();
         let number = |value: Option<u64>| value.map_or("-".to_owned(), |value| value.to_string());
         table.add_row([
             node.node_id.to_string(),
-            part(status, member).to_owned(),
+            member_role(status, member).to_owned(),
             shown(&node.peer_address).to_string(),
             shown(&node.client_address).to_string(),
             number(member.matched_index),
@@ -75,13 +78,13 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
     text.into_text()
 }
 
-/// The same for programs.
+/// Renders a node's view of the cluster as JSON.
 pub(crate) fn status_json(status: &GetStatusResponse) -> Value {
     let members = status.members.iter().map(|member| {
         let node = member.node.clone().unwrap_or_default();
         json!({
             "node_id": node.node_id,
-            "part": part(status, member),
+            "part": member_role(status, member),
             "cosigner": member.cosigner,
             "peer_address": node.peer_address,
             "client_address": node.client_address,
@@ -116,10 +119,10 @@ pub(crate) fn status_json(status: &GetStatusResponse) -> Value {
     })
 }
 
-/// Where in the log the nodes are now; exit status 1 when they are not at one place.
+/// Prints each node's log position. Returns exit status 1 if the positions differ.
 pub(crate) fn print_settled(nodes: &[SettledNode], output: Output) -> anyhow::Result<ExitCode> {
     let settled = candor_client::operator::is_settled(nodes);
-    let places = nodes.iter().map(|node| {
+    let positions = nodes.iter().map(|node| {
         json!({
             "node_id": node.node_id,
             "applied_index": node.applied_index,
@@ -129,16 +132,16 @@ pub(crate) fn print_settled(nodes: &[SettledNode], output: Output) -> anyhow::Re
             "trouble": node.trouble,
         })
     });
-    let fields = json!({ "settled": settled, "nodes": places.collect::<Vec<_>>() });
+    let fields = json!({ "settled": settled, "nodes": positions.collect::<Vec<_>>() });
     output.print(fields, || {
         let mut text = Lines::default();
         for node in nodes {
-            let place = format!(
+            let position = format!(
                 "log index {}, {} entries",
                 node.applied_index, node.ledger_size
             );
             let state = if node.trouble.is_empty() {
-                place
+                position
             } else {
                 shown(&node.trouble).to_string()
             };
@@ -170,7 +173,8 @@ fn catch_up_text(catch_up: &CatchUp) -> String {
         ""
     };
     format!(
-        "{done} of {total} entries, {} bytes, from {source}, since {since} (Unix time); {} sources refused{stage}",
+        "{done} of {total} entries, {} bytes, from {source}, since {since} (Unix time); {} \
+             sources rejected{stage}",
         catch_up.bytes, catch_up.refused
     )
 }
@@ -194,7 +198,7 @@ fn role(status: &GetStatusResponse) -> String {
         .to_lowercase()
 }
 
-fn part(status: &GetStatusResponse, member: &MemberStatus) -> &'static str {
+fn member_role(status: &GetStatusResponse, member: &MemberStatus) -> &'static str {
     let id = member.node.as_ref().map(|node| node.node_id);
     match (
         status.leader_id.is_some() && status.leader_id == id,

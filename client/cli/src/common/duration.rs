@@ -1,50 +1,50 @@
-//! Spans of time as they are typed: `1h`, `90s`, `1h30m`, `250ms`, `7d`.
+//! Parses durations such as `1h`, `90s`, `1h30m`, `250ms` and `7d`.
 
 use std::time::Duration;
 
-/// Reads a span: one or more whole numbers, each with its unit `d`, `h`, `m`, `s` or `ms`.
+/// Parses one or more integers, each followed by a unit: `d`, `h`, `m`, `s` or `ms`.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let mut left = text.trim();
+    let mut remaining = text.trim();
     let mut total_ms: u64 = 0;
-    if left.is_empty() {
-        return Err(format!("want {WANT}"));
+    if remaining.is_empty() {
+        return Err(format!("expected {EXPECTED}"));
     }
-    while !left.is_empty() {
-        let (digits, rest) = split(left, |c| c.is_ascii_digit());
+    while !remaining.is_empty() {
+        let (digits, rest) = split(remaining, |c| c.is_ascii_digit());
         let (unit, rest) = split(rest, |c| c.is_ascii_alphabetic());
-        let number: u64 = digits
-            .parse()
-            .map_err(|_| format!("`{left}` does not start with a whole number; want {WANT}"))?;
+        let number: u64 = digits.parse().map_err(|_| {
+            format!("`{remaining}` does not start with an integer; expected {EXPECTED}")
+        })?;
         let unit_ms = match unit {
             "d" => 86_400_000,
             "h" => 3_600_000,
             "m" | "min" => 60_000,
             "s" => 1_000,
             "ms" => 1,
-            "" => return Err(format!("`{digits}` has no unit; want {WANT}")),
-            other => return Err(format!("`{other}` is not a unit; want {WANT}")),
+            "" => return Err(format!("`{digits}` has no unit; expected {EXPECTED}")),
+            other => return Err(format!("unknown unit `{other}`; expected {EXPECTED}")),
         };
         total_ms = number
             .checked_mul(unit_ms)
             .and_then(|ms| total_ms.checked_add(ms))
             .ok_or_else(|| format!("`{text}` is too long"))?;
-        left = rest.trim_start();
+        remaining = rest.trim_start();
     }
     Ok(Duration::from_millis(total_ms))
 }
 
-/// As [`parse`], and longer than nothing.
+/// Like [`parse`], but rejects zero.
 pub(crate) fn parse_positive(text: &str) -> Result<Duration, String> {
     match parse(text)? {
-        Duration::ZERO => Err("want more than nothing".to_owned()),
-        span => Ok(span),
+        Duration::ZERO => Err("the duration must be greater than zero".to_owned()),
+        duration => Ok(duration),
     }
 }
 
-const WANT: &str = "a span such as `1h`, `90s`, `1h30m`, `250ms` or `7d`";
+const EXPECTED: &str = "a duration such as `1h`, `90s`, `1h30m`, `250ms` or `7d`";
 
-fn split(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
-    text.split_at(text.find(|c| !belongs(c)).unwrap_or(text.len()))
+fn split(text: &str, matches: impl Fn(char) -> bool) -> (&str, &str) {
+    text.split_at(text.find(|c| !matches(c)).unwrap_or(text.len()))
 }
 
 #[cfg(test)]
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_add_up_and_what_is_none_is_refused() {
+    fn parts_add_up_and_invalid_durations_are_rejected() {
         for (text, ms) in [
             ("1h", 3_600_000),
             ("1h30m", 5_400_000),

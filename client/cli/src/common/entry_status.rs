@@ -1,10 +1,10 @@
-//! What became of a request's entry.
+//! Renders the status of the entry that a request created.
 
 use candor_client::{Recorded, is_cut_short};
 use candor_ledger::shown::shown;
 use serde_json::{Value, json};
 
-/// For programs.
+/// Renders an entry's status as JSON.
 pub(crate) fn recorded_json(recorded: &Recorded) -> Value {
     let checkpoint = recorded.sealed.as_ref().map(|sealed| {
         json!({
@@ -24,18 +24,17 @@ pub(crate) fn recorded_json(recorded: &Recorded) -> Value {
     })
 }
 
-/// For people.
+/// Renders an entry's status as text.
 pub(crate) fn recorded_text(recorded: &Recorded) -> String {
     let seq = recorded.seq();
     match &recorded.sealed {
         None => format!(
-            "entry      {seq}, committed; not sealed yet: `candor receipt {seq}` brings the proof"
+            "entry      {seq}, committed but not sealed yet; get the proof with `candor receipt {seq}`"
         ),
         Some(sealed) => {
             let nodes = sealed.checkpoint.vouched().iter().map(ToString::to_string);
             format!(
-                "entry      {seq}, sealed under the checkpoint of size {}; receipt verified, vouched \
-                 by node {}",
+                "entry      {seq}, sealed in the checkpoint of size {}; receipt verified, cosigned by nodes {}",
                 sealed.checkpoint.size(),
                 nodes.collect::<Vec<_>>().join(", ")
             )
@@ -43,12 +42,12 @@ pub(crate) fn recorded_text(recorded: &Recorded) -> String {
     }
 }
 
-/// The provider's word, and what it means where it matters.
-pub(crate) fn finish_words(reason: &str) -> String {
-    let cut = if is_cut_short(reason) {
-        ": the answer was cut short"
+/// Formats a provider's finish reason, with a note if the response was truncated.
+pub(crate) fn describe_finish_reason(reason: &str) -> String {
+    let note = if is_cut_short(reason) {
+        ": the response was truncated"
     } else {
         ""
     };
-    format!("{}{cut}", shown(reason))
+    format!("{}{note}", shown(reason))
 }

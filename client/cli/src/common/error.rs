@@ -1,4 +1,4 @@
-//! Errors as they leave the program: one line on standard error, and the exit status.
+//! Reports errors: one line on standard error, and an exit status.
 
 use std::process::ExitCode;
 
@@ -9,31 +9,31 @@ use serde_json::json;
 
 use crate::common::output::{Output, SCHEMA_VERSION};
 
-/// The caller gave something that cannot be used: exit status 2.
+/// A usage error, which exits with status 2.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Usage(pub(crate) String);
 
-/// A sentence, and what another program wrote that explains it.
+/// An error message with the output of another program that explains it.
 #[cfg(feature = "server")]
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct WithLines {
+pub(crate) struct DetailedError {
     pub(crate) message: String,
     pub(crate) lines: Vec<String>,
 }
 
-/// Exit status of wrong usage, as clap has it.
+/// Exit status of a usage error, the same as clap's.
 const USAGE: u8 = 2;
 const FAILED: u8 = 1;
 
-/// Exit status of a `get` that found nothing to serve.
-pub(crate) const MISSED: u8 = 3;
+/// Exit status of a cache miss.
+pub(crate) const CACHE_MISS: u8 = 3;
 
-/// Says what went wrong and returns the exit status.
-pub(crate) fn report(problem: &anyhow::Error, output: Output) -> ExitCode {
-    let (code, status) = classify(problem);
-    let text = format!("{problem:#}");
+/// Prints an error and returns the exit status for it.
+pub(crate) fn report(error: &anyhow::Error, output: Output) -> ExitCode {
+    let (code, status) = classify(error);
+    let text = format!("{error:#}");
     let text = shown(&text);
     match output {
         Output::Json => {
@@ -45,47 +45,47 @@ pub(crate) fn report(problem: &anyhow::Error, output: Output) -> ExitCode {
         }
         Output::Table => eprintln!("candor: {text}"),
     }
-    say_more(problem);
+    print_details(error);
     ExitCode::from(status)
 }
 
-/// Says what went wrong where the program goes on.
+/// Prints a non-fatal error.
 #[cfg(feature = "server")]
-pub(crate) fn say(problem: &anyhow::Error) {
-    eprintln!("{}", shown(&format!("{problem:#}")));
-    say_more(problem);
+pub(crate) fn print(error: &anyhow::Error) {
+    eprintln!("{}", shown(&format!("{error:#}")));
+    print_details(error);
 }
 
-fn say_more(problem: &anyhow::Error) {
-    for line in more(problem) {
+fn print_details(error: &anyhow::Error) {
+    for line in details(error) {
         eprintln!("  {}", shown(&line));
     }
 }
 
-fn classify(problem: &anyhow::Error) -> (&str, u8) {
-    if problem.is::<Usage>() {
+fn classify(error: &anyhow::Error) -> (&str, u8) {
+    if error.is::<Usage>() {
         return ("USAGE", USAGE);
     }
-    if problem.is::<FieldError>() {
+    if error.is::<FieldError>() {
         return ("INVALID_FIELD", USAGE);
     }
-    if problem.is::<ConfigError>() {
+    if error.is::<ConfigError>() {
         return ("CONFIG", FAILED);
     }
-    match problem.downcast_ref::<Error>() {
+    match error.downcast_ref::<Error>() {
         Some(error @ (Error::Field(_) | Error::Ambiguous { .. })) => (error.code(), USAGE),
         Some(error) => (error.code(), FAILED),
         None => ("FAILED", FAILED),
     }
 }
 
-/// What a person needs beside the sentence.
-fn more(problem: &anyhow::Error) -> Vec<String> {
+/// Returns the lines to print below the error message.
+fn details(error: &anyhow::Error) -> Vec<String> {
     #[cfg(feature = "server")]
-    if let Some(WithLines { lines, .. }) = problem.downcast_ref() {
+    if let Some(DetailedError { lines, .. }) = error.downcast_ref() {
         return lines.clone();
     }
-    match problem.downcast_ref::<Error>() {
+    match error.downcast_ref::<Error>() {
         Some(Error::Ambiguous { candidates, .. }) => {
             candidates.iter().map(ToString::to_string).collect()
         }

@@ -1,4 +1,4 @@
-//! How results are printed: data on standard output, everything else on standard error.
+//! Prints results: data to standard output, everything else to standard error.
 
 use std::fmt;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -11,15 +11,15 @@ use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Map, Value};
 
-/// Version of the JSON that is printed: raised when a field changes its meaning or goes away.
+/// Version of the JSON output. Increment it when a field is removed or changes its meaning.
 pub(crate) const SCHEMA_VERSION: u64 = 1;
 
-/// Who reads the result.
+/// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// A program: one JSON object.
+    /// One JSON object, with stable keys and a `schema_version`.
     Json,
-    /// A person.
+    /// Human-readable text.
     #[value(alias = "text")]
     Table,
 }
@@ -34,7 +34,7 @@ impl From<Output> for candor_audit::Output {
 }
 
 impl Output {
-    /// Prints a result: `fields` as one JSON object with its schema version, or the text.
+    /// Prints a result, either `fields` as a JSON object with the schema version, or the text.
     pub(crate) fn print(
         self,
         fields: Value,
@@ -48,14 +48,14 @@ impl Output {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Gives a result that is itself data: into the file that the user named, else to standard output.
-    /// What there is to say about it goes to standard error. For programs `fields` has both.
-    pub(crate) fn give(
+    /// Writes raw data to `file` or to standard output, and its summary to standard error. In JSON
+    /// mode, `fields` is printed instead and must contain both.
+    pub(crate) fn print_data(
         self,
         data: &[u8],
         file: Option<&Path>,
         fields: Value,
-        about: impl FnOnce() -> String,
+        summary: impl FnOnce() -> String,
     ) -> anyhow::Result<ExitCode> {
         if let Some(path) = file {
             write_file(path, data)?;
@@ -67,17 +67,17 @@ impl Output {
             let line_feed = io::stdout().is_terminal() && !data.ends_with(b"\n");
             write_data(data, line_feed)?;
         }
-        eprintln!("{}", about().trim_end_matches('\n'));
+        eprintln!("{}", summary().trim_end_matches('\n'));
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Writes a file that the user named.
+/// Writes a file given on the command line.
 pub(crate) fn write_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     std::fs::write(path, bytes).with_context(|| format!("cannot write `{}`", path.display()))
 }
 
-/// Writes to standard output. It is not an error when the reader has gone away.
+/// Writes to standard output, ignoring a broken pipe.
 pub(crate) fn write_data(bytes: &[u8], line_feed: bool) -> anyhow::Result<()> {
     let mut stdout = io::stdout().lock();
     let end: &[u8] = if line_feed { b"\n" } else { b"" };
@@ -101,41 +101,42 @@ fn with_version(fields: Value) -> Value {
     Value::Object(object)
 }
 
-/// Text that grows line by line.
+/// A text buffer that is built line by line.
 #[derive(Debug, Default)]
 pub(crate) struct Lines(String);
 
 impl Lines {
-    /// Adds a line.
+    /// Appends a line.
     pub(crate) fn push(&mut self, line: impl fmt::Display) {
         fmt::Write::write_fmt(&mut self.0, format_args!("{line}\n"))
-            .expect("invariant: a string takes all");
+            .expect("invariant: writing to a string cannot fail");
     }
 
-    /// All lines, each with its LF.
+    /// Returns all lines, each terminated by LF.
     pub(crate) fn into_text(self) -> String {
         self.0
     }
 }
 
-/// A bar on standard error, where that is a terminal.
-pub(crate) fn bar(length: u64, what: &'static str) -> ProgressBar {
+/// Creates a progress bar on standard error. It is hidden unless that is a terminal.
+pub(crate) fn progress_bar(length: u64, label: &'static str) -> ProgressBar {
     let target = if io::stderr().is_terminal() {
         ProgressDrawTarget::stderr()
     } else {
         ProgressDrawTarget::hidden()
     };
-    let style = ProgressStyle::with_template("{msg} [{bar:30}] {pos}/{len} {per_sec} {eta}")
-        .unwrap_or_else(|_| ProgressStyle::default_bar());
+    let style =
+        ProgressStyle::with_template("{msg} [{progress_bar:30}] {pos}/{len} {per_sec} {eta}")
+            .unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::with_draw_target(Some(length), target)
         .with_style(style)
-        .with_message(what)
+        .with_message(label)
 }
 
-/// A duration as people say it: `850 us`, `12.3 ms`, `4.56 s`, `9 min 32 s`.
-pub(crate) struct Took(pub(crate) Duration);
+/// Displays a duration as `850 us`, `12.3 ms`, `4.5 s` or `9 min 32 s`.
+pub(crate) struct HumanDuration(pub(crate) Duration);
 
-impl fmt::Display for Took {
+impl fmt::Display for HumanDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (s, us) = (self.0.as_secs(), self.0.subsec_micros());
         match s {
@@ -148,14 +149,14 @@ impl fmt::Display for Took {
     }
 }
 
-/// A number with a comma between thousands.
+/// Displays a number with thousands separators.
 pub(crate) struct Count(pub(crate) u64);
 
 impl fmt::Display for Count {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = self.0.to_string();
-        for (at, digit) in digits.chars().enumerate() {
-            if at > 0 && (digits.len() - at).is_multiple_of(3) {
+        for (index, digit) in digits.chars().enumerate() {
+            if index > 0 && (digits.len() - index).is_multiple_of(3) {
                 f.write_str(",")?;
             }
             write!(f, "{digit}")?;
@@ -169,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_durations_read_as_people_say_them() {
+    fn numbers_and_durations_are_human_readable() {
         for (number, text) in [
             (0, "0"),
             (999, "999"),
@@ -185,12 +186,12 @@ mod tests {
             (4_560_000, "4.5 s"),
             (572_000_000, "9 min 32 s"),
         ] {
-            assert_eq!(Took(Duration::from_micros(us)).to_string(), text);
+            assert_eq!(HumanDuration(Duration::from_micros(us)).to_string(), text);
         }
     }
 
     #[test]
-    fn every_json_object_names_its_schema() {
+    fn every_json_object_has_a_schema_version() {
         let object = with_version(serde_json::json!({ "seq": 3 }));
         assert_eq!(object, serde_json::json!({ "schema_version": 1, "seq": 3 }));
     }

@@ -1,4 +1,4 @@
-//! What stood at a moment of the past.
+//! Parses `--as-of` and renders the results of point-in-time lookups.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -10,91 +10,94 @@ use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use serde_json::{Value, json};
 
-use crate::common::entry_status::{finish_words, recorded_json};
-use crate::common::error::MISSED;
+use crate::common::entry_status::{describe_finish_reason, recorded_json};
+use crate::common::error::CACHE_MISS;
 use crate::common::output::{Lines, Output};
 
-/// Reads a sequence number, a day, or a time with up to six digits of a fraction.
+/// Parses a sequence number, a date, or a timestamp with up to six fractional digits.
 pub(crate) fn parse_moment(text: &str) -> Result<Moment, String> {
     if let Ok(seq) = text.trim().parse() {
         return Ok(Moment::After(Seq(seq)));
     }
     Micros::parse_typed(text).map(Moment::At).map_err(|_| {
-        "want an entry's number, or a time with its offset, such as 2026-05-14T10:00:00Z or \
-         2026-05-14T12:00+02:00"
+        "expected a sequence number, or a timestamp with an offset, such as \
+             2026-05-14T10:00:00Z or 2026-05-14T12:00+02:00"
             .to_owned()
     })
 }
 
-/// Prints what `candor get --as-of` found.
+/// Prints the result of `candor get --as-of`.
 pub(crate) fn print(
-    found: &PastLookup,
+    lookup: &PastLookup,
     out: Option<&Path>,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
-    let fields = lookup_json(found, out);
-    if let PastOutcome::Value(value) = found.outcome() {
-        return output.give(&value.bytes, out, fields, || lookup_text(found));
+    let fields = lookup_json(lookup, out);
+    if let PastOutcome::Value(value) = lookup.outcome() {
+        return output.print_data(&value.bytes, out, fields, || lookup_text(lookup));
     }
     match output {
         Output::Json => drop(output.print(fields, String::new)?),
-        Output::Table => eprint!("{}", lookup_text(found)),
+        Output::Table => eprint!("{}", lookup_text(lookup)),
     }
-    Ok(ExitCode::from(MISSED))
+    Ok(ExitCode::from(CACHE_MISS))
 }
 
-fn lookup_text(found: &PastLookup) -> String {
+fn lookup_text(lookup: &PastLookup) -> String {
     let mut text = Lines::default();
-    let outcome = match found.outcome() {
-        PastOutcome::Value(_) => "; not what a get answers now",
-        PastOutcome::NotKept(_) => "; its value is not kept any more",
+    let outcome = match lookup.outcome() {
+        PastOutcome::Value(_) => "; historical result, which may differ from the current one",
+        PastOutcome::NotKept(_) => "; the value is no longer stored",
         PastOutcome::Nothing(_) => "",
     };
-    let (past, size) = (found.past(), found.size());
-    let state = words(past);
+    let (past, size) = (lookup.past(), lookup.size());
+    let state = describe_state(past);
     text.push(format_args!(
         "as of {} (size {size}): {state}{outcome}",
         past.time
     ));
-    if let PastOutcome::Value(value) = found.outcome()
+    if let PastOutcome::Value(value) = lookup.outcome()
         && let Some(reason) = finish_reason(&value.media_type, &value.bytes)
     {
-        text.push(format_args!("  finish      {}", finish_words(&reason)));
+        text.push(format_args!(
+            "  finish      {}",
+            describe_finish_reason(&reason)
+        ));
     }
-    push_proof(&mut text, past, &found.caveats());
-    let seq = found.read().seq();
-    text.push(format_args!("  recorded    this question is entry {seq}"));
+    push_proof(&mut text, past, &lookup.caveats());
+    let seq = lookup.read().seq();
+    text.push(format_args!("  recorded    this lookup is entry {seq}"));
     text.into_text()
 }
 
-fn lookup_json(found: &PastLookup, out: Option<&Path>) -> Value {
+fn lookup_json(lookup: &PastLookup, out: Option<&Path>) -> Value {
     use base64::prelude::{BASE64_STANDARD, Engine as _};
-    let (outcome, value) = match found.outcome() {
+    let (outcome, value) = match lookup.outcome() {
         PastOutcome::Value(value) => ("value", Some(value)),
         PastOutcome::NotKept(_) => ("not_kept", None),
         PastOutcome::Nothing(_) => ("miss", None),
     };
-    let in_place = value.filter(|_| out.is_none());
+    let inline = value.filter(|_| out.is_none());
     json!({
         "outcome": format!("historical_{outcome}"),
-        "fingerprint": found.fingerprint().to_string(),
-        "size": found.size().0,
-        "as_of": json(found.past()),
+        "fingerprint": lookup.fingerprint().to_string(),
+        "size": lookup.size().0,
+        "as_of": json(lookup.past()),
         "media_type": value.map(|value| value.media_type.as_str()),
         "finish_reason": value.and_then(|value| finish_reason(&value.media_type, &value.bytes)),
-        "value_base64": in_place.map(|value| BASE64_STANDARD.encode(&value.bytes)),
+        "value_base64": inline.map(|value| BASE64_STANDARD.encode(&value.bytes)),
         "value_file": value.and(out).map(|path| path.display().to_string()),
         "value_len": value.map(|value| value.bytes.len()),
-        "read": recorded_json(found.read()),
-        "caveats": found.caveats(),
+        "read": recorded_json(lookup.read()),
+        "caveats": lookup.caveats(),
     })
 }
 
-/// What proves the answer, and what does not.
+/// Appends what the result proves and what it does not.
 fn push_proof(text: &mut Lines, past: &PastTrail, caveats: &[String]) {
     if let Some(seq) = past.next {
         text.push(format_args!(
-            "  complete    entry {seq} is the next event, and names the last one before the moment"
+            "  complete    the next event, entry {seq}, links to the last event before that time"
         ));
     }
     for caveat in caveats {
@@ -102,15 +105,19 @@ fn push_proof(text: &mut Lines, past: &PastTrail, caveats: &[String]) {
     }
 }
 
-/// The answer for people, as lines below the lifecycle.
+/// Renders the point-in-time state as text, for display below the lifecycle.
 pub(crate) fn text(past: &PastTrail) -> String {
     let mut text = Lines::default();
-    text.push(format_args!("As of {}: {}", past.time, words(past)));
+    text.push(format_args!(
+        "As of {}: {}",
+        past.time,
+        describe_state(past)
+    ));
     push_proof(&mut text, past, &past.caveats());
     text.into_text()
 }
 
-/// The answer for programs.
+/// Renders the point-in-time state as JSON.
 pub(crate) fn json(past: &PastTrail) -> Value {
     let state = past.past.as_ref().map(|past| &past.state);
     let held = state.and_then(held);
@@ -132,7 +139,7 @@ pub(crate) fn json(past: &PastTrail) -> Value {
     })
 }
 
-fn words(past: &PastTrail) -> String {
+fn describe_state(past: &PastTrail) -> String {
     let Some(past) = &past.past else {
         return "the events above".to_owned();
     };
@@ -167,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_an_entry_a_day_or_a_time() {
+    fn as_of_accepts_a_sequence_number_a_date_or_a_timestamp() {
         let at = |text| Moment::At(Micros::parse(text).unwrap());
         for (text, moment) in [
             ("0", Moment::After(Seq(0))),

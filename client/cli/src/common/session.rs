@@ -1,4 +1,4 @@
-//! What every command that talks to a cluster needs: its settings, a runtime, a client.
+//! Connection flags, the async runtime and the client for commands that talk to a cluster.
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -14,32 +14,32 @@ use zeroize::Zeroizing;
 
 use crate::common::duration;
 
-/// How to reach the cluster, and which keys to trust.
+/// The flags that select the cluster and the trust policy.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// Client configuration: endpoints, tenant, token, trust policy. Default: `$CANDOR_CONFIG`, else
-    /// `./.candor-dev/client.toml`.
+    /// Client configuration file (endpoints, tenant, token, trust policy). Default:
+    /// `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Give up after this long, all tries together. Default: `timeout_ms` of the configuration.
-    #[arg(long, value_name = "SPAN", value_parser = duration::parse_positive)]
+    /// Timeout for a request, including retries. Default: `timeout_ms` in the configuration.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     pub(crate) timeout: Option<Duration>,
     #[command(flatten)]
     pub(crate) tls: TlsFlags,
 }
 
-/// What `https` nodes are checked by, and what they are shown.
+/// The flags for server verification and client authentication over TLS.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct TlsFlags {
-    /// Certificate of the authority that signed the nodes' certificates. Default: `ca_file` of the client
-    /// configuration, else `$CANDOR_CA_FILE`.
+    /// CA certificate for verifying the nodes. Default: `ca_file` in the client configuration, then
+    /// `$CANDOR_CA_FILE`.
     #[arg(long, global = true, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// Certificate to show the nodes, which may stand for a token.
+    /// Client certificate, which can authenticate in place of a token.
     #[arg(long, global = true, value_name = "FILE", requires = "key_file")]
     certificate: Option<PathBuf>,
-    /// Secret key of that certificate.
+    /// Private key of the client certificate.
     #[arg(
         long = "certificate-key",
         id = "key_file",
@@ -51,7 +51,7 @@ pub(crate) struct TlsFlags {
 }
 
 impl TlsFlags {
-    /// The files given here, else those that the configuration names.
+    /// Returns the TLS files from the flags, or else from the configuration.
     pub(crate) fn files(&self, config: Option<&Path>) -> anyhow::Result<Option<TlsFiles>> {
         let given = TlsFiles::given(self.ca.clone(), self.certificate.clone(), self.key.clone())?;
         match (given, config) {
@@ -62,24 +62,24 @@ impl TlsFlags {
 }
 
 impl Connection {
-    /// The settings.
+    /// Reads the client configuration and applies `--timeout`.
     pub(crate) fn settings(&self) -> anyhow::Result<Config> {
         let mut config = Config::read(&self.file()?)?;
         config.timeout = self.timeout.or(config.timeout);
         Ok(config)
     }
 
-    /// The file that they come from.
+    /// Returns the path of the client configuration.
     pub(crate) fn file(&self) -> anyhow::Result<PathBuf> {
         Ok(find_config(self.config.as_deref())?)
     }
 
-    /// A client with these settings.
+    /// Builds a client from the configuration.
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         Ok(self.builder(self.settings()?)?.build()?)
     }
 
-    /// The same before it is made, from settings that may have been changed.
+    /// Returns a client builder for `settings`, with the TLS flags applied.
     pub(crate) fn builder(&self, settings: Config) -> anyhow::Result<ClientBuilder> {
         let builder = ClientBuilder::from(settings);
         Ok(match self.tls.files(Some(&self.file()?))? {
@@ -89,26 +89,26 @@ impl Connection {
     }
 }
 
-/// Runs a command's asynchronous part.
-pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+/// Runs the asynchronous part of a command on a new runtime.
+pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    runtime.block_on(work)
+    runtime.block_on(future)
 }
 
-/// The text of a file that the user named.
-pub(crate) fn text_of(path: &Path) -> anyhow::Result<String> {
-    let cannot = || format!("cannot read `{}`", path.display());
-    let bytes = Zeroizing::new(std::fs::read(path).with_context(cannot)?);
-    text::read(&bytes).with_context(cannot)
+/// Reads a text file given on the command line.
+pub(crate) fn read_text(path: &Path) -> anyhow::Result<String> {
+    let context = || format!("cannot read `{}`", path.display());
+    let bytes = Zeroizing::new(std::fs::read(path).with_context(context)?);
+    text::read(&bytes).with_context(context)
 }
 
-/// The fingerprint that the user named: in any spelling, or by 8 or more of its first digits.
+/// Resolves a fingerprint, in any accepted notation or as a prefix of at least 8 hex digits.
 ///
 /// # Errors
-/// Lists the candidates when several begin so.
+/// Fails if the prefix is ambiguous. The error lists the candidates.
 pub(crate) async fn fingerprint(client: &Client, text: &str) -> anyhow::Result<Fingerprint> {
     match client.subject(text).await {
         Ok(Subject::Fingerprint(fingerprint)) => Ok(fingerprint),

@@ -1,4 +1,4 @@
-//! Runs `candor audit` as a process of its own, and quotes its report.
+//! Runs `candor audit` as a separate process and extracts lines from its report.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -6,21 +6,21 @@ use std::process::Stdio;
 use anyhow::Context as _;
 use tokio::process::Command;
 
-use super::programs::{self, typed};
-use crate::common::error::WithLines;
+use super::programs::{self, command_line};
+use crate::common::error::DetailedError;
 
-/// This program in its role as the auditor.
+/// The current executable, used as the auditor.
 #[derive(Clone, Debug)]
 pub(crate) struct Auditor {
     program: PathBuf,
-    /// The words that start the program from the current folder.
-    words: Vec<String>,
+    /// The command that starts the program from the current directory.
+    invocation: Vec<String>,
 }
 
-/// What a run of the auditor gave.
+/// The result of running the auditor.
 #[derive(Clone, Debug)]
-pub(crate) struct Ran {
-    /// What was run, as it is typed where the program is on the path.
+pub(crate) struct AuditRun {
+    /// The command line, written as if `candor` were on the `PATH`.
     pub(crate) command: String,
     pub(crate) exit_code: Option<i32>,
     pub(crate) text: String,
@@ -28,13 +28,16 @@ pub(crate) struct Ran {
 
 impl Auditor {
     pub(crate) fn new() -> anyhow::Result<Self> {
-        let (program, words) = programs::this()?;
-        Ok(Self { program, words })
+        let (program, invocation) = programs::current()?;
+        Ok(Self {
+            program,
+            invocation,
+        })
     }
 
     /// Runs the auditor and waits for it.
-    pub(crate) async fn run(&self, arguments: &[&str], folder: &Path) -> anyhow::Result<Ran> {
-        let ran = Command::new(&self.program)
+    pub(crate) async fn run(&self, arguments: &[&str], folder: &Path) -> anyhow::Result<AuditRun> {
+        let output = Command::new(&self.program)
             .arg("audit")
             .args(arguments)
             .current_dir(folder)
@@ -42,36 +45,36 @@ impl Auditor {
             .output()
             .await
             .with_context(|| format!("cannot run `{}`", self.program.display()))?;
-        let text = [ran.stdout, ran.stderr].concat();
-        Ok(Ran {
-            command: typed(&["candor", "audit"].map(str::to_owned), arguments),
-            exit_code: ran.status.code(),
+        let text = [output.stdout, output.stderr].concat();
+        Ok(AuditRun {
+            command: command_line(&["candor", "audit"].map(str::to_owned), arguments),
+            exit_code: output.status.code(),
             text: String::from_utf8_lossy(&text).into_owned(),
         })
     }
 
-    /// A call of `candor audit` as it is typed.
+    /// Formats a `candor audit` command line.
     pub(crate) fn audit(&self, arguments: &[&str]) -> String {
         self.candor(&[&["audit"], arguments].concat())
     }
 
-    /// A call of `candor` as it is typed.
+    /// Formats a `candor` command line.
     pub(crate) fn candor(&self, arguments: &[&str]) -> String {
-        typed(&self.words, arguments)
+        command_line(&self.invocation, arguments)
     }
 }
 
-impl Ran {
-    /// What came out is not what must; with everything that the auditor said.
-    pub(crate) fn problem(&self, message: &str) -> anyhow::Error {
-        WithLines {
+impl AuditRun {
+    /// Builds an error for an unexpected result, with the auditor's complete output attached.
+    pub(crate) fn unexpected(&self, message: &str) -> anyhow::Error {
+        DetailedError {
             message: message.to_owned(),
             lines: self.text.lines().map(str::to_owned).collect(),
         }
         .into()
     }
 
-    /// The first line that holds a text, cut to what fits a line.
+    /// Returns the first line that contains `text`, truncated to [`LINE_MAX`] characters.
     pub(crate) fn line_with(&self, text: &str) -> Option<String> {
         let line = self.text.lines().find(|line| line.contains(text))?;
         let words: Vec<&str> = line
@@ -79,14 +82,14 @@ impl Ran {
             .split_whitespace()
             .collect();
         let line = words.join(" ");
-        let cut: String = line.chars().take(LINE_MAX).collect();
-        Some(if cut.len() < line.len() {
-            cut + " .."
+        let truncated: String = line.chars().take(LINE_MAX).collect();
+        Some(if truncated.len() < line.len() {
+            truncated + " .."
         } else {
-            cut
+            truncated
         })
     }
 }
 
-/// Longer lines of the auditor are cut in the acts.
+/// Maximum length of an auditor line that the demo quotes.
 const LINE_MAX: usize = 160;

@@ -1,4 +1,4 @@
-//! `candor dev --console`: pages about what the cluster records, by a program of their own.
+//! `candor dev --console`: runs the web console as a separate process.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -6,23 +6,26 @@ use std::process::Stdio;
 use anyhow::{Context as _, bail};
 use tokio::process::Command;
 
-use super::directory::DevFolder;
+use super::directory::DevDirectory;
 use super::programs;
 
 const NAME: &str = "candor-console";
 
-/// Its port follows the cluster's first by so many.
-const PORT: u16 = 90;
+/// Offset of the console's port from the cluster's base port.
+const PORT_OFFSET: u16 = 90;
 
-/// Finds it, or builds it.
+/// Finds the console executable, building it if necessary.
 pub(super) fn find() -> anyhow::Result<PathBuf> {
     programs::find(NAME)
 }
 
-/// Runs until it is dropped. It prints the address that signs in.
-pub(super) async fn run(program: PathBuf, folder: &DevFolder) -> anyhow::Result<()> {
-    let listen = format!("127.0.0.1:{}", folder.base_port().saturating_add(PORT));
-    let ended = Command::new(&program)
+/// Runs the console until the future is dropped. The console prints its sign-in link.
+pub(super) async fn run(program: PathBuf, folder: &DevDirectory) -> anyhow::Result<()> {
+    let listen = format!(
+        "127.0.0.1:{}",
+        folder.base_port().saturating_add(PORT_OFFSET)
+    );
+    let exit = Command::new(&program)
         .args(["serve", "--link", "--listen", &listen, "--config"])
         .arg(folder.path("client.toml"))
         .arg("--folder")
@@ -31,6 +34,6 @@ pub(super) async fn run(program: PathBuf, folder: &DevFolder) -> anyhow::Result<
         .kill_on_drop(true)
         .status()
         .await;
-    let ended = ended.with_context(|| format!("cannot run `{}`", program.display()))?;
-    bail!("`{NAME}` ended ({ended})")
+    let exit = exit.with_context(|| format!("cannot run `{}`", program.display()))?;
+    bail!("`{NAME}` exited ({exit})")
 }

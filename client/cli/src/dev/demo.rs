@@ -1,4 +1,4 @@
-//! The four acts. Each says what it did and measured, and fails when an expectation does.
+//! The four demo steps. Each prints what it did and measured, and fails on an unexpected result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,84 +13,85 @@ use candor_local::load::Load;
 use candor_local::{Cluster, Same, folders};
 use tokio::time::Instant;
 
-use super::auditor::{Auditor, Ran};
-use super::directory::DevFolder;
-use super::load::{self, Ack, Variations};
-use super::supervisor::explained;
+use super::auditor::{AuditRun, Auditor};
+use super::directory::DevDirectory;
+use super::load::{self, Ack, Workload};
+use super::supervisor::with_log_tail;
 use super::{WORKERS, tamper};
-use crate::common::output::{Count, Took, write_data};
+use crate::common::output::{Count, HumanDuration, write_data};
 use crate::replay::trace::{self, Request};
-use crate::replay::{self, Latencies, Plan, Tally};
+use crate::replay::{self, Latencies, ReplayOptions, ReplayStats};
 use candor_gateway::Price;
 
-/// Results of the trace are kept for a day: reopen the folder and they are hits.
+/// Results are cached for a day, so that they are hits when the directory is reopened.
 const TTL: Duration = Duration::from_hours(24);
-/// Acknowledged before the leader is killed, and after.
+/// Numbers of acknowledged requests to wait for before and after the leader is killed.
 const LOAD_BEFORE: u64 = 200;
 const LOAD_AFTER: u64 = 200;
-/// An election takes about a second; a machine that does other work gets more.
+/// An election takes about a second; this leaves room for a busy machine.
 const CALL_TIMEOUT: Duration = Duration::from_mins(1);
-/// Two in a row that the silent seal of every minute falls into are rare; more mean something else.
+/// Maximum number of comparisons. The idle checkpoint of each minute rarely disturbs two in a row,
+/// so more failures have another cause.
 const COMPARISONS: usize = 5;
 
-/// What the acts play on.
-pub(crate) struct Stage<'a> {
-    pub(crate) folder: &'a DevFolder,
+/// The cluster and tools that the demo runs on.
+pub(crate) struct Demo<'a> {
+    pub(crate) folder: &'a DevDirectory,
     pub(crate) cluster: &'a mut Cluster,
     pub(crate) auditor: &'a Auditor,
 }
 
-/// The computation that the last two acts are about.
+/// The cached result that the last two steps use.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Subject {
+pub(crate) struct DemoSubject {
     pub(crate) fingerprint: Fingerprint,
-    /// Its entry that is tampered with.
+    /// The entry to tamper with.
     pub(crate) seq: Seq,
 }
 
-impl Stage<'_> {
-    /// Act 1: what the cache is for.
+impl Demo<'_> {
+    /// Step 1: demonstrates the cache.
     pub(crate) async fn replay(
         &mut self,
         prices: Option<(Price, Price)>,
-    ) -> anyhow::Result<Subject> {
+    ) -> anyhow::Result<DemoSubject> {
         let requests = trace::embedded()?;
         let total = u64::try_from(requests.len())?;
-        let asked_most = asked_most(&requests)?;
-        say(format!(
-            "act 1  {total} recorded requests to {} are replayed, {WORKERS} at a time",
-            asked_most.model_name
+        let most_frequent = most_frequent(&requests)?;
+        print_line(format!(
+            "step 1  replay {total} recorded requests to {}, {WORKERS} at a time",
+            most_frequent.model_name
         ))?;
         let client = self.client()?;
-        let plan = Plan {
+        let plan = ReplayOptions {
             clients: WORKERS,
             rate: None,
             real_time: false,
             ttl: TTL,
             acked: None,
         };
-        let tally = replay::replay(&client, requests, plan).await?;
+        let stats = replay::replay(&client, requests, plan).await?;
         ensure!(
-            tally.requests == total,
-            "{} of {total} requests were answered",
-            tally.requests
+            stats.requests == total,
+            "only {} of {total} requests completed",
+            stats.requests
         );
-        ensure!(tally.hits > 0, "no request was a hit");
+        ensure!(stats.hits > 0, "no request was a hit");
         ensure!(
-            tally.conflicts == 0,
-            "{} outputs met other bytes",
-            tally.conflicts
+            stats.conflicts == 0,
+            "{} outputs conflicted with cached results",
+            stats.conflicts
         );
-        say_tally(&tally, prices)?;
-        self.keep_evidence(&client, &asked_most).await
+        print_stats(&stats, prices)?;
+        self.save_evidence(&client, &most_frequent).await
     }
 
-    /// Act 2: what replication is for.
+    /// Step 2: demonstrates replication.
     pub(crate) async fn kill_leader(&mut self) -> anyhow::Result<()> {
-        say("act 2  the leader is killed with SIGKILL under load")?;
+        print_line("step 2  kill the leader with SIGKILL under load")?;
         self.settle_and_compare("before").await?;
         let client = self.client()?;
-        let variations = Variations::of(trace::embedded()?);
+        let variations = Workload::of(trace::embedded()?);
         let mut load = Load::start(&[client], WORKERS.get(), variations);
         load.wait_for(LOAD_BEFORE).await?;
         let victim = self.cluster.leader().await?;
@@ -102,50 +103,50 @@ impl Stage<'_> {
         acks.sort_by_key(|ack| ack.at);
         let leader = self.cluster.leader().await?;
         let new_term = self.cluster.status(leader).await?.term;
-        say(format!(
-            "  load       {WORKERS} clients set and get; node {victim}, leading in term {term}, was killed"
+        print_line(format!(
+            "  load       {WORKERS} clients running sets and gets; killed node {victim}, the leader in term {term}"
         ))?;
-        say(format!(
-            "  pause      {} at the longest between two acknowledgements; node {leader} leads in term {new_term}",
-            Took(load::longest_pause(&acks, killed))
+        print_line(format!(
+            "  failover   longest gap between acknowledgements {}; node {leader} is the leader in term {new_term}",
+            HumanDuration(load::longest_pause(&acks, killed))
         ))?;
-        let back = self.cluster.start(victim).await.map_err(explained)?;
-        let found = self.count_in_ledger(&acks).await?;
+        let restart_time = self.cluster.start(victim).await.map_err(with_log_tail)?;
+        let recorded = self.count_in_ledger(&acks).await?;
         let sets = acks.iter().filter(|ack| ack.is_set).count();
-        say(format!(
+        print_line(format!(
             "  requests   acknowledged {} ({sets} sets, {} gets), found in the ledger {}",
             Count(u64::try_from(acks.len())?),
             acks.len() - sets,
-            Count(u64::try_from(found)?)
+            Count(u64::try_from(recorded)?)
         ))?;
         ensure!(
-            found == acks.len(),
+            recorded == acks.len(),
             "{} acknowledged requests are not in the ledger",
-            acks.len() - found
+            acks.len() - recorded
         );
-        say(format!(
-            "  restart    node {victim} answers again after {}",
-            Took(back)
+        print_line(format!(
+            "  restart    node {victim} is back after {}",
+            HumanDuration(restart_time)
         ))?;
         self.settle_and_compare("after").await
     }
 
-    /// Act 3: what the chain, the tree and the signatures are for.
-    pub(crate) async fn tamper(&mut self, subject: &Subject) -> anyhow::Result<()> {
+    /// Step 3: demonstrates tamper evidence.
+    pub(crate) async fn tamper(&mut self, subject: &DemoSubject) -> anyhow::Result<()> {
         let seq = subject.seq;
-        say(format!(
-            "act 3  one byte of a copy is changed: the output hash in entry {seq}"
+        print_line(format!(
+            "step 3  tamper with a copy: change one byte of the output hash in entry {seq}"
         ))?;
         let copy = self.folder.path("tampered");
         if copy.exists() {
-            std::fs::remove_dir_all(&copy).context("the copy of an earlier run")?;
+            std::fs::remove_dir_all(&copy).context("cannot delete the copy from an earlier run")?;
         }
         std::fs::create_dir(&copy)?;
         let ledger = copy.join("ledger");
         folders::copy(&self.cluster.folder(1).join("ledger"), &ledger)?;
         let flipped = tamper::flip_in_ledger(&ledger, seq)?;
-        say(format!(
-            "  ledger     `{}` became `{}` at byte {} of {}",
+        print_line(format!(
+            "  ledger     changed `{}` to `{}` at byte {} of {}",
             flipped.from,
             flipped.to,
             flipped.offset,
@@ -153,27 +154,29 @@ impl Stage<'_> {
         ))?;
         let policy = self.folder.path("policy").display().to_string();
         let ledger = ledger.display().to_string();
-        self.refused(&["ledger", &ledger, "--trust", &policy], seq)
+        self.expect_rejection(&["ledger", &ledger, "--trust", &policy], seq)
             .await?;
 
         let file = copy.join("evidence.json");
         std::fs::copy(self.folder.path("evidence.json"), &file)?;
         let flipped = tamper::flip_in_evidence(&file)?;
-        say(format!(
-            "  evidence   `{}` became `{}` at byte {} of {}",
+        print_line(format!(
+            "  evidence   changed `{}` to `{}` at byte {} of {}",
             flipped.from,
             flipped.to,
             flipped.offset,
             flipped.file.display()
         ))?;
         let file = file.display().to_string();
-        self.refused(&["verify", &file, "--trust", &policy], seq)
+        self.expect_rejection(&["verify", &file, "--trust", &policy], seq)
             .await
     }
 
-    /// Act 4: who needs to be trusted for it: nobody.
-    pub(crate) async fn verify(&mut self, subject: &Subject) -> anyhow::Result<()> {
-        say("act 4  the untouched evidence, in an empty folder with the public keys alone")?;
+    /// Step 4: demonstrates verification without trusting the cluster.
+    pub(crate) async fn verify(&mut self, subject: &DemoSubject) -> anyhow::Result<()> {
+        print_line(
+            "step 4  verify the original evidence in an empty directory, using only public keys",
+        )?;
         let empty = tempfile::tempdir()?;
         for name in ["evidence.json", "policy"] {
             std::fs::copy(self.folder.path(name), empty.path().join(name))?;
@@ -188,93 +191,101 @@ impl Stage<'_> {
             subject.as_str(),
         ];
         let started = Instant::now();
-        let ran = self.auditor.run(&arguments, empty.path()).await?;
+        let run = self.auditor.run(&arguments, empty.path()).await?;
         let took = started.elapsed();
-        say_run(&ran)?;
-        if ran.exit_code != Some(0) {
-            return Err(ran.problem("genuine evidence was not accepted"));
+        print_run(&run)?;
+        if run.exit_code != Some(0) {
+            return Err(run.unexpected("the auditor rejected genuine evidence"));
         }
         for label in ["checkpoint", "vouched", "claim"] {
-            if let Some(line) = ran.line_with(label) {
-                say(format!("  says       {line}"))?;
+            if let Some(line) = run.line_with(label) {
+                print_line(format!("  report     {line}"))?;
             }
         }
-        say(format!(
-            "  took       {} with the start of the process",
-            Took(took)
+        print_line(format!(
+            "  took       {}, including process startup",
+            HumanDuration(took)
         ))
     }
 
-    /// A client of `service-a`, which verifies what it is answered.
+    /// Builds a verifying client for `service-a`.
     fn client(&self) -> anyhow::Result<Client> {
         Ok(ClientBuilder::from(self.folder.client_settings(CALL_TIMEOUT)?).build()?)
     }
 
-    /// Keeps evidence about a request's computation, to be verified later.
-    async fn keep_evidence(&self, client: &Client, request: &Request) -> anyhow::Result<Subject> {
+    /// Saves the evidence for a request's result, for the later steps to verify.
+    async fn save_evidence(
+        &self,
+        client: &Client,
+        request: &Request,
+    ) -> anyhow::Result<DemoSubject> {
         let fingerprint = request.fields()?.to_fingerprint_fields()?.fingerprint();
-        let (evidence, _) = crate::audit::evidence_of(client, fingerprint, true).await?;
+        let (evidence, _) = crate::audit::fingerprint_evidence(client, fingerprint, true).await?;
         let seq = tamper::first_with_output(&evidence)?;
         std::fs::write(self.folder.path("evidence.json"), evidence.render())?;
-        Ok(Subject { fingerprint, seq })
+        Ok(DemoSubject { fingerprint, seq })
     }
 
-    /// Brings all nodes to one place and compares what lies on their disks.
+    /// Settles the cluster and compares the nodes' ledger files.
     ///
-    /// A cluster that nobody asks for anything still seals a silent minute, and a tick may come
-    /// between settling and comparing. So a difference is looked at again, but only after a settle
-    /// that shows that the ledger really grew; where it stood still, the difference stands.
+    /// An idle cluster still seals a checkpoint every minute, which can happen between settling and
+    /// comparing. A difference is therefore retried, but only if settling again shows that the
+    /// ledger grew. Otherwise the difference is an error.
     async fn settle_and_compare(&self, label: &str) -> anyhow::Result<()> {
         let nodes = self.cluster.nodes().count();
-        let mut place = self.settle().await?;
+        let mut position = self.settle().await?;
         for _ in 0..COMPARISONS {
             match self.cluster.same_ledgers() {
-                Ok(same) => return say_same(label, &place, nodes, same),
+                Ok(same) => return print_comparison(label, &position, nodes, same),
                 Err(difference) => {
                     let now = self.settle().await?;
-                    place = after_difference(&difference, &place, now)?;
+                    position = after_difference(&difference, &position, now)?;
                 }
             }
         }
-        bail!("the ledger grew during each of {COMPARISONS} comparisons; it never stood still")
+        bail!("cannot compare the nodes: the ledger grew during each of {COMPARISONS} attempts")
     }
 
-    /// Where all nodes came to stand.
-    async fn settle(&self) -> anyhow::Result<Place> {
+    /// Settles the cluster and returns the position that all nodes reached.
+    async fn settle(&self) -> anyhow::Result<LogPosition> {
         let nodes = self.cluster.settle().await?;
-        Place::of(&nodes).context("a cluster has a node")
+        LogPosition::of(&nodes).context("the cluster has no nodes")
     }
 
-    /// How many of these requests have an entry, by the auditor's own list of all entries.
+    /// Counts the acknowledged requests that have an entry in the leader's ledger.
     async fn count_in_ledger(&self, acks: &[Ack]) -> anyhow::Result<usize> {
         let entries = self.cluster.entries(self.cluster.leader().await?)?;
-        let recorded: BTreeSet<RequestId> = entries.iter().filter_map(|it| it.request_id).collect();
+        let recorded: BTreeSet<RequestId> = entries
+            .iter()
+            .filter_map(|entry| entry.request_id)
+            .collect();
         Ok(acks.iter().filter(|ack| recorded.contains(&ack.id)).count())
     }
 
-    /// The auditor must refuse, and name the entry.
-    async fn refused(&self, arguments: &[&str], seq: Seq) -> anyhow::Result<()> {
-        let here = std::env::current_dir()?;
-        let ran = self.auditor.run(arguments, &here).await?;
-        say_run(&ran)?;
-        if ran.exit_code != Some(1) {
-            return Err(ran.problem("the auditor did not refuse it"));
+    /// Runs the auditor, which must reject the input and identify entry `seq`.
+    async fn expect_rejection(&self, arguments: &[&str], seq: Seq) -> anyhow::Result<()> {
+        let current_dir = std::env::current_dir()?;
+        let run = self.auditor.run(arguments, &current_dir).await?;
+        print_run(&run)?;
+        if run.exit_code != Some(1) {
+            return Err(run.unexpected("the auditor did not reject the tampered copy"));
         }
-        let named = ran.line_with(&format!("entry {seq}:"));
-        let named = named.ok_or_else(|| ran.problem(&format!("entry {seq} was not named")))?;
-        say(format!("  says       {named}"))
+        let finding = run.line_with(&format!("entry {seq}:"));
+        let finding = finding
+            .ok_or_else(|| run.unexpected(&format!("the auditor did not identify entry {seq}")))?;
+        print_line(format!("  report     {finding}"))
     }
 }
 
-/// Where all nodes stood when they had settled.
+/// The position of all nodes after settling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct LogPosition {
     index: u64,
-    /// Entries, all of them sealed.
+    /// Number of entries, all sealed.
     size: u64,
 }
 
-impl Place {
+impl LogPosition {
     fn of(nodes: &[SettledNode]) -> Option<Self> {
         nodes.first().map(|node| Self {
             index: node.applied_index,
@@ -283,97 +294,101 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} entries at log index {}", self.size, self.index)
     }
 }
 
-/// Whether a difference between folders may come from the ledger having grown while they were
-/// compared. Settling itself takes a place in the log and makes no entry.
+/// Accepts a difference between the nodes' directories only if the ledger grew during the
+/// comparison. Settling itself advances the log index but adds no entry.
 fn after_difference(
     difference: &anyhow::Error,
-    before: &Place,
-    now: Place,
-) -> anyhow::Result<Place> {
+    before: &LogPosition,
+    now: LogPosition,
+) -> anyhow::Result<LogPosition> {
     ensure!(
         now.size > before.size && now.index > before.index,
-        "the ledger/ folders differ although the ledger stood still: {difference:#}; \
-         settled before at {before}, and after at {now}"
+        "the ledger/ directories differ although the ledger did not grow: {difference:#}; \
+             settled at {before} before the comparison and at {now} after it"
     );
     Ok(now)
 }
 
-fn say_same(label: &str, place: &Place, folders: usize, same: Same) -> anyhow::Result<()> {
-    say(format!(
-        "  {label:<10} settled at {} entries; the ledger/ folders of all {folders} nodes are the \
-         same: {} files, {} bytes",
-        Count(place.size),
+fn print_comparison(
+    label: &str,
+    position: &LogPosition,
+    folders: usize,
+    same: Same,
+) -> anyhow::Result<()> {
+    print_line(format!(
+        "  {label:<10} settled at {} entries; the ledger/ directories of all {folders} nodes are identical: {} files, {} bytes",
+        Count(position.size),
         same.files,
         Count(same.bytes)
     ))
 }
 
-/// The request whose computation is asked for most often: its lifecycle has the most to show.
-fn asked_most(requests: &[Request]) -> anyhow::Result<Request> {
-    let mut times: BTreeMap<[u8; 32], (usize, &Request)> = BTreeMap::new();
+/// Returns the most frequent request, which has the longest lifecycle to show.
+fn most_frequent(requests: &[Request]) -> anyhow::Result<Request> {
+    let mut counts: BTreeMap<[u8; 32], (usize, &Request)> = BTreeMap::new();
     for request in requests {
         let fingerprint = request.fields()?.to_fingerprint_fields()?.fingerprint();
-        times.entry(fingerprint.0).or_insert((0, request)).0 += 1;
+        counts.entry(fingerprint.0).or_insert((0, request)).0 += 1;
     }
-    let most = times.into_values().max_by_key(|(count, _)| *count);
-    Ok(most.context("the trace is not empty")?.1.clone())
+    let most = counts.into_values().max_by_key(|(count, _)| *count);
+    Ok(most.context("the trace is empty")?.1.clone())
 }
 
-/// One line of the story.
-fn say(line: impl AsRef<str>) -> anyhow::Result<()> {
+/// Prints one line of the demo's output.
+fn print_line(line: impl AsRef<str>) -> anyhow::Result<()> {
     write_data(line.as_ref().as_bytes(), true)
 }
 
-fn say_run(ran: &Ran) -> anyhow::Result<()> {
-    say(format!("  $ {}", ran.command))?;
-    let code = ran
+fn print_run(run: &AuditRun) -> anyhow::Result<()> {
+    print_line(format!("  $ {}", run.command))?;
+    let code = run
         .exit_code
         .map_or("killed".to_owned(), |code| code.to_string());
-    let outcome = ran.line_with("outcome").unwrap_or_default();
-    say(format!("  exit {code}     {outcome}"))
+    let outcome = run.line_with("outcome").unwrap_or_default();
+    print_line(format!("  exit {code}     {outcome}"))
 }
 
-fn say_tally(tally: &Tally, prices: Option<(Price, Price)>) -> anyhow::Result<()> {
-    say(format!(
-        "  misses     {}: the recorded inference was taken ({} of model time) and its output attested",
-        Count(tally.misses),
-        Took(tally.model_time_spent)
+fn print_stats(stats: &ReplayStats, prices: Option<(Price, Price)>) -> anyhow::Result<()> {
+    print_line(format!(
+        "  misses     {}: stored the recorded output of each ({} of model time)",
+        Count(stats.misses),
+        HumanDuration(stats.model_time_spent)
     ))?;
-    say(format!(
-        "  hits       {}: each verified here, against its conditions and a checkpoint, before use",
-        Count(tally.hits)
+    print_line(format!(
+        "  hits       {}: each verified by the client against its fingerprint and a checkpoint",
+        Count(stats.hits)
     ))?;
-    say(format!(
+    print_line(format!(
         "  saved      {} tokens ({} prompt, {} output) and {} of model time",
-        Count(tally.tokens_saved()),
-        Count(tally.input_tokens_saved),
-        Count(tally.output_tokens_saved),
-        Took(tally.model_time_saved)
+        Count(stats.tokens_saved()),
+        Count(stats.input_tokens_saved),
+        Count(stats.output_tokens_saved),
+        HumanDuration(stats.model_time_saved)
     ))?;
     if let Some((price_in, price_out)) = prices {
-        let (tokens_in, tokens_out) = (tally.input_tokens_saved, tally.output_tokens_saved);
-        say(format!(
-            "  money      {} = {tokens_in} x {price_in} / 1,000,000 + {tokens_out} x {price_out} / 1,000,000",
+        let (tokens_in, tokens_out) = (stats.input_tokens_saved, stats.output_tokens_saved);
+        print_line(format!(
+            "  cost saved {} = {tokens_in} x {price_in} / 1,000,000 + {tokens_out} x {price_out} / 1,000,000",
             price_in.of(tokens_in).plus(price_out.of(tokens_out))
         ))?;
     }
-    say(format!("  get        {}", Latencies(&tally.gets)))?;
-    if !tally.sets.is_empty() {
-        say(format!(
-            "  set        {}, each until three signatures and a majority of nodes stand under it",
-            Latencies(&tally.sets)
+    print_line(format!("  get        {}", Latencies(&stats.gets)))?;
+    if !stats.sets.is_empty() {
+        print_line(format!(
+            "  set        {}, until sealed with three signatures and cosigned by a majority",
+            Latencies(&stats.sets)
         ))?;
     }
-    say(format!(
+    print_line(format!(
         "  took       {} for {} acknowledged requests",
-        Took(tally.took),
-        Count(tally.acknowledged)
+        HumanDuration(stats.took),
+        Count(stats.acknowledged)
     ))
 }
 
@@ -383,23 +398,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_difference_is_excused_only_by_a_ledger_that_grew() {
+    fn a_difference_is_accepted_only_if_the_ledger_grew() {
         let difference = anyhow::anyhow!("`checkpoints/0000000000000042` is in one of two only");
-        let place = |index, size| Place { index, size };
-        let before = place(90, 42);
-        let grown = place(93, 43);
+        let position = |index, size| LogPosition { index, size };
+        let before = position(90, 42);
+        let grown = position(93, 43);
         assert_eq!(
             after_difference(&difference, &before, grown).unwrap(),
             grown
         );
-        // Settling again took its own place in the log; an election may have taken more.
-        for stood_still in [place(91, 42), place(95, 42)] {
-            let refused = after_difference(&difference, &before, stood_still).unwrap_err();
-            let text = refused.to_string();
+        // Settling again advances the log index, and an election may advance it further.
+        for unchanged in [position(91, 42), position(95, 42)] {
+            let error = after_difference(&difference, &before, unchanged).unwrap_err();
+            let text = error.to_string();
             for word in [
                 "0000000000000042",
                 &before.to_string(),
-                &stood_still.to_string(),
+                &unchanged.to_string(),
             ] {
                 assert!(text.contains(word), "{word}: {text}");
             }

@@ -1,5 +1,5 @@
-//! `dev.json`, by which `candor dev` knows its own folder again. All else there is a local cluster's; see
-//! [`Cluster`].
+//! The directory of `candor dev`, identified by its `dev.json` marker. All other files in it belong
+//! to the local [`Cluster`].
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,66 +16,71 @@ const MARKER: &str = "dev.json";
 const FORMAT: &str = "candor.dev.v1";
 const NODES: u16 = 3;
 const BASE_PORT: u16 = 7_400;
-/// Client, peer and http.
+/// The client, peer and HTTP ports.
 const PORTS_PER_NODE: u16 = 3;
 
-/// What the command line asks of the folder.
+/// The cluster layout requested on the command line.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct RequestedLayout {
     pub(crate) nodes: Option<u16>,
     pub(crate) base_port: Option<u16>,
 }
 
-/// A local cluster's folder.
+/// A local cluster's directory.
 #[derive(Debug)]
-pub(crate) struct DevFolder {
-    /// As given on the command line, so that printed commands look like what was typed.
+pub(crate) struct DevDirectory {
+    /// The path as given on the command line, so that printed commands use the same spelling.
     root: PathBuf,
     marker: Marker,
 }
 
-/// `dev.json`
+/// The contents of `dev.json`.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Marker {
     format: String,
     nodes: u16,
     base_port: u16,
-    /// The cluster was founded, and all files are there.
-    founded: bool,
+    /// Whether the cluster is initialized and all its files exist.
+    #[serde(rename = "founded")]
+    initialized: bool,
 }
 
-impl DevFolder {
-    /// Reopens the folder, or makes a new one.
+impl DevDirectory {
+    /// Reopens the directory or creates a new one.
     ///
     /// # Errors
-    /// Refuses a folder that holds something else, and one made with other numbers.
-    pub(crate) fn open(root: &Path, wanted: Wanted, fresh: bool) -> anyhow::Result<Self> {
-        let found = read_marker(root)?;
-        if found.is_none() && !is_empty(root)? {
+    /// Fails if the directory contains other files, or has a different node count or base port.
+    pub(crate) fn open(
+        root: &Path,
+        requested: RequestedLayout,
+        fresh: bool,
+    ) -> anyhow::Result<Self> {
+        let existing = read_marker(root)?;
+        if existing.is_none() && !is_empty(root)? {
             bail!(
-                "`{}` holds something that `candor dev` did not make: give another --dir",
+                "`{}` contains files that `candor dev` did not create: choose another --dir",
                 root.display()
             );
         }
-        match found {
-            // One that was never founded holds nothing to keep.
-            Some(marker) if marker.founded && !fresh => reopen(root, marker, wanted),
+        match existing {
+            // A cluster that was never initialized has no data to keep.
+            Some(marker) if marker.initialized && !fresh => reopen(root, marker, requested),
             Some(_) => {
                 fs::remove_dir_all(root)
                     .with_context(|| format!("cannot delete `{}`", root.display()))?;
-                Self::make(root, wanted)
+                Self::create(root, requested)
             }
-            None => Self::make(root, wanted),
+            None => Self::create(root, requested),
         }
     }
 
-    fn make(root: &Path, wanted: Wanted) -> anyhow::Result<Self> {
+    fn create(root: &Path, requested: RequestedLayout) -> anyhow::Result<Self> {
         let marker = Marker {
             format: FORMAT.to_owned(),
-            nodes: wanted.nodes.unwrap_or(NODES),
-            base_port: wanted.base_port.unwrap_or(BASE_PORT),
-            founded: false,
+            nodes: requested.nodes.unwrap_or(NODES),
+            base_port: requested.base_port.unwrap_or(BASE_PORT),
+            initialized: false,
         };
         let folder = Self {
             root: root.to_owned(),
@@ -85,65 +90,66 @@ impl DevFolder {
         ensure!(
             last.and_then(|last| folder.marker.base_port.checked_add(last))
                 .is_some(),
-            "--base-port {} leaves no room for the ports of all nodes",
+            "--base-port {} is too high for the ports of all nodes",
             folder.marker.base_port
         );
-        fs::create_dir_all(root).with_context(|| format!("cannot make `{}`", root.display()))?;
+        fs::create_dir_all(root).with_context(|| format!("cannot create `{}`", root.display()))?;
         folder.write_marker()?;
         Ok(folder)
     }
 
-    /// The cluster in it, reopened or new; no node runs yet.
+    /// Reopens or creates the cluster in this directory, without starting any node.
     pub(crate) fn cluster(&self) -> anyhow::Result<Cluster> {
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
+        let program =
+            std::env::current_exe().context("cannot find the path of the current executable")?;
         let setup = Setup::plain(program)
             .access_trail()
             .folder(&self.root)
             .nodes(self.marker.nodes.into())
             .base_port(self.marker.base_port);
-        if self.marker.founded {
+        if self.marker.initialized {
             setup.reopen()
         } else {
             setup.make()
         }
     }
 
-    /// The cluster was founded: from now on the folder is reopened as it is.
-    pub(crate) fn finish(&mut self) -> anyhow::Result<()> {
-        self.marker.founded = true;
+    /// Marks the cluster as initialized, so that later runs reopen it.
+    pub(crate) fn mark_initialized(&mut self) -> anyhow::Result<()> {
+        self.marker.initialized = true;
         self.write_marker()
     }
 
-    /// Whether the cluster was founded before.
-    pub(crate) fn is_founded(&self) -> bool {
-        self.marker.founded
+    /// Returns whether the cluster is initialized.
+    pub(crate) fn is_initialized(&self) -> bool {
+        self.marker.initialized
     }
 
-    /// The first port of its nodes.
+    /// Returns the port after which the nodes' ports follow.
     pub(crate) fn base_port(&self) -> u16 {
         self.marker.base_port
     }
 
-    /// A file or folder in it.
+    /// Returns the path of a file or subdirectory.
     pub(crate) fn path(&self, name: impl AsRef<Path>) -> PathBuf {
         self.root.join(name)
     }
 
-    /// Whether the commands of `candor` find it without being told.
+    /// Returns whether `candor` commands find this cluster without `--config`.
     pub(crate) fn is_default(&self) -> bool {
-        let found = Path::new(candor_client::DEV_CONFIG).canonicalize();
+        let existing = Path::new(candor_client::DEV_CONFIG).canonicalize();
         let ours = self.path("client.toml").canonicalize();
-        matches!((found, ours), (Ok(found), Ok(ours)) if found == ours)
+        matches!((existing, ours), (Ok(existing), Ok(ours)) if existing == ours)
     }
 
-    /// The settings of `service-a`.
+    /// Returns the client configuration of `service-a`.
     pub(crate) fn client_settings(&self, timeout: Duration) -> anyhow::Result<Config> {
         let mut config = Config::read(&self.path("client.toml"))?;
         config.timeout = Some(timeout);
         Ok(config)
     }
 
-    /// Whole or not at all, so that a marker that is there can be read.
+    /// Writes the marker atomically, so that an existing marker is always readable.
     fn write_marker(&self) -> anyhow::Result<()> {
         let text = serde_json::to_string_pretty(&self.marker)? + "\n";
         let (path, draft) = (self.path(MARKER), self.path("dev.json.new"));
@@ -153,19 +159,20 @@ impl DevFolder {
     }
 }
 
-fn reopen(root: &Path, marker: Marker, wanted: Wanted) -> anyhow::Result<DevFolder> {
-    for (flag, wanted, found) in [
-        ("--nodes", wanted.nodes, marker.nodes),
-        ("--base-port", wanted.base_port, marker.base_port),
+fn reopen(root: &Path, marker: Marker, requested: RequestedLayout) -> anyhow::Result<DevDirectory> {
+    for (flag, requested, existing) in [
+        ("--nodes", requested.nodes, marker.nodes),
+        ("--base-port", requested.base_port, marker.base_port),
     ] {
-        if let Some(wanted) = wanted.filter(|wanted| *wanted != found) {
+        if let Some(requested) = requested.filter(|requested| *requested != existing) {
             bail!(
-                "`{}` was made with {flag} {found}, not {wanted}: give another --dir, or --fresh",
+                "`{}` was created with {flag} {existing}, not {requested}: choose another --dir, \
+                     or pass --fresh",
                 root.display()
             );
         }
     }
-    Ok(DevFolder {
+    Ok(DevDirectory {
         root: root.to_owned(),
         marker,
     })
@@ -176,11 +183,11 @@ fn read_marker(root: &Path) -> anyhow::Result<Option<Marker>> {
     if !path.is_file() {
         return Ok(None);
     }
-    let marker: Marker = serde_json::from_str(&session::text_of(&path)?)
-        .with_context(|| format!("`{}` is damaged", path.display()))?;
+    let marker: Marker = serde_json::from_str(&session::read_text(&path)?)
+        .with_context(|| format!("`{}` is corrupt", path.display()))?;
     ensure!(
         marker.format == FORMAT,
-        "`{}` has the format `{}`, this program writes `{FORMAT}`",
+        "`{}` has format `{}`, but this version uses `{FORMAT}`",
         path.display(),
         marker.format
     );
@@ -200,55 +207,59 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
 
-    const ANY: Wanted = Wanted {
+    const ANY: RequestedLayout = RequestedLayout {
         nodes: None,
         base_port: None,
     };
 
-    fn refused(root: &Path, wanted: Wanted, fresh: bool) -> String {
-        DevFolder::open(root, wanted, fresh)
+    fn open_error(root: &Path, requested: RequestedLayout, fresh: bool) -> String {
+        DevDirectory::open(root, requested, fresh)
             .unwrap_err()
             .to_string()
     }
 
     #[test]
-    fn only_a_folder_of_ours_is_reopened_or_deleted() {
+    fn only_a_directory_created_by_dev_is_reopened_or_deleted() {
         let outside = tempfile::tempdir().unwrap();
         let root = outside.path().join("dev");
         fs::create_dir(&root).unwrap();
         fs::write(root.join("thesis.txt"), "years of work").unwrap();
         for fresh in [false, true] {
-            assert!(refused(&root, ANY, fresh).contains("did not make"));
+            assert!(open_error(&root, ANY, fresh).contains("did not create"));
         }
         assert!(root.join("thesis.txt").is_file());
         fs::remove_file(root.join("thesis.txt")).unwrap();
 
-        let mut folder = DevFolder::open(&root, ANY, false).unwrap();
+        let mut folder = DevDirectory::open(&root, ANY, false).unwrap();
         folder.cluster().unwrap();
         let first = fs::read(root.join("log.key")).unwrap();
-        assert!(!folder.is_founded());
-        let again = DevFolder::open(&root, ANY, false).unwrap();
+        assert!(!folder.is_initialized());
+        let again = DevDirectory::open(&root, ANY, false).unwrap();
         again.cluster().unwrap();
-        let kept = fs::read(root.join("log.key")).unwrap();
-        assert_ne!(kept, first, "half-made: made again");
+        let second = fs::read(root.join("log.key")).unwrap();
+        assert_ne!(second, first, "an uninitialized directory is recreated");
 
         fs::write(root.join("policy"), "candor-policy v1\n").unwrap();
-        folder.finish().unwrap();
-        let reopened = DevFolder::open(&root, ANY, false).unwrap();
-        assert!(reopened.is_founded());
+        folder.mark_initialized().unwrap();
+        let reopened = DevDirectory::open(&root, ANY, false).unwrap();
+        assert!(reopened.is_initialized());
         let cluster = reopened.cluster().unwrap();
         assert_eq!(cluster.client_address(3), "127.0.0.1:7407");
-        assert_eq!(fs::read(root.join("log.key")).unwrap(), kept);
-        let five = Wanted {
+        assert_eq!(fs::read(root.join("log.key")).unwrap(), second);
+        let five = RequestedLayout {
             nodes: Some(5),
             ..ANY
         };
-        assert!(refused(&root, five, false).contains("--nodes 3"));
-        let other = Wanted {
+        assert!(open_error(&root, five, false).contains("--nodes 3"));
+        let other = RequestedLayout {
             base_port: Some(9_000),
             ..ANY
         };
-        assert!(refused(&root, other, false).contains("--base-port 7400"));
-        assert!(!DevFolder::open(&root, other, true).unwrap().is_founded());
+        assert!(open_error(&root, other, false).contains("--base-port 7400"));
+        assert!(
+            !DevDirectory::open(&root, other, true)
+                .unwrap()
+                .is_initialized()
+        );
     }
 }

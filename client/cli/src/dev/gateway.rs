@@ -1,24 +1,25 @@
-//! `candor dev --gateway`: the cluster with a gateway before it, and a model behind that.
+//! `candor dev --gateway`: runs a gateway in front of the cluster, with a mock model as its
+//! upstream.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use candor_gateway::{CacheMode, Config, Repeated, repeat, serve};
 
-use super::directory::DevFolder;
+use super::directory::DevDirectory;
 use crate::replay::trace;
 
-/// Its port follows the cluster's first by so many; the model has the next.
-const PORT: u16 = 80;
+/// Offset of the gateway's port from the cluster's base port. The mock model uses the next port.
+const PORT_OFFSET: u16 = 80;
 
 /// Serves until `stop` resolves.
 pub(super) async fn run(
-    folder: &DevFolder,
+    folder: &DevDirectory,
     upstream: Option<&str>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let port = folder.base_port().saturating_add(PORT);
+    let port = folder.base_port().saturating_add(PORT_OFFSET);
     let model = at(port.saturating_add(1));
     let upstream = upstream.map_or_else(|| format!("http://{model}/v1"), str::to_owned);
     let config = Config {
@@ -27,17 +28,19 @@ pub(super) async fn run(
         client: Some(folder.path("client.toml")),
         ..Config::of_upstream(upstream.clone(), CacheMode::All)
     };
-    let is_own = upstream.contains(&model.to_string());
+    let is_mock = upstream.contains(&model.to_string());
     let ready = move |address| {
-        let behind = if is_own {
-            "a model that repeats recorded answers"
+        let description = if is_mock {
+            "a mock model that replays recorded responses"
         } else {
             &upstream
         };
-        eprintln!("gateway     set `base_url` to http://{address}/v1; behind it is {behind}");
+        eprintln!(
+            "gateway     set `base_url` to http://{address}/v1; the upstream is {description}"
+        );
     };
     let served = serve(config, stop, ready);
-    if !is_own {
+    if !is_mock {
         return Ok(served.await?);
     }
     let answers = trace::embedded()?.into_iter().map(|request| Repeated {

@@ -1,4 +1,4 @@
-//! Clients that set and get until they are told to stop, and remember what was acknowledged.
+//! The demo's workload: clients that set and get until stopped, and track acknowledged requests.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use candor_local::load::{Turn, Work};
 use candor_local::random_name;
 use tokio::time::Instant;
 
-use crate::replay::told;
+use crate::replay::metadata;
 use crate::replay::trace::Request;
 
-/// Results of the load are of no use afterwards.
+/// The workload's results are not needed afterward.
 const TTL: Duration = Duration::from_hours(1);
 
-/// New computations, made of those of the trace: each is set, and got.
-pub(crate) struct Variations {
+/// A workload that derives new computations from the trace, and sets and gets each one.
+pub(crate) struct Workload {
     requests: Vec<Request>,
-    /// Sets them apart from those of every other load.
+    /// A random name that keeps these fingerprints distinct from those of other runs.
     name: String,
 }
 
-/// A request that was acknowledged, and when.
+/// An acknowledged request and the time of its acknowledgement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ack {
     pub(crate) at: Instant,
@@ -30,7 +30,7 @@ pub(crate) struct Ack {
     pub(crate) is_set: bool,
 }
 
-impl Variations {
+impl Workload {
     pub(crate) fn of(requests: Vec<Request>) -> Self {
         Self {
             requests,
@@ -39,7 +39,7 @@ impl Variations {
     }
 }
 
-impl Work for Variations {
+impl Work for Workload {
     type Answer = Ack;
 
     async fn round(&self, turn: Turn<'_, Ack>) -> anyhow::Result<()> {
@@ -50,11 +50,11 @@ impl Work for Variations {
         };
         let at = usize::try_from(worker + round)?;
         let request = self.requests.get(at % self.requests.len().max(1));
-        let request = request.context("the trace is not empty")?;
+        let request = request.context("the trace is empty")?;
         let name = format!("{}-{worker}-{round}", self.name);
-        let fields = request.fields_and("dev_load", &name)?;
+        let fields = request.fields_with_parameter("dev_load", &name)?;
         let options = SetOptions {
-            told: told(request)?,
+            told: metadata(request)?,
             ..SetOptions::default()
         };
         let set = client.set(&fields, &request.output, TTL, options).await?;
@@ -67,7 +67,7 @@ impl Work for Variations {
     }
 }
 
-/// The longest time between two acknowledgements that follow each other, after `from`.
+/// Returns the longest gap between consecutive acknowledgements after `from`.
 pub(crate) fn longest_pause(acks: &[Ack], from: Instant) -> Duration {
     let mut last = from;
     let mut longest = Duration::ZERO;

@@ -1,4 +1,4 @@
-//! `candor dev`: a local cluster of real processes, and four acts that show what it is for.
+//! `candor dev`: a local cluster of real processes, with a four-step demo.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -27,118 +27,125 @@ mod supervisor;
 mod tamper;
 
 use auditor::Auditor;
-use directory::{DevFolder, Wanted};
+use directory::{DevDirectory, RequestedLayout};
 
-use supervisor::{explained, keep_running};
+use supervisor::{supervise_all, with_log_tail};
 
-/// Exit status after Ctrl-C in the middle of an act: 128 + SIGINT, as shells have it.
+/// Exit status after Ctrl-C during the demo: 128 + SIGINT, as in shells.
 const INTERRUPTED: u8 = 130;
-/// A node that was asked to stop may take this long: it hands leadership over and writes its marker.
+/// Time for a node to shut down, which includes transferring leadership and writing its marker.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-/// Enough to keep groups full, few enough for two cores.
+/// Enough clients to fill commit groups, and few enough for two cores.
 const WORKERS: NonZeroUsize = NonZeroUsize::new(16).expect("invariant: 16 is not zero");
 
-/// Run a local cluster and see it work: cache, crash, tampering, verification.
+/// Run a local three-node cluster, with a demo.
 ///
-/// Makes or reopens a folder with three nodes, keys, tokens, a trust policy and a client
-/// configuration, and starts each node as a process of its own on loopback. Then four acts, every
-/// timing of which is measured: a recorded trace of real inferences is replayed; the leader is
-/// killed with SIGKILL under load; one byte of a copy of the ledger is changed and the auditor
-/// names the entry; untouched evidence is verified with public keys alone. Afterwards the cluster
-/// serves until Ctrl-C, and a node that dies is started again: try
-/// `kill -9 $(cat .candor-dev/node-1.pid)`.
+/// Creates or reopens a directory with the nodes' data, keys, tokens, a trust policy and a client
+/// configuration, and starts each node as a separate process on localhost.
 ///
-/// Ends with a failure when anything does not come out as it must.
+/// The demo has four steps, with measured timings: (1) replay a trace of real inferences through
+/// the cache; (2) kill the leader with SIGKILL under load; (3) change one byte in a copy of the
+/// ledger, which the auditor detects; (4) verify the original evidence using only public keys. The
+/// command fails if any step has an unexpected result.
+///
+/// The cluster then serves until Ctrl-C and restarts any node that exits. To try that, run `kill -9
+/// $(cat .candor-dev/node-1.pid)`.
 #[derive(Args)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is a flag that people type"
+    reason = "each bool is a command-line flag"
 )]
+#[command(after_help = "\
+Examples:
+  candor dev --exit
+  candor dev --no-demo --gateway --console")]
 pub(crate) struct Arguments {
-    /// Where the cluster lies.
-    #[arg(long, value_name = "FOLDER", default_value = ".candor-dev")]
+    /// Directory for the cluster's files.
+    #[arg(long, value_name = "DIR", default_value = ".candor-dev")]
     dir: PathBuf,
-    /// Nodes of a new cluster; 3 if not given.
-    #[arg(long, value_parser = clap::value_parser!(u16).range(3..=7))]
+    /// Number of nodes in a new cluster, from 3 to 7. Default: 3.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(3..=7), value_name = "N")]
     nodes: Option<u16>,
-    /// Ports of a new cluster follow this one, three for each node; 7400 if not given.
+    /// Base port of a new cluster. Each node uses three of the ports above it. Default: 7400.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: Option<u16>,
-    /// End after the acts instead of serving.
+    /// Exit after the demo instead of serving.
     #[arg(long)]
     exit: bool,
-    /// Skip the demo and serve at once. A new cluster then has an empty cache.
+    /// Skip the demo and serve immediately. A new cluster then has an empty cache.
     #[arg(long, conflicts_with_all = ["exit", "price_in"])]
     no_demo: bool,
-    /// Also run a gateway, as `candor gateway` does, with a model that repeats recorded answers behind it.
+    /// Also run a gateway, in front of a mock model that replays recorded responses.
     #[arg(long, conflicts_with = "exit")]
     gateway: bool,
-    /// The model behind the gateway, such as `http://127.0.0.1:11434/v1`.
+    /// Use this upstream instead of the mock model, such as `http://127.0.0.1:11434/v1`.
     #[arg(long, value_name = "URL", requires = "gateway")]
     upstream: Option<String>,
-    /// Also run `candor-console`: pages about what the cluster records, and questions in SQL.
+    /// Also run `candor-console`, the web interface for browsing records and running SQL queries.
     #[arg(long, conflicts_with = "exit")]
     console: bool,
-    /// Start over: delete the folder first, if `candor dev` made it, and nothing else ever.
+    /// Delete the directory first and start over. Only a directory that `candor dev` created is
+    /// ever deleted.
     #[arg(long)]
     fresh: bool,
-    /// Price of a million prompt tokens, in any currency; with --price-out act 1 counts money.
+    /// Price per million prompt tokens, in any currency. With --price-out, the demo reports the
+    /// cost saved.
     #[arg(long, value_name = "PRICE", requires = "price_out")]
     price_in: Option<Price>,
-    /// Price of a million output tokens.
+    /// Price per million output tokens.
     #[arg(long, value_name = "PRICE", requires = "price_in")]
     price_out: Option<Price>,
 }
 
-/// Runs the cluster and the acts.
+/// Runs `candor dev`.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     if cfg!(debug_assertions) {
-        eprintln!("this is a debug build: a release build is several times faster");
+        eprintln!("note: this is a debug build; a release build is several times faster");
     }
     let auditor = Auditor::new()?;
     let console = arguments.console.then(console::find).transpose()?;
-    let wanted = Wanted {
+    let requested = RequestedLayout {
         nodes: arguments.nodes,
         base_port: arguments.base_port,
     };
-    let mut folder = DevFolder::open(&arguments.dir, wanted, arguments.fresh)?;
+    let mut folder = DevDirectory::open(&arguments.dir, requested, arguments.fresh)?;
     let mut cluster = folder.cluster()?;
     session::block_on(async {
-        let mut stop = Stop::listen()?;
-        let outcome = phases(
+        let mut shutdown = ShutdownSignal::listen()?;
+        let outcome = demo_and_serve(
             arguments,
             &mut folder,
             &mut cluster,
             (&auditor, console),
-            &mut stop,
+            &mut shutdown,
         )
         .await;
-        if let Err(problem) = cluster.stop_all_within(STOP_TIMEOUT).await {
-            error::say(&problem);
+        if let Err(error) = cluster.stop_all_within(STOP_TIMEOUT).await {
+            error::print(&error);
         }
         outcome
     })
 }
 
-/// The acts, then serving. To be stopped in the middle of an act is no success; while it serves it
-/// is how it ends.
-async fn phases(
+/// Runs the demo and then serves. A signal during the demo is a failure; a signal while serving is
+/// the normal way to exit.
+async fn demo_and_serve(
     arguments: &Arguments,
-    folder: &mut DevFolder,
+    folder: &mut DevDirectory,
     cluster: &mut Cluster,
     (auditor, console): (&Auditor, Option<PathBuf>),
-    stop: &mut Stop,
+    shutdown: &mut ShutdownSignal,
 ) -> anyhow::Result<ExitCode> {
     tokio::select! {
-        shown = show(arguments, folder, cluster, auditor) => shown?,
-        () = stop.asked() => return Ok(ExitCode::from(INTERRUPTED)),
+        result = start_and_demo(arguments, folder, cluster, auditor) => result?,
+        () = shutdown.received() => return Ok(ExitCode::from(INTERRUPTED)),
     }
     if arguments.exit {
         return Ok(ExitCode::SUCCESS);
     }
     let (stop_gateway, stopped) = oneshot::channel::<()>();
     let stopped = async move {
-        // It is never told: its sender is dropped.
+        // Nothing is ever sent: dropping the sender is the signal.
         let _ = stopped.await;
     };
     let gateway = async {
@@ -149,7 +156,7 @@ async fn phases(
             Ok(())
         }
     };
-    let pages = async {
+    let console_task = async {
         match console {
             Some(program) => console::run(program, folder).await,
             None => std::future::pending().await,
@@ -157,14 +164,15 @@ async fn phases(
     };
     tokio::pin!(gateway);
     eprintln!(
-        "serving; Ctrl-C ends it. Nodes that die are started again: kill -9 $(cat {})",
+        "serving; press Ctrl-C to stop. Nodes that exit are restarted; try: kill -9 $(cat \
+             {})",
         folder.path("node-1.pid").display()
     );
     tokio::select! {
-        problem = keep_running(cluster) => match problem? {},
-        ended = &mut gateway => ended?,
-        ended = pages => ended?,
-        () = stop.asked() => {
+        error = supervise_all(cluster) => match error? {},
+        result = &mut gateway => result?,
+        result = console_task => result?,
+        () = shutdown.received() => {
             drop(stop_gateway);
             gateway.await?;
         }
@@ -172,13 +180,13 @@ async fn phases(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Ctrl-C and SIGTERM. What arrives while nobody waits is kept.
-struct Stop {
+/// A listener for Ctrl-C and SIGTERM. A signal that arrives between waits is not lost.
+struct ShutdownSignal {
     interrupt: Signal,
     terminate: Signal,
 }
 
-impl Stop {
+impl ShutdownSignal {
     fn listen() -> anyhow::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -186,7 +194,7 @@ impl Stop {
         })
     }
 
-    async fn asked(&mut self) {
+    async fn received(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
@@ -194,33 +202,33 @@ impl Stop {
     }
 }
 
-async fn show(
+async fn start_and_demo(
     arguments: &Arguments,
-    folder: &mut DevFolder,
+    folder: &mut DevDirectory,
     cluster: &mut Cluster,
     auditor: &Auditor,
 ) -> anyhow::Result<()> {
-    cluster.start_all().await.map_err(explained)?;
-    if !folder.is_founded() {
+    cluster.start_all().await.map_err(with_log_tail)?;
+    if !folder.is_initialized() {
         let id = cluster.found().await?;
         let nodes = cluster.nodes().count();
-        eprintln!("founded cluster {id} with {nodes} nodes");
-        folder.finish()?;
+        eprintln!("initialized cluster {id} with {nodes} nodes");
+        folder.mark_initialized()?;
     }
-    // A reopened cluster has to elect first.
+    // A reopened cluster must elect a leader first.
     cluster.leader().await?;
     if arguments.no_demo {
         return Ok(());
     }
     let prices = arguments.price_in.zip(arguments.price_out);
-    let mut stage = demo::Stage {
+    let mut demo = demo::Demo {
         folder,
         cluster,
         auditor,
     };
-    let subject = stage.replay(prices).await.context("act 1")?;
-    stage.kill_leader().await.context("act 2")?;
-    stage.tamper(&subject).await.context("act 3")?;
-    stage.verify(&subject).await.context("act 4")?;
+    let subject = demo.replay(prices).await.context("demo step 1")?;
+    demo.kill_leader().await.context("demo step 2")?;
+    demo.tamper(&subject).await.context("demo step 3")?;
+    demo.verify(&subject).await.context("demo step 4")?;
     summary::print(folder, auditor, &subject, arguments.exit)
 }

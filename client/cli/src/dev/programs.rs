@@ -1,4 +1,4 @@
-//! Our programs as `candor dev` finds them, and as a user types them.
+//! Locates Candor's executables and formats the commands that run them.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -7,40 +7,40 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, bail};
 
-/// The file of this program, and the words that start it from the current folder.
-pub(super) fn this() -> anyhow::Result<(PathBuf, Vec<String>)> {
-    let program = own_file()?;
-    let real = |file: &Path| file.canonicalize().ok();
-    let is_on_path = on_path("candor").is_some_and(|file| real(&file) == real(&program));
+/// Returns the current executable and the command that starts it from the current directory.
+pub(super) fn current() -> anyhow::Result<(PathBuf, Vec<String>)> {
+    let program = current_exe()?;
+    let canonical = |file: &Path| file.canonicalize().ok();
+    let is_on_path = on_path("candor").is_some_and(|file| canonical(&file) == canonical(&program));
     let name = if is_on_path {
         "candor".to_owned()
     } else {
-        shown(&program)
+        display_path(&program)
     };
     Ok((program, vec![name]))
 }
 
-/// Finds another program of ours: in a checkout it is built if need be, elsewhere it is on the path or
-/// beside this one.
+/// Finds another Candor executable. In a source checkout it is built if necessary; otherwise it
+/// must be on the `PATH` or next to this one.
 pub(super) fn find(name: &str) -> anyhow::Result<PathBuf> {
-    let program = own_file()?;
-    let beside = program.with_file_name(name);
-    if let Some(cargo) = CargoFolder::of(&program) {
+    let program = current_exe()?;
+    let sibling = program.with_file_name(name);
+    if let Some(cargo) = CargoBuild::of(&program) {
         cargo.build(name)?;
-        return Ok(beside);
+        return Ok(sibling);
     }
-    let found = on_path(name).or_else(|| beside.is_file().then_some(beside));
+    let found = on_path(name).or_else(|| sibling.is_file().then_some(sibling));
     found.with_context(|| {
         format!(
-            "`{name}` is neither on the path nor beside `{}`: install it with \
-             `cargo install --locked --git URL {name}`",
+            "`{name}` is neither on the PATH nor next to `{}`: install it with `cargo \
+                 install --locked --git URL {name}`",
             program.display()
         )
     })
 }
 
-fn own_file() -> anyhow::Result<PathBuf> {
-    std::env::current_exe().context("cannot find this program's own file")
+fn current_exe() -> anyhow::Result<PathBuf> {
+    std::env::current_exe().context("cannot find the path of the current executable")
 }
 
 fn on_path(name: &str) -> Option<PathBuf> {
@@ -50,15 +50,16 @@ fn on_path(name: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// A program that cargo built, and the workspace it was built from.
-struct CargoFolder {
+/// The workspace and profile with which cargo built an executable.
+struct CargoBuild {
     workspace: PathBuf,
     profile: String,
 }
 
-impl CargoFolder {
-    /// `<target>/<profile>/candor`, where cargo keeps its lock, run from within the workspace or
-    /// through cargo. (Cargo tags a target folder only if it made it, so the tag says less.)
+impl CargoBuild {
+    /// Detects an executable at `<target>/<profile>/candor` that is run from inside the workspace
+    /// or through cargo. It looks for cargo's lock file, because cargo tags a target directory only
+    /// if it created it.
     fn of(program: &Path) -> Option<Self> {
         let folder = program.parent()?;
         if !folder.join(".cargo-lock").is_file() {
@@ -66,10 +67,11 @@ impl CargoFolder {
         }
         let profile = folder.file_name()?.to_str()?.to_owned();
         let through_cargo = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
-        let here = std::env::current_dir().ok();
-        let starts = [Some(folder.to_owned()), through_cargo, here];
-        let mut places = starts.iter().flatten().flat_map(|start| start.ancestors());
-        let workspace = places.find(|place| place.join("client/auditor/Cargo.toml").is_file())?;
+        let current_dir = std::env::current_dir().ok();
+        let starts = [Some(folder.to_owned()), through_cargo, current_dir];
+        let mut candidates = starts.iter().flatten().flat_map(|start| start.ancestors());
+        let workspace =
+            candidates.find(|candidate| candidate.join("client/auditor/Cargo.toml").is_file())?;
         Some(Self {
             workspace: workspace.to_owned(),
             profile,
@@ -78,52 +80,54 @@ impl CargoFolder {
 
     fn build(&self, name: &str) -> anyhow::Result<()> {
         let mut arguments = vec!["build".to_owned()];
-        arguments.extend(self.selection(name));
+        arguments.extend(self.build_flags(name));
         eprintln!(
-            "building {name} where need be: {}",
-            typed(&["cargo".to_owned()], &arguments)
+            "building {name} if needed: {}",
+            command_line(&["cargo".to_owned()], &arguments)
         );
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
         let status = std::process::Command::new(cargo)
             .args(&arguments)
             .stdin(Stdio::null())
             .status()
-            .context("cannot run cargo, which builds it")?;
+            .context("cannot run cargo")?;
         if !status.success() {
             bail!("cargo could not build `{name}` ({status})");
         }
         Ok(())
     }
 
-    fn selection(&self, program: &str) -> Vec<String> {
-        let mut words = Vec::new();
+    fn build_flags(&self, program: &str) -> Vec<String> {
+        let mut flags = Vec::new();
         match self.profile.as_str() {
             "debug" => {}
-            "release" => words.push("--release".to_owned()),
-            other => words.extend(["--profile".to_owned(), other.to_owned()]),
+            "release" => flags.push("--release".to_owned()),
+            other => flags.extend(["--profile".to_owned(), other.to_owned()]),
         }
         if std::env::current_dir().ok().as_ref() != Some(&self.workspace) {
             let manifest = self.workspace.join("Cargo.toml");
-            words.extend(["--manifest-path".to_owned(), manifest.display().to_string()]);
+            flags.extend(["--manifest-path".to_owned(), manifest.display().to_string()]);
         }
-        // With the features of the whole workspace, so that `cargo test --workspace` reuses this build.
-        words.extend(["--workspace", "--bin", program].map(str::to_owned));
-        words
+        // Use the features of the whole workspace, so that `cargo test --workspace` reuses this
+        // build.
+        flags.extend(["--workspace", "--bin", program].map(str::to_owned));
+        flags
     }
 }
 
-/// A path as short as it can be typed from here.
-fn shown(path: &Path) -> String {
-    let here = std::env::current_dir().ok();
-    let relative = here.and_then(|here| path.strip_prefix(here).ok().map(Path::to_owned));
+/// Formats a path relative to the current directory if possible.
+fn display_path(path: &Path) -> String {
+    let current_dir = std::env::current_dir().ok();
+    let relative =
+        current_dir.and_then(|current_dir| path.strip_prefix(current_dir).ok().map(Path::to_owned));
     match relative {
         Some(relative) => format!("./{}", relative.display()),
         None => path.display().to_string(),
     }
 }
 
-/// A command line that a shell reads as these words.
-pub(super) fn typed(program: &[String], arguments: &[impl AsRef<str>]) -> String {
+/// Formats a command line, with shell quoting where needed.
+pub(super) fn command_line(program: &[String], arguments: &[impl AsRef<str>]) -> String {
     let mut line = String::new();
     for word in program
         .iter()
@@ -131,13 +135,13 @@ pub(super) fn typed(program: &[String], arguments: &[impl AsRef<str>]) -> String
         .chain(arguments.iter().map(AsRef::as_ref))
     {
         let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@".contains(c);
-        let gap = if line.is_empty() { "" } else { " " };
+        let separator = if line.is_empty() { "" } else { " " };
         let written = if !word.is_empty() && word.chars().all(plain) {
-            write!(line, "{gap}{word}")
+            write!(line, "{separator}{word}")
         } else {
-            write!(line, "{gap}'{}'", word.replace('\'', r"'\''"))
+            write!(line, "{separator}'{}'", word.replace('\'', r"'\''"))
         };
-        written.expect("invariant: a string takes all");
+        written.expect("invariant: writing to a string cannot fail");
     }
     line
 }
@@ -149,7 +153,7 @@ mod tests {
     #[test]
     fn commands_are_quoted_where_a_shell_needs_it() {
         let program = ["candor-audit".to_owned()];
-        let line = typed(&program, &["verify", "my file", "it's", ""]);
+        let line = command_line(&program, &["verify", "my file", "it's", ""]);
         assert_eq!(line, r"candor-audit verify 'my file' 'it'\''s' ''");
     }
 }

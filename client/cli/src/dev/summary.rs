@@ -1,19 +1,19 @@
-//! What the acts proved, what they did not, and what to try next.
+//! Prints what the demo proved, what it did not, and which commands to try next.
 
 use super::auditor::Auditor;
-use super::demo::Subject;
-use super::directory::DevFolder;
+use super::demo::DemoSubject;
+use super::directory::DevDirectory;
 use crate::common::output::write_data;
 
-/// Above the commands: a test finds them by it.
+/// The heading of the suggested commands. A test searches for it.
 const TRY: &str = "try:";
 
-/// Prints the end of the story. The commands run verbatim from the folder that `candor dev` was
-/// started in: with nodes that answer when it serves, without any after `--exit`.
+/// Prints the summary. The suggested commands run verbatim from the directory in which `candor dev`
+/// was started: against the nodes while it serves, or offline after `--exit`.
 pub(crate) fn print(
-    folder: &DevFolder,
+    folder: &DevDirectory,
     auditor: &Auditor,
-    subject: &Subject,
+    subject: &DemoSubject,
     exit: bool,
 ) -> anyhow::Result<()> {
     let commands = if exit {
@@ -22,19 +22,19 @@ pub(crate) fn print(
         online(folder, auditor, subject)
     };
     let text = format!(
-        "\nproved      every acknowledged request of act 2 stands in the ledger, also after its leader was killed\n\
-         \x20           a changed byte is found, and its entry named, by whoever has the public keys\n\
-         \x20           each hit was verified before it was used: three signatures, a majority of nodes, its path\n\
-         not proved  that an output is right, that the caller told the truth about its model, or who it was\n\
-         \x20           that no newer event of a subject exists: that takes the whole ledger\n\
-         \x20           safety against all nodes together: they run on one machine here; witnesses stand outside\n\
+        "\nproved      every request acknowledged in step 2 is in the ledger, although the leader was killed\n\
+         \x20           anyone with the public keys can detect a changed byte and identify its entry\n\
+         \x20           each hit was verified before use: three signatures, a majority of nodes, an inclusion proof\n\
+         not proved  that an output is correct, or that a caller reported its model or identity truthfully\n\
+         \x20           that a subject has no newer events: that requires auditing the entire ledger\n\
+         \x20           safety if all nodes collude: here they share one machine; that requires external witnesses\n\
          {TRY}\n  {}\n",
         commands.join("\n  ")
     );
     write_data(text.as_bytes(), false)
 }
 
-fn online(folder: &DevFolder, auditor: &Auditor, subject: &Subject) -> [String; 3] {
+fn online(folder: &DevDirectory, auditor: &Auditor, subject: &DemoSubject) -> [String; 3] {
     let digits: String = subject.fingerprint.to_hex().chars().take(12).collect();
     let file = folder.path("mine.json").display().to_string();
     let policy = folder.path("policy").display().to_string();
@@ -53,7 +53,7 @@ fn online(folder: &DevFolder, auditor: &Auditor, subject: &Subject) -> [String; 
     ]
 }
 
-fn offline(folder: &DevFolder, auditor: &Auditor) -> [String; 3] {
+fn offline(folder: &DevDirectory, auditor: &Auditor) -> [String; 3] {
     let path = |name: &str| folder.path(name).display().to_string();
     let policy = path("policy");
     [

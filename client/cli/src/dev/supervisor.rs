@@ -1,4 +1,4 @@
-//! While the cluster serves, whatever dies is started again.
+//! Restarts nodes that exit while the cluster is serving.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -6,62 +6,68 @@ use std::time::Duration;
 use candor_local::{Cluster, NotServing, PATIENCE, Process, Service};
 use tokio::time::Instant;
 
-use crate::common::error::{self, WithLines};
-use crate::common::output::Took;
+use crate::common::error::{self, DetailedError};
+use crate::common::output::HumanDuration;
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Lines of a log that are shown when its program ends by itself.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Number of log lines to show when a process exits on its own.
 const LOG_LINES: usize = 8;
-/// What died is started again after this long; twice as long each time that it dies soon after.
+/// Initial restart delay. It doubles each time the process exits again soon after starting.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 const RESTART_AFTER_MAX: Duration = Duration::from_mins(1);
-/// What ran this long has recovered.
-const RUNS_WELL: Duration = Duration::from_mins(1);
+/// Uptime after which a process counts as recovered, and the delay is reset.
+const STABLE_AFTER: Duration = Duration::from_mins(1);
 
-/// Starts each node that ends again, for as long as this is waited for.
+/// Restarts every node that exits, for as long as the future is polled.
 ///
 /// # Errors
-/// What the system says when it cannot tell how one ended.
-pub(crate) async fn keep_running(cluster: &mut Cluster) -> anyhow::Result<Infallible> {
-    let kept = cluster.processes().map(|process| Box::pin(keep(process)));
-    let (problem, ..) = futures::future::select_all(kept).await;
-    problem
+/// Fails if the operating system cannot report a process's exit status.
+pub(crate) async fn supervise_all(cluster: &mut Cluster) -> anyhow::Result<Infallible> {
+    let supervisors = cluster
+        .processes()
+        .map(|process| Box::pin(supervise(process)));
+    let (result, ..) = futures::future::select_all(supervisors).await;
+    result
 }
 
-/// The same for one program; says so on standard error.
-async fn keep(process: &mut Process<impl Service>) -> anyhow::Result<Infallible> {
+/// Supervises one process, and reports restarts on standard error.
+async fn supervise(process: &mut Process<impl Service>) -> anyhow::Result<Infallible> {
     let name = process.service().name();
-    let mut pause = RESTART_AFTER;
+    let mut delay = RESTART_AFTER;
     loop {
         let running_since = Instant::now();
-        let mut who = name.clone();
+        let mut prefix = name.clone();
         while process.pid().is_some() {
             match process.ended()? {
-                Some(status) => who = format!("{name} ended ({status}); it"),
-                None => tokio::time::sleep(LOOK_EVERY).await,
+                Some(status) => prefix = format!("{name} exited ({status}) and"),
+                None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
-        if running_since.elapsed() >= RUNS_WELL {
-            pause = RESTART_AFTER;
+        if running_since.elapsed() >= STABLE_AFTER {
+            delay = RESTART_AFTER;
         }
-        eprintln!("{who} is started again in {} s", pause.as_secs());
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(RESTART_AFTER_MAX);
+        eprintln!("{prefix} will be restarted in {} s", delay.as_secs());
+        tokio::time::sleep(delay).await;
+        delay = (delay * 2).min(RESTART_AFTER_MAX);
         match process.start(PATIENCE).await {
-            Ok(took) => eprintln!("{name} answers again after {}", Took(took)),
-            // One that ended again is seen above; one that lives may still come to answer.
-            Err(problem) => error::say(&explained(problem)),
+            Ok(took) => eprintln!("{name} is back after {}", HumanDuration(took)),
+            // If the process exited again, the loop above notices. If it is running, it may still
+            // become ready.
+            Err(error) => error::print(&with_log_tail(error)),
         }
     }
 }
 
-/// With the end of its log, where a program did not serve.
-pub(crate) fn explained(problem: anyhow::Error) -> anyhow::Error {
-    match problem.downcast::<NotServing>() {
-        Ok(NotServing { problem, lines }) => {
+/// Attaches the last lines of its log to the error of a process that failed to start.
+pub(crate) fn with_log_tail(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast::<NotServing>() {
+        Ok(NotServing {
+            problem: error,
+            lines,
+        }) => {
             let end = lines.len().saturating_sub(LOG_LINES);
-            WithLines {
-                message: format!("{problem}; its log ends so"),
+            DetailedError {
+                message: format!("{error}; its log ends with"),
                 lines: lines.into_iter().skip(end).collect(),
             }
             .into()

@@ -1,4 +1,4 @@
-//! One byte of a copy, changed: what somebody with write access to a disk could do.
+//! Changes one byte in a copy of the ledger, as someone with write access to a disk could.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,16 +9,16 @@ use candor_ledger::ids::Seq;
 
 /// The byte that was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Flipped {
+pub(crate) struct FlippedByte {
     pub(crate) file: PathBuf,
     pub(crate) offset: usize,
     pub(crate) from: char,
     pub(crate) to: char,
 }
 
-/// Changes a digit of the `output_hash` of one entry in a copy of a `ledger/` folder: the ledger
-/// then says that the model gave another answer.
-pub(crate) fn flip_in_ledger(ledger: &Path, seq: Seq) -> anyhow::Result<Flipped> {
+/// Changes a digit of an entry's `output_hash` in a copy of a `ledger/` directory, so that the
+/// ledger claims a different output.
+pub(crate) fn flip_in_ledger(ledger: &Path, seq: Seq) -> anyhow::Result<FlippedByte> {
     let (file, first) = entries_file(ledger, seq)?;
     let bytes = fs::read(&file).with_context(|| format!("cannot read `{}`", file.display()))?;
     let skip = usize::try_from(seq.0 - first)?;
@@ -26,30 +26,31 @@ pub(crate) fn flip_in_ledger(ledger: &Path, seq: Seq) -> anyhow::Result<Flipped>
     let line = lines(&bytes)
         .nth(skip)
         .with_context(|| format!("there is no entry {seq}"))?;
-    let at = before + digit_of_hash(line).context("that entry names no output")?;
-    flip(file, bytes, at)
+    let offset = before + digit_of_hash(line).context("the entry has no output hash")?;
+    flip(file, bytes, offset)
 }
 
 /// Changes the same digit in a copy of an evidence file.
-pub(crate) fn flip_in_evidence(file: &Path) -> anyhow::Result<Flipped> {
+pub(crate) fn flip_in_evidence(file: &Path) -> anyhow::Result<FlippedByte> {
     let bytes = fs::read(file).with_context(|| format!("cannot read `{}`", file.display()))?;
-    let at = digit_of_hash(&bytes).context("no entry of the evidence names an output")?;
-    flip(file.to_owned(), bytes, at)
+    let offset = digit_of_hash(&bytes).context("no entry in the evidence has an output hash")?;
+    flip(file.to_owned(), bytes, offset)
 }
 
-/// The first entry of the evidence that names an output.
+/// Returns the first entry in the evidence that has an output hash.
 pub(crate) fn first_with_output(evidence: &Evidence) -> anyhow::Result<Seq> {
     let mut entries = evidence.entries.iter();
-    let found = entries.find(|entry| digit_of_hash(entry.line.as_bytes()).is_some());
-    Ok(found
-        .context("no entry of the evidence names an output")?
+    let entry = entries.find(|entry| digit_of_hash(entry.line.as_bytes()).is_some());
+    Ok(entry
+        .context("no entry in the evidence has an output hash")?
         .index)
 }
 
-/// The file with an entry, and the first entry in it, which is its name.
+/// Returns the file that contains an entry, and the file's first sequence number, which is also its
+/// name.
 fn entries_file(ledger: &Path, seq: Seq) -> anyhow::Result<(PathBuf, u64)> {
     let folder = ledger.join("entries");
-    let mut found = None;
+    let mut best = None;
     for file in fs::read_dir(&folder).with_context(|| format!("`{}`", folder.display()))? {
         let path = file?.path();
         let is_entries = path
@@ -59,10 +60,10 @@ fn entries_file(ledger: &Path, seq: Seq) -> anyhow::Result<(PathBuf, u64)> {
             .file_stem()
             .and_then(|name| name.to_str()?.parse().ok());
         if let Some(first) = first.filter(|first| is_entries && *first <= seq.0) {
-            found = found.max(Some((first, path)));
+            best = best.max(Some((first, path)));
         }
     }
-    let (first, path) = found.with_context(|| format!("no file holds entry {seq}"))?;
+    let (first, path) = best.with_context(|| format!("no file contains entry {seq}"))?;
     Ok((path, first))
 }
 
@@ -70,7 +71,7 @@ fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes.split_inclusive(|byte| *byte == b'\n')
 }
 
-/// Where the first decimal digit of the first `output_hash` stands.
+/// Returns the offset of the first decimal digit in the first `output_hash`.
 fn digit_of_hash(bytes: &[u8]) -> Option<usize> {
     let key = find(bytes, b"output_hash")?;
     let tag = key + find(bytes.get(key..)?, b"sha3-256:")? + b"sha3-256:".len();
@@ -78,19 +79,23 @@ fn digit_of_hash(bytes: &[u8]) -> Option<usize> {
     Some(tag + digits.into_iter().position(u8::is_ascii_digit)?)
 }
 
-fn find(bytes: &[u8], word: &[u8]) -> Option<usize> {
-    bytes.windows(word.len()).position(|window| window == word)
+fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
+    bytes
+        .windows(needle.len())
+        .position(|window| window == needle)
 }
 
-/// The lowest bit of a decimal digit gives another decimal digit.
-fn flip(file: PathBuf, mut bytes: Vec<u8>, offset: usize) -> anyhow::Result<Flipped> {
-    let byte = bytes.get_mut(offset).context("the byte is in the file")?;
+/// Flips the lowest bit of a decimal digit, which yields another decimal digit.
+fn flip(file: PathBuf, mut bytes: Vec<u8>, offset: usize) -> anyhow::Result<FlippedByte> {
+    let byte = bytes
+        .get_mut(offset)
+        .context("the offset is outside the file")?;
     let from = char::from(*byte);
-    ensure!(from.is_ascii_digit(), "the byte to change is a digit");
+    ensure!(from.is_ascii_digit(), "the byte to change is not a digit");
     *byte ^= 1;
     let to = char::from(*byte);
     fs::write(&file, bytes).with_context(|| format!("cannot write `{}`", file.display()))?;
-    Ok(Flipped {
+    Ok(FlippedByte {
         file,
         offset,
         from,
@@ -104,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_one_digit_of_the_entry_meant_and_nothing_else() {
+    fn changes_exactly_one_digit_of_the_given_entry() {
         let folder = tempfile::tempdir().unwrap();
         let entries = folder.path().join("entries");
         fs::create_dir(&entries).unwrap();
@@ -120,11 +125,11 @@ mod tests {
         assert_eq!(after, text.replacen("b4", "b5", 1));
         assert!(
             flip_in_ledger(folder.path(), Seq(256)).is_err(),
-            "it names no output"
+            "the entry has no output hash"
         );
         assert!(
             flip_in_ledger(folder.path(), Seq(259)).is_err(),
-            "it is not there"
+            "the entry does not exist"
         );
     }
 }

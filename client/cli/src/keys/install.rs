@@ -1,4 +1,4 @@
-//! The log's keys as nodes take them.
+//! Installs and encrypts the log's key file.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,12 +11,13 @@ use candor_node::keys::LOG_KEY_PATH;
 
 use super::{read_secret, write_secret};
 
-/// Copies the log's key file into a node's folder; returns the log's name.
+/// Copies the log's key file into a node's data directory, and returns the log's origin.
 pub(crate) fn install(log_key: &Path, folder: &Path) -> anyhow::Result<String> {
     let is_encrypted = fs::read(log_key).is_ok_and(|bytes| encrypted::is_encrypted(&bytes));
     ensure!(
         !is_encrypted,
-        "`{}` is encrypted: name it as `keys.log` in the node's configuration instead",
+        "`{}` is encrypted and cannot be installed: set `keys.log` to it in the node \
+             configuration instead",
         log_key.display()
     );
     let text = read_secret(log_key)?;
@@ -39,7 +40,7 @@ pub(super) fn encrypt(file: &Path, passphrase_file: &Path, out: &Path) -> anyhow
         .with_context(|| format!("`{}`", passphrase_file.display()))?;
     write_secret(out, &encrypted::encrypt(&text, passphrase)?)?;
     eprintln!(
-        "wrote {}; `{}` is still not encrypted",
+        "wrote {}; the original `{}` is still unencrypted",
         out.display(),
         file.display()
     );

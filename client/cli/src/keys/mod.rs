@@ -1,5 +1,5 @@
-//! `candor keys`: the log's keys, a node's, and tokens. Secrets are written to files of mode 0600
-//! and printed never, but for a new token that no file is named for.
+//! `candor keys`: manages keys and tokens. Secrets are written to files with mode 0600 and never
+//! printed, except for a new token when `--out` is not given.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 use crate::common::error::Usage;
 use crate::common::output::write_data;
-use crate::common::session::text_of;
+use crate::common::session::read_text;
 
 #[cfg(feature = "server")]
 mod install;
@@ -28,49 +28,58 @@ use install::install;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Make a new key file: the log's three keys, an auditor's for attestations, or a tenant's, with
-    /// which nodes see pseudonyms and ciphertext only.
+    /// Generate a key file for the log, an auditor or a tenant.
+    #[command(after_help = "\
+Examples:
+  candor keys generate --origin ledger.example.com/audit --out log.key
+  candor keys generate --purpose tenant --tenant acme --out tenant.key")]
     Generate {
-        /// What the key is for.
+        /// Kind of key to generate.
         #[arg(long, value_enum, default_value = "log")]
         purpose: Purpose,
-        /// Name of the ledger, for example `ledger.example.com/audit`: no space, no `+`.
+        /// Name of the ledger, such as `ledger.example.com/audit`, without spaces or `+`. Required
+        /// for log keys.
         #[arg(long, required_if_eq("purpose", "log"))]
         origin: Option<String>,
-        /// Whose prompts and outputs it hides; goes into `client.toml` as `tenant_key_file`.
+        /// Tenant whose prompts and outputs the key protects. Required for a tenant key; set
+        /// `tenant_key_file` to the new file in `client.toml`.
         #[arg(long, required_if_eq("purpose", "tenant"))]
         tenant: Option<String>,
-        /// Where to write it; must not exist.
-        #[arg(long)]
+        /// Key file to create. It must not exist.
+        #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Write a copy of the log's key file that is encrypted with a passphrase, in the format of `age`.
+    /// Write a passphrase-encrypted copy of the log's key file, in `age` format.
     ///
-    /// Nodes read it with `keys.log` and `keys.passphrase_file`.
+    /// To use it, set `keys.log` and `keys.passphrase_file` in the node configuration.
     #[cfg(feature = "server")]
     Encrypt {
-        /// The log's key file, mode 0600.
+        /// Log key file, with mode 0600.
         file: PathBuf,
-        /// Its first line is the passphrase; mode 0600.
+        /// File whose first line is the passphrase, with mode 0600.
         #[arg(long, value_name = "FILE")]
         passphrase_file: PathBuf,
-        /// Where to write the copy; must not exist.
-        #[arg(long)]
+        /// Encrypted file to create. It must not exist.
+        #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Copy the log's key file into a node's folder, mode 0600. Do this on every node.
+    /// Install the log's key file into a node's data directory.
+    ///
+    /// Run this on every node. The copy has mode 0600.
     #[cfg(feature = "server")]
     Install {
-        /// The log's key file, mode 0600.
-        #[arg(long)]
+        /// Log key file, with mode 0600.
+        #[arg(long, value_name = "FILE")]
         log_key: PathBuf,
-        /// The node's folder; made if need be.
-        #[arg(long)]
+        /// Data directory of the node. Created if missing.
+        #[arg(long, value_name = "DIR")]
         folder: PathBuf,
     },
-    /// Print the public half of a key file: verifier keys, and the key-set line of a trust policy.
+    /// Print the public keys of a key file.
+    ///
+    /// For log keys, the output is the `keyset` line of a trust policy.
     ExportPublic {
-        /// The key file.
+        /// Log or auditor key file.
         file: PathBuf,
     },
     #[cfg(feature = "server")]
@@ -81,15 +90,15 @@ pub(crate) enum Command {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Purpose {
-    /// An auditor's Ed25519 key for `cache.verify` entries.
+    /// An auditor's Ed25519 key, which signs attestations (`cache.verify` entries).
     Attest,
-    /// Ed25519, ML-DSA-65 and SLH-DSA-SHA2-128f, held by every node.
+    /// The log's signing keys, held by every node: Ed25519, ML-DSA-65 and SLH-DSA-SHA2-128f.
     Log,
-    /// For the privacy option of clients: HMAC-SHA3-256 pseudonyms and AES-SIV values.
+    /// A tenant key, with which nodes see only pseudonyms (HMAC-SHA3-256) and ciphertext (AES-SIV).
     Tenant,
 }
 
-/// Makes, installs and shows keys and tokens.
+/// Runs `candor keys`.
 pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Generate {
@@ -113,16 +122,16 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "server")]
         Command::Revoke(args) => tokens::revoke(&args)?,
         #[cfg(feature = "server")]
-        Command::Token(args) => tokens::make(&args)?,
+        Command::Token(args) => tokens::create(&args)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fresh bytes from the operating system.
+/// Fills `bytes` from the operating system's random number generator.
 pub(crate) fn fill_random(bytes: &mut [u8]) {
     rand::rngs::SysRng
         .try_fill_bytes(bytes)
-        .expect("invariant: the operating system gives random bytes");
+        .expect("invariant: the operating system provides random bytes");
 }
 
 /// Writes a secret to a new file that only its owner can read.
@@ -132,7 +141,7 @@ pub(crate) fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(path)
-        .with_context(|| format!("cannot make `{}`", path.display()))?;
+        .with_context(|| format!("cannot create `{}`", path.display()))?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     Ok(())
@@ -144,27 +153,28 @@ fn generate(
     tenant: Option<&str>,
     out: &Path,
 ) -> anyhow::Result<()> {
-    for (given, for_it, flag) in [
+    for (given, allowed, flag) in [
         (origin.is_some(), purpose == Purpose::Log, "--origin"),
         (tenant.is_some(), purpose == Purpose::Tenant, "--tenant"),
     ] {
-        if given && !for_it {
-            return Err(Usage(format!("`{flag}` has no place in this key")).into());
+        if given && !allowed {
+            return Err(Usage(format!("`{flag}` cannot be used with this `--purpose`")).into());
         }
     }
     let text = match purpose {
         Purpose::Attest => AttestKey::generate(&mut fill_random)?.to_secret_text(),
         Purpose::Log => {
-            let origin = origin.ok_or_else(|| Usage("a log's keys need --origin".to_owned()))?;
+            let origin = origin.ok_or_else(|| Usage("log keys require --origin".to_owned()))?;
             SigningKeys::generate(origin, &mut fill_random)?.to_secret_text()
         }
         Purpose::Tenant => {
-            let tenant = tenant.ok_or_else(|| Usage("a tenant's key needs --tenant".to_owned()))?;
+            let tenant =
+                tenant.ok_or_else(|| Usage("a tenant key requires --tenant".to_owned()))?;
             TenantKey::generate(tenant, &mut fill_random)?.to_secret_text()
         }
     };
     write_secret(out, &text)?;
-    eprintln!("wrote {}; keep it secret, and keep a copy", out.display());
+    eprintln!("wrote {}; keep it secret and back it up", out.display());
     Ok(())
 }
 
@@ -186,18 +196,18 @@ fn export_public(file: &Path) -> anyhow::Result<()> {
     write_data(line.as_bytes(), true)
 }
 
-/// The text of a secret file, which no one else may be able to read.
+/// Reads a secret file, which must be accessible only to its owner.
 pub(crate) fn read_secret(path: &Path) -> anyhow::Result<Zeroizing<String>> {
-    let shown = path.display();
+    let name = path.display();
     let mode = fs::metadata(path)
-        .with_context(|| format!("cannot read `{shown}`"))?
+        .with_context(|| format!("cannot read `{name}`"))?
         .permissions()
         .mode();
     if mode & 0o077 != 0 {
         bail!(
-            "`{shown}` has mode {:o}; a secret's must be 600",
+            "`{name}` has mode {:o}, but a secret file must have mode 600",
             mode & 0o777
         );
     }
-    Ok(Zeroizing::new(text_of(path)?))
+    Ok(Zeroizing::new(read_text(path)?))
 }

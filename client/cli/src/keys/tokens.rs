@@ -1,4 +1,4 @@
-//! A node's token file: who may do what, for how long and how fast.
+//! Edits a node's token file, which sets each token's rights, expiry and rate limit.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -17,76 +17,82 @@ use super::{fill_random, write_secret};
 use crate::common::duration;
 use crate::common::error::Usage;
 use crate::common::output::write_data;
-use crate::common::session::text_of;
+use crate::common::session::read_text;
 
-/// Make a bearer token: its hash goes into the token file, the token itself is shown once.
+/// Create a bearer token and add its hash to a token file.
 ///
-/// Running nodes take a changed file up within a second or two. Give each node the same file.
+/// The token is printed only once. Running nodes reload a changed token file within a second or
+/// two. Give every node the same file.
 #[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor keys token --file tokens --tenant acme --actor billing --out billing.token")]
 pub(crate) struct TokenArgs {
-    /// The node's token file; a line is appended.
+    /// Token file to append to.
     #[arg(long)]
     file: PathBuf,
-    /// Whose results and entries it works on.
+    /// Tenant whose results and entries the token can access.
     #[arg(long)]
     tenant: String,
-    /// The name on every entry it causes.
+    /// Actor name recorded in every entry that the token creates.
     #[arg(long)]
     actor: String,
-    /// Comma-separated: read, write, audit, audit-all, operate, metrics, backup. None includes another.
+    /// Comma-separated rights: read, write, audit, audit-all, operate, metrics, backup. No right
+    /// implies another.
     #[arg(long, default_value = "read,write")]
     rights: String,
-    /// How long it counts. Default: until it is revoked.
-    #[arg(long, value_name = "SPAN", value_parser = duration::parse_positive)]
+    /// Lifetime of the token, such as `12h` or `90d`. Default: valid until revoked.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     expires: Option<Duration>,
-    /// Calls that it may make on one node in a second.
-    #[arg(long, value_name = "CALLS", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Maximum requests per second on each node.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Bytes that one of its requests may have.
+    /// Maximum size of a request.
     #[arg(long, value_name = "BYTES")]
     max_bytes: Option<u64>,
-    /// Make no token: whoever shows a client certificate with this name has the rights.
+    /// Grant the rights to the client certificate with this name instead of creating a token.
     #[arg(long, value_name = "NAME", conflicts_with = "out")]
     certificate_name: Option<String>,
-    /// Write the token to this new file, mode 0600, instead of printing it.
-    #[arg(long)]
+    /// Write the token to this new file (mode 0600) instead of printing it.
+    #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
 
-/// Revoke tokens: their lines are taken out of the token file.
+/// Revoke tokens by removing them from a token file.
 ///
-/// Running nodes take a changed file up within a second or two. Do it to the file of each node, or
-/// use `candor cluster revoke-token`, which holds on all nodes at once.
+/// Running nodes reload a changed token file within a second or two. Run this on every node's file,
+/// or use `candor cluster revoke-token` to revoke on all nodes at once.
 #[derive(Args)]
 pub(crate) struct RevokeArgs {
-    /// The node's token file.
+    /// Token file to edit.
     #[arg(long)]
     file: PathBuf,
-    /// Every line of this actor.
+    /// Revoke every token and certificate name of this actor.
     #[arg(long, required_unless_present = "token_file")]
     actor: Option<String>,
-    /// Only those of this tenant.
+    /// Limit --actor to this tenant.
     #[arg(long, requires = "actor")]
     tenant: Option<String>,
-    /// The line of the token in this file.
+    /// Revoke the token in this file.
     #[arg(long, value_name = "FILE", conflicts_with = "actor")]
     token_file: Option<PathBuf>,
 }
 
-/// Makes a token: its hash is appended to a token file, and the token itself is written to a file of
-/// its own or printed.
-pub(super) fn make(args: &TokenArgs) -> anyhow::Result<()> {
+/// Creates a token, appends its hash to the token file, and writes the token to `--out` or prints
+/// it.
+pub(super) fn create(args: &TokenArgs) -> anyhow::Result<()> {
     let (tenant, actor) = (&args.tenant, &args.actor);
     for (flag, name) in [("--tenant", tenant), ("--actor", actor)] {
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let problem = format!("`{flag}` is printable ASCII without spaces, not `{name}`");
-            return Err(Usage(problem).into());
+            let error =
+                format!("invalid `{flag}` value `{name}`: expected printable ASCII without spaces");
+            return Err(Usage(error).into());
         }
     }
     let rights = args
         .rights
         .split(',')
-        .map(|word| Right::parse(word).ok_or_else(|| Usage(format!("`{word}` is not a right"))))
+        .map(|word| Right::parse(word).ok_or_else(|| Usage(format!("unknown right `{word}`"))))
         .collect::<Result<Vec<_>, _>>()?;
     let mut random = [0; 32];
     fill_random(&mut random);
@@ -95,83 +101,90 @@ pub(super) fn make(args: &TokenArgs) -> anyhow::Result<()> {
         Some(name) => name_line(name, tenant, actor, &rights),
         None => token_line(&token, tenant, actor, &rights),
     };
-    let line = format!("{}{}\n", line.trim_end(), bounds(args));
+    let line = format!("{}{}\n", line.trim_end(), format_limits(args));
     Tokens::parse(&line)?;
-    let end = missing_line_end(&args.file).with_context(|| format!("`{}`", args.file.display()))?;
-    // The token first: a hash whose token is lost would stay in the file for nothing.
+    let newline =
+        missing_newline(&args.file).with_context(|| format!("`{}`", args.file.display()))?;
+    // Write the token first, so that a failure cannot leave a hash whose token is lost.
     if let Some(out) = &args.out {
         write_secret(out, &format!("{token}\n"))?;
     }
-    append(&args.file, &format!("{end}{line}"))
+    append(&args.file, &format!("{newline}{line}"))
         .with_context(|| format!("cannot write `{}`", args.file.display()))?;
     if args.out.is_none() && args.certificate_name.is_none() {
         write_data(token.as_bytes(), true)?;
-        eprintln!("this token is not stored anywhere: keep it now");
+        eprintln!("save this token now: it is not stored and cannot be shown again");
     }
     Ok(())
 }
 
-/// Takes lines out of a token file, which is replaced in one step.
+/// Removes lines from a token file, and replaces the file atomically.
 pub(super) fn revoke(args: &RevokeArgs) -> anyhow::Result<()> {
     let file = &args.file;
-    let token = args.token_file.as_deref().map(text_of).transpose()?;
+    let token = args.token_file.as_deref().map(read_text).transpose()?;
     let is_revoked = |line: &str| {
         if let Some(token) = &token {
             return is_line_of(line, token.trim());
         }
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
-        let [who, tenant, actor, ..] = words[..] else {
+        let [credential, tenant, actor, ..] = words[..] else {
             return false;
         };
-        let is_tenant = args.tenant.as_deref().is_none_or(|wanted| wanted == tenant);
-        !who.starts_with('#') && is_tenant && args.actor.as_deref() == Some(actor)
+        let is_tenant = args
+            .tenant
+            .as_deref()
+            .is_none_or(|selected| selected == tenant);
+        !credential.starts_with('#') && is_tenant && args.actor.as_deref() == Some(actor)
     };
-    let text = text_of(file)?;
-    let (revoked, kept): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| is_revoked(line));
+    let text = read_text(file)?;
+    let (revoked, remaining): (Vec<&str>, Vec<&str>) =
+        text.lines().partition(|line| is_revoked(line));
     if revoked.is_empty() {
-        bail!("`{}` has no such line", file.display());
+        bail!("`{}` has no matching token", file.display());
     }
-    // What a link leads to, for the same owner: else a node could not read it, and go by the former lines.
+    // Follow symlinks and keep the owner. Otherwise a node might be unable to read the new file and
+    // keep using the old tokens.
     let file = &fs::canonicalize(file)?;
-    let former = fs::metadata(file)?;
+    let metadata = fs::metadata(file)?;
     let mut name = file.as_os_str().to_owned();
     name.push(".new");
-    let newer = PathBuf::from(name);
+    let temporary = PathBuf::from(name);
     let written = OpenOptions::new()
         .create(true)
         .write(true)
         .truncate(true)
         .mode(0o600)
-        .open(&newer)
+        .open(&temporary)
         .and_then(|mut opened| {
             opened.write_all(
-                kept.iter()
+                remaining
+                    .iter()
                     .flat_map(|line| [line, "\n"])
                     .collect::<String>()
                     .as_bytes(),
             )?;
-            fchown(&opened, Some(former.uid()), Some(former.gid()))?;
-            opened.set_permissions(former.permissions())?;
+            fchown(&opened, Some(metadata.uid()), Some(metadata.gid()))?;
+            opened.set_permissions(metadata.permissions())?;
             opened.sync_all()
         })
-        .and_then(|()| fs::rename(&newer, file))
-        // A token that counts again after a power cut was not revoked.
+        .and_then(|()| fs::rename(&temporary, file))
+        // Sync the directory, or a power failure could make the token valid again.
         .and_then(|()| File::open(file.parent().unwrap_or(Path::new("/")))?.sync_all());
     written.with_context(|| format!("cannot write `{}`", file.display()))?;
     eprintln!(
-        "revoked {} of {}",
+        "revoked: removed {} of {} lines",
         revoked.len(),
-        revoked.len() + kept.len()
+        revoked.len() + remaining.len()
     );
     Ok(())
 }
 
-fn bounds(args: &TokenArgs) -> String {
-    let until = args.expires.map(|span| {
+fn format_limits(args: &TokenArgs) -> String {
+    let until = args.expires.map(|lifetime| {
         let now = SystemTime::now()
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
-        let end = u64::try_from((now + span).as_micros()).unwrap_or(u64::MAX);
+        let end = u64::try_from((now + lifetime).as_micros()).unwrap_or(u64::MAX);
         format!(" until={}", Micros(end).min(Micros::MAX))
     });
     let rate = args.rate.map(|rate| format!(" rate={rate}"));
@@ -179,15 +192,15 @@ fn bounds(args: &TokenArgs) -> String {
     [until, rate, bytes].into_iter().flatten().collect()
 }
 
-/// What a token file lacks before a line can be added: people's editors leave the last one open.
-fn missing_line_end(file: &Path) -> anyhow::Result<&'static str> {
+/// Returns the newline needed before appending to the token file: some editors omit the final one.
+fn missing_newline(file: &Path) -> anyhow::Result<&'static str> {
     let bytes = match fs::read(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(""),
         read => read?,
     };
     Tokens::parse(&text::read(&bytes)?)?;
-    let is_open = !bytes.is_empty() && !bytes.ends_with(b"\n");
-    Ok(if is_open { "\n" } else { "" })
+    let is_unterminated = !bytes.is_empty() && !bytes.ends_with(b"\n");
+    Ok(if is_unterminated { "\n" } else { "" })
 }
 
 fn append(file: &Path, text: &str) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! `candor health`: whether the node on this machine can serve.
+//! `candor health`: a readiness check for the local node.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,27 +8,27 @@ use clap::Args;
 use crate::common::output::write_data;
 use crate::common::session::block_on;
 
-/// Ask the node on this machine whether it can serve.
+/// Check whether the local node is ready to serve.
 ///
-/// Ends with 0 when it can. Otherwise it prints each reason and ends with 1. Containers without a shell check
-/// themselves with it.
+/// Exits with status 0 if it is. Otherwise prints each reason and exits with status 1. Works as a
+/// health check in containers that have no shell.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The configuration that the node runs with.
+    /// Configuration file that the node runs with.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 }
 
-/// Asks it.
+/// Runs `candor health`.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let asked = block_on(async {
-        let asked = candor_node::process::ask_ready(&arguments.config).await;
-        Ok(asked?)
+    let response = block_on(async {
+        let response = candor_node::process::ask_ready(&arguments.config).await;
+        Ok(response?)
     })?;
-    let (said, code) = match asked {
+    let (text, code) = match response {
         None => ("ready".to_owned(), ExitCode::SUCCESS),
         Some(reasons) => (reasons.trim_end().to_owned(), ExitCode::FAILURE),
     };
-    write_data(said.as_bytes(), true)?;
+    write_data(text.as_bytes(), true)?;
     Ok(code)
 }

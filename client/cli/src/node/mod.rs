@@ -1,4 +1,4 @@
-//! `candor node`: one server process, and what it does offline.
+//! `candor node`: runs a server process, or recovers a stopped node.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,18 +12,18 @@ use crate::common::session::block_on;
 
 pub(crate) mod health;
 
-/// Run one node of a cluster.
+/// Run a cluster node.
 ///
-/// SIGTERM or SIGINT drains it and hands leadership over; a second signal ends it at once. SIGHUP has
-/// it read its tokens and `log.filter` again. After a
-/// crash start it again on the same folder: it cuts its files to the last marker and goes on.
+/// SIGTERM or SIGINT drains the node and transfers leadership; a second signal stops it
+/// immediately. SIGHUP reloads the token file and `log.filter`. After a crash, restart the node
+/// with the same data directory: it truncates its files to the last durable marker and continues.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct Arguments {
-    /// The node's configuration; `candor config example` prints one.
+    /// Node configuration file. `candor config example` prints one.
     #[arg(long, value_name = "FILE", required = true)]
     config: Option<PathBuf>,
-    /// Stop also when standard input ends, so that no node outlives the program that started it.
+    /// Also stop when standard input closes, so that the node cannot outlive its parent process.
     #[arg(long)]
     exit_with_stdin: bool,
     #[command(subcommand)]
@@ -35,23 +35,22 @@ enum Offline {
     Recover(RecoverArgs),
 }
 
-/// Have a stopped node go on as the only member: the majority is lost for good, or its folder was
-/// restored.
+/// Recover a stopped node as a single-node cluster, after quorum loss or a restore.
 ///
-/// Without `--alone` it changes nothing, and says what the node has and what would happen. Of several
-/// nodes that are left, take the one whose Raft log ends last.
+/// Without --force-new-cluster this is a dry run, which prints the node's state and what would
+/// happen. If several nodes survive, recover the one whose Raft log is most up to date.
 #[derive(Args)]
 struct RecoverArgs {
-    /// The node's configuration.
+    /// Node configuration file.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Do it. What the lost nodes recorded and this one does not have is lost, and they must never
-    /// start again.
-    #[arg(long)]
-    alone: bool,
+    /// Make this node the only member. Entries that only the other nodes had are lost, and those
+    /// nodes must never be started again.
+    #[arg(long, alias = "alone")]
+    force_new_cluster: bool,
 }
 
-/// Runs a node until it is told to stop.
+/// Runs `candor node`.
 pub(crate) fn run(arguments: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(Offline::Recover(args)) = &arguments.offline {
         return block_on(recover(args, output));
@@ -65,33 +64,37 @@ async fn recover(args: &RecoverArgs, output: Output) -> anyhow::Result<ExitCode>
     let survivor = process::survivor(&args.config)?;
     let (size, (term, index)) = (survivor.size().0, survivor.last());
     let others: Vec<u64> = survivor.others().iter().map(|node| node.0).collect();
-    if args.alone {
+    if args.force_new_cluster {
         survivor.go_on_alone().await?;
     }
     let fields = json!({
         "entries": size,
         "raft_log": { "term": term, "index": index },
         "others": others,
-        "alone": args.alone,
+        "alone": args.force_new_cluster,
     });
     output.print(fields, || {
         let names: Vec<_> = others.iter().map(ToString::to_string).collect();
         let names = match names.as_slice() {
             [] => "no other node".to_owned(),
             [one] => format!("node {one}"),
-            more => format!("nodes {}", more.join(", ")),
+            several => format!("nodes {}", several.join(", ")),
         };
-        let has = format!(
+        let state = format!(
             "This node has {} entries; its Raft log ends at term {term}, index {index}.\n",
             Count(size)
         );
-        has + &if args.alone {
-            format!("It is the only member once it starts, and removes {names}: they must never start again.")
-        } else {
-            format!(
-                "With `--alone` it goes on as the only member and removes {names}. What they recorded and \
-                 this node does not have is lost then."
-            )
-        }
+        state
+            + &if args.force_new_cluster {
+                format!(
+                    "When it starts, it becomes the only member and removes {names}. Never start a \
+                 removed node again."
+                )
+            } else {
+                format!(
+                    "Dry run. With `--force-new-cluster`, it becomes the only member and \
+                     removes {names}. Entries that this node does not have are then lost."
+                )
+            }
     })
 }

@@ -1,4 +1,4 @@
-//! `candor record import`: many records from one file, each once however often it is repeated.
+//! `candor record import`: an idempotent bulk import of records from a file.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,39 +16,42 @@ use super::table::{self, Row, Table};
 use crate::common::output::{self, Count, Lines, Output};
 use crate::common::session::{self, Connection};
 
-/// Longest file, in bytes.
+/// Maximum file size in bytes.
 const FILE_LEN_MAX: u64 = 1 << 30;
 
-/// Records on their way at once.
-const AT_ONCE: usize = 256;
+/// Number of records per batch.
+const BATCH_SIZE: usize = 256;
 
-/// The member that tells apart what differs in its contents alone.
+/// The field that distinguishes records that differ only in their contents.
 const SOURCE_ID: &str = "source_id";
 
-/// Rows that could not be taken, as far as they are listed.
+/// Maximum number of rejected rows to list in text output.
 const LISTED_MAX: usize = 20;
 
-/// Add many records from a file: JSON lines, or a table as spreadsheets save it (CSV).
+/// Import records from a JSON Lines, JSON or CSV file.
 ///
-/// Each row is one record. Columns and members may be named as in the documents that ask for such records
-/// (`decisionId`, `modelVersion`) or as here (`decision`, `model_version`). Texts of several words become content: they
-/// are encrypted and can be erased. A row that cannot be taken is named, and the others go in. A record that is there
-/// already is not added again, so an import that was interrupted can be repeated.
+/// Each row becomes one record. Columns can use Candor's field names (`decision`, `model_version`)
+/// or common aliases (`decisionId`, `modelVersion`). Free text of several words is stored as
+/// content, which is encrypted and can be erased. Invalid rows are reported and skipped. Records
+/// that already exist are not added again, so an interrupted import can be rerun.
 #[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor record import decisions.csv --dates day-first")]
 pub(crate) struct Arguments {
-    /// The file.
+    /// File to import.
     file: PathBuf,
-    /// The kind of the records, where a row does not say it.
+    /// Record kind for rows that do not specify one.
     #[arg(long, default_value = "decision")]
     kind: String,
-    /// Which of two numbers of a date such as 01/02/2026 is the day. Default: what the file shows.
-    #[arg(long, value_enum)]
+    /// Order of day and month in dates such as 01/02/2026. Default: inferred from the file.
+    #[arg(long, value_enum, value_name = "ORDER")]
     dates: Option<DateOrder>,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// In which order days and months stand, where both are numbers.
+/// The order of day and month in numeric dates.
 #[derive(Clone, Copy, ValueEnum)]
 enum DateOrder {
     /// 31/12/2026
@@ -57,21 +60,21 @@ enum DateOrder {
     MonthFirst,
 }
 
-/// What became of the rows.
+/// The outcome of an import.
 #[derive(Default)]
-struct Tally {
+struct ImportStats {
     added: u64,
-    there: u64,
-    refused: Vec<(u64, String)>,
-    /// As [`Format::counts`].
-    counts: &'static str,
+    existing: u64,
+    rejected: Vec<(u64, String)>,
+    /// See [`Format::unit`].
+    unit: &'static str,
 }
 
-/// How the rows of this file are read.
+/// The settings for parsing one file's rows.
 struct Format {
     kind: String,
-    /// What the numbers of its rows count.
-    counts: &'static str,
+    /// The unit of row numbers: "line" or "item".
+    unit: &'static str,
     spelling: Spelling,
 }
 
@@ -81,66 +84,69 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         .with_context(|| format!("cannot read `{name}`"))?
         .len();
     if len > FILE_LEN_MAX {
-        bail!("`{name}` has {len} bytes, more than {FILE_LEN_MAX}: cut it into several files");
+        bail!(
+            "`{name}` has {len} bytes, above the limit of {FILE_LEN_MAX}: split it into several \
+             files"
+        );
     }
     let bytes = std::fs::read(&args.file).with_context(|| format!("cannot read `{name}`"))?;
-    let cannot_take = || format!("cannot take `{name}`");
-    let text = table::decode(bytes).with_context(cannot_take)?;
-    let table = Table::read(&text, names_subject).with_context(cannot_take)?;
-    let (rows, dates) = look_through(&table);
-    let told = args.dates.map(|order| match order {
+    let context = || format!("cannot import `{name}`");
+    let text = table::decode(bytes).with_context(context)?;
+    let table = Table::read(&text, names_subject).with_context(context)?;
+    let (rows, dates) = scan(&table);
+    let date_order = args.dates.map(|order| match order {
         DateOrder::DayFirst => Dates::DayFirst,
         DateOrder::MonthFirst => Dates::MonthFirst,
     });
     let format = Format {
         kind: args.kind.clone(),
-        counts: table.counts(),
+        unit: table.unit(),
         spelling: Spelling {
             decimal_comma: table.has_decimal_comma(),
-            dates: told.or(dates),
+            dates: date_order.or(dates),
         },
     };
-    let began = Instant::now();
-    let tally = session::block_on(async {
+    let started = Instant::now();
+    let stats = session::block_on(async {
         let client = args.connection.client()?;
         import(&client, table.rows(), rows, &format).await
     })?;
-    let rate = f64::from(u32::try_from(rows).unwrap_or(u32::MAX)) / began.elapsed().as_secs_f64();
-    let refused = tally.refused.iter();
-    let refused: Vec<_> = refused
-        .map(|(line, problem)| json!({ "line": line, "problem": problem }))
+    let rate = f64::from(u32::try_from(rows).unwrap_or(u32::MAX)) / started.elapsed().as_secs_f64();
+    let rejected = stats.rejected.iter();
+    let rejected: Vec<_> = rejected
+        .map(|(line, error)| json!({ "line": line, "problem": error }))
         .collect();
-    let fields = json!({ "rows": rows, "added": tally.added, "already_there": tally.there,
-                         "refused": refused, "rows_per_second": rate.round() });
+    let fields = json!({ "rows": rows, "added": stats.added, "already_there": stats.existing,
+                         "refused": rejected, "rows_per_second": rate.round() });
     output.print(fields, || {
         let mut text = Lines::default();
-        for (line, problem) in tally.refused.iter().take(LISTED_MAX) {
-            text.push(format_args!("{} {line}: {}", tally.counts, shown(problem)));
+        for (line, error) in stats.rejected.iter().take(LISTED_MAX) {
+            text.push(format_args!("{} {line}: {}", stats.unit, shown(error)));
         }
-        if tally.refused.len() > LISTED_MAX {
-            text.push("... and more: `--output json` lists all");
+        if stats.rejected.len() > LISTED_MAX {
+            text.push("... and more: use `--output json` to list all");
         }
         text.push(format_args!(
-            "{} added, {} there already, {} not taken; {rate:.0} rows a second",
-            Count(tally.added),
-            Count(tally.there),
-            tally.refused.len()
+            "{} added, {} already present, {} rejected; {rate:.0} rows per second",
+            Count(stats.added),
+            Count(stats.existing),
+            stats.rejected.len()
         ));
         text.into_text()
     })?;
-    Ok(if tally.refused.is_empty() {
+    Ok(if stats.rejected.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     })
 }
 
-/// How many rows there are, and in which order their dates have day and month.
-fn look_through(table: &Table<'_>) -> (u64, Option<Dates>) {
+/// Counts the rows and infers the order of day and month from their dates.
+fn scan(table: &Table<'_>) -> (u64, Option<Dates>) {
     let mut rows = 0;
-    let members = table.rows().inspect(|_| rows += 1);
-    let members = members.filter_map(|row| row.members.ok()).flatten();
-    let times = members.filter_map(|(name, value)| match value {
+    let fields = table.rows().inspect(|_| rows += 1);
+    let fields = fields.filter_map(|row| row.members.ok()).flatten();
+    let times = fields.filter_map(|(name, value)| match value {
         Value::String(time) if names_time(&name) => Some(time),
         _ => None,
     });
@@ -153,50 +159,50 @@ async fn import(
     rows: impl Iterator<Item = Row>,
     count: u64,
     format: &Format,
-) -> anyhow::Result<Tally> {
-    let progress = output::bar(count, "records");
-    let mut tally = Tally {
-        counts: format.counts,
-        ..Tally::default()
+) -> anyhow::Result<ImportStats> {
+    let progress = output::progress_bar(count, "records");
+    let mut stats = ImportStats {
+        unit: format.unit,
+        ..ImportStats::default()
     };
-    let mut repeats = Repeats::new(client.clone());
+    let mut deduplicator = Repeats::new(client.clone());
     let mut rows = rows.peekable();
     while rows.peek().is_some() {
         let mut records = Vec::new();
-        for row in rows.by_ref().take(AT_ONCE) {
-            match row.members.and_then(|members| record(members, format)) {
+        for row in rows.by_ref().take(BATCH_SIZE) {
+            match row.members.and_then(|fields| record(fields, format)) {
                 Ok(record) => records.push((row.line, record)),
-                Err(problem) => tally.refused.push((row.line, problem)),
+                Err(error) => stats.rejected.push((row.line, error)),
             }
             progress.inc(1);
         }
         let is_last = rows.peek().is_none();
-        add_new(client, &mut repeats, records, is_last, &mut tally).await?;
+        add_new(client, &mut deduplicator, records, is_last, &mut stats).await?;
     }
     progress.finish_and_clear();
-    Ok(tally)
+    Ok(stats)
 }
 
-/// Adds those that are not there yet.
+/// Adds the records that are not in the ledger yet.
 async fn add_new(
     client: &Client,
     repeats: &mut Repeats,
     records: Vec<(u64, NewRecord)>,
     is_last: bool,
-    tally: &mut Tally,
+    stats: &mut ImportStats,
 ) -> anyhow::Result<()> {
     let (numbers, records): (Vec<u64>, Vec<NewRecord>) = records.into_iter().unzip();
     let repeats = repeats.find(&records).await?;
     let (mut lines, mut new) = (Vec::new(), Vec::new());
-    for ((line, record), is_repeat) in numbers.into_iter().zip(records).zip(repeats) {
-        if is_repeat {
-            tally.there += 1;
+    for ((line, record), is_duplicate) in numbers.into_iter().zip(records).zip(repeats) {
+        if is_duplicate {
+            stats.existing += 1;
             continue;
         }
         lines.push(line);
         new.push(record);
     }
-    // The last ones are waited for until they are sealed, and all before them are by then.
+    // Only the last batch waits to be sealed; by then all earlier batches are sealed too.
     let wait_for = Some(if is_last {
         WaitFor::Sealed
     } else {
@@ -209,29 +215,30 @@ async fn add_new(
     let outcomes = client.add_records(new, options).await;
     for (line, outcome) in lines.into_iter().zip(outcomes) {
         match outcome {
-            Ok(_) => tally.added += 1,
+            Ok(_) => stats.added += 1,
             Err(error) if error.code() == "INVALID_FIELD" => {
-                tally.refused.push((line, error.to_string()));
+                stats.rejected.push((line, error.to_string()));
             }
             Err(error) => {
-                let counts = tally.counts;
-                let problem = format!("stopped at {counts} {line}: repeat the import to go on");
-                return Err(anyhow::Error::from(error).context(problem));
+                let unit = stats.unit;
+                let context = format!("import stopped at {unit} {line}: run it again to resume");
+                return Err(anyhow::Error::from(error).context(context));
             }
         }
     }
     Ok(())
 }
 
-fn record(members: Map<String, Value>, format: &Format) -> Result<NewRecord, String> {
-    let read = candor_records::read(members, &format.kind, &format.spelling)?;
+fn record(fields: Map<String, Value>, format: &Format) -> Result<NewRecord, String> {
+    let read = candor_records::read(fields, &format.kind, &format.spelling)?;
     let (schema, text) = (
         schema_of(&read.kind),
         Value::Object(read.record).to_string(),
     );
     let record = NewRecord::new(read.subject, &read.kind, &schema, &text);
-    let mut record = record.map_err(|problem| problem.to_string())?;
-    // A row that was corrected in its prose alone is another one, and the ledger cannot see into that.
+    let mut record = record.map_err(|error| error.to_string())?;
+    // A row that differs only in its free text is a different record, but the ledger cannot compare
+    // encrypted contents.
     if !record.contents.is_empty() && record.record.get(SOURCE_ID).is_none() {
         let digest = TaggedDigest::sha3(sha3_256(text.as_bytes()));
         record

@@ -1,4 +1,4 @@
-//! `candor record`: what callers say about decisions, and `candor erase`.
+//! `candor record` and `candor erase`: records about decisions and models.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,7 +20,7 @@ use crate::common::session::{self, Connection};
 mod import;
 mod table;
 
-/// Record decisions and what belongs to them, find them again, and tell their stories.
+/// Add, import, find and show records of decisions and models.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     Add(AddArgs),
@@ -30,111 +30,130 @@ pub(crate) enum Command {
     Show(ShowArgs),
 }
 
-/// Add one record about a decision or a model.
+/// Add a record about a decision or a model.
 ///
-/// What a record says stands in the ledger for ever: names, numbers and digests, never free text. Texts such as a
-/// prompt, an answer or a reason are its contents: they are encrypted, lie beside the ledger, and can be erased.
+/// Fields stay in the ledger permanently, so use them only for identifiers, numbers and digests,
+/// never for free text. Attach prompts, responses and explanations as contents, which are
+/// encrypted, stored outside the ledger, and erasable.
 #[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor record add loan-17 --field model=credit-risk --field prediction=declined \\
+    --content reason=reason.txt")]
 pub(crate) struct AddArgs {
-    /// The decision's id, or a subject: `decision:<id>` or `model:<name>/<version>`.
+    /// Decision ID, or a subject: `decision:<id>` or `model:<name>/<version>`.
     subject: String,
-    /// What kind of record it is: `inference`, `decision`, `tool`, `review`, `outcome`, `model`, `access`, `hold`, or your own.
+    /// Record kind: `inference`, `decision`, `tool`, `review`, `outcome`, `model`, `access`,
+    /// `hold`, or your own.
     #[arg(long, default_value = "decision")]
     kind: String,
-    /// The schema that it follows. Default: `candor.<kind>/1`.
+    /// Schema of the record. Default: `candor.<kind>/1`.
     #[arg(long)]
     schema: Option<String>,
-    /// What it says, as a JSON object in a file, or `-` for standard input.
+    /// Read the fields from a JSON object in this file, or `-` for standard input.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// One more thing that it says, such as `--say outcome=approved`; repeatable. Whole numbers, `true` and `false`
-    /// are taken as such.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
-    say: Vec<(String, String)>,
-    /// A file that belongs to it, by its role, such as `--content prompt=prompt.txt`; repeatable.
-    #[arg(long, value_name = "ROLE=FILE", value_parser = pair)]
+    /// Set a field, such as `--field outcome=approved`. Repeatable. Integers, `true` and `false`
+    /// keep their type.
+    #[arg(long = "field", alias = "say", value_name = "NAME=VALUE", value_parser = parse_pair)]
+    fields: Vec<(String, String)>,
+    /// Attach a file as content with a role, such as `--content prompt=prompt.txt`. Repeatable.
+    #[arg(long, value_name = "ROLE=FILE", value_parser = parse_pair)]
     content: Vec<(String, String)>,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Find records by what they name, the newest first.
+/// Find records, newest first.
 #[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor record find --model credit-risk --kind decision")]
 pub(crate) struct FindArgs {
-    /// The decision's id.
-    #[arg(long)]
+    /// Filter by decision ID.
+    #[arg(long, value_name = "ID")]
     decision: Option<String>,
-    /// The trace that they belong to.
+    /// Filter by trace ID.
     #[arg(long, value_name = "ID")]
     trace: Option<String>,
-    /// The person concerned, by the name that was recorded.
-    #[arg(long)]
+    /// Filter by the person concerned, using the identifier that was recorded.
+    #[arg(long, value_name = "ID")]
     person: Option<String>,
-    /// The model's name.
-    #[arg(long)]
+    /// Filter by model name.
+    #[arg(long, value_name = "NAME")]
     model: Option<String>,
-    /// The model's version.
-    #[arg(long, requires = "model")]
+    /// Filter by model version.
+    #[arg(long, requires = "model", value_name = "VERSION")]
     model_version: Option<String>,
-    /// Who recorded them.
+    /// Filter by the actor that added the record.
     #[arg(long)]
     actor: Option<String>,
-    /// The kind of the record.
+    /// Filter by record kind.
     #[arg(long)]
     kind: Option<String>,
-    /// At most so many.
-    #[arg(long, default_value_t = 50)]
+    /// Maximum number of records to print.
+    #[arg(long, default_value_t = 50, value_name = "N")]
     limit: usize,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Read one content of a record. That you read it is recorded first.
+/// Print one content of a record.
+///
+/// The access is recorded in the ledger before the content is returned.
 #[derive(Args)]
 pub(crate) struct ReadArgs {
-    /// The record's number in the ledger, as `find` and `show` print it.
+    /// Sequence number of the record, as printed by `find` and `show`.
+    #[arg(value_name = "SEQ")]
     entry: u64,
-    /// The role of the content, such as `prompt`.
+    /// Role of the content, such as `prompt`.
     role: String,
-    /// Where to write it. Default: standard output.
+    /// Write the content to this file instead of standard output.
     #[arg(long, short = 'o', value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Tell the whole story of a decision: what was decided, by which model, on what, who looked at it, what followed.
+/// Show a decision's timeline: model, inputs, result, reviews and outcomes.
 #[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor record show loan-17 --contents --html loan-17.html")]
 pub(crate) struct ShowArgs {
-    /// The decision's id, or a subject.
+    /// Decision ID, or a subject: `decision:<id>` or `model:<name>/<version>`.
     subject: String,
-    /// Also write a file with which anyone can check the story offline: `candor-audit verify FILE`.
+    /// Also write an evidence file, which anyone can verify offline with `candor audit verify`.
     #[arg(long, value_name = "FILE")]
     evidence: Option<PathBuf>,
-    /// Also write it as a page for people: one file that any browser shows and prints, with the evidence in it.
-    #[arg(long, value_name = "FILE")]
-    page: Option<PathBuf>,
-    /// Also read the texts that belong to it. That you read them is recorded.
+    /// Also write the timeline as a self-contained, printable HTML page with the evidence embedded.
+    #[arg(long, alias = "page", value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Include the records' contents. The access is recorded in the ledger.
     #[arg(long)]
     contents: bool,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Erase the contents of a decision's records, or an output, from every node. It cannot be taken back.
+/// Permanently erase a decision's contents or a cached output from all nodes.
 ///
-/// What was recorded stays, and so do its proofs; only the bytes are gone. Older backups still have them.
+/// The ledger entries and their proofs remain valid; only the stored bytes are removed. Older
+/// backups still contain them.
 #[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor erase loan-17 --reason gdpr-17 --approver dpo")]
 pub(crate) struct EraseArgs {
-    /// The decision's id, or a subject: of a computation, its newest output is erased.
+    /// Decision ID, or a subject. For a fingerprint, the most recent output is erased.
     subject: String,
-    /// Only the contents with this role; repeatable. Default: all of them.
+    /// Erase only the contents with this role. Repeatable. Default: all contents.
     #[arg(long)]
     role: Vec<String>,
-    /// Why, as one word such as `gdpr-17`. It stands in the ledger for ever.
+    /// Reason as a single word, such as `gdpr-17`. It stays in the ledger permanently.
     #[arg(long)]
     reason: String,
-    /// Who approved it, as one word. It stands in the ledger for ever.
+    /// Approver as a single word. It stays in the ledger permanently.
     #[arg(long)]
     approver: String,
     #[command(flatten)]
@@ -157,27 +176,27 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         Some(path) if path.as_os_str() == "-" => {
             std::io::read_to_string(std::io::stdin()).context("cannot read standard input")?
         }
-        Some(path) => session::text_of(path)?,
+        Some(path) => session::read_text(path)?,
     };
-    let mut said: serde_json::Value =
-        serde_json::from_str(&text).map_err(|problem| Usage(format!("--json: {problem}")))?;
-    let Some(members) = said.as_object_mut() else {
-        return Err(Usage("--json: want an object, `{…}`".to_owned()).into());
+    let mut json: serde_json::Value =
+        serde_json::from_str(&text).map_err(|error| Usage(format!("--json: {error}")))?;
+    let Some(fields) = json.as_object_mut() else {
+        return Err(Usage("--json: expected a JSON object".to_owned()).into());
     };
-    for (name, value) in &args.say {
+    for (name, value) in &args.fields {
         let value = match value.parse::<i64>() {
             Ok(number) if number.to_string() == *value => number.into(),
             _ if value == "true" || value == "false" => (value == "true").into(),
             _ => value.as_str().into(),
         };
-        members.insert(name.clone(), value);
+        fields.insert(name.clone(), value);
     }
     let schema = match &args.schema {
         Some(schema) => schema.clone(),
         None => format!("candor.{}/1", args.kind),
     };
     let subject = subject(&args.subject)?;
-    let mut record = NewRecord::new(subject, &args.kind, &schema, &said.to_string())?;
+    let mut record = NewRecord::new(subject, &args.kind, &schema, &json.to_string())?;
     for (role, path) in &args.content {
         let value = std::fs::read(path).with_context(|| format!("cannot read `{path}`"))?;
         let media_type = match std::str::from_utf8(&value) {
@@ -210,27 +229,27 @@ fn find(args: &FindArgs, output: Output) -> anyhow::Result<ExitCode> {
         kind: args.kind.clone(),
     };
     if search == Search::default() {
-        let want = "--decision, --trace, --person, --model, --actor or --kind";
-        return Err(Usage(format!("say what to look for: {want}")).into());
+        let filters = "--decision, --trace, --person, --model, --actor or --kind";
+        return Err(Usage(format!("pass at least one filter: {filters}")).into());
     }
-    let (found, more, size) = session::block_on(async {
+    let (matches, more, size) = session::block_on(async {
         let client = args.connection.client()?;
         let mut page = client.find_records(&search).await?;
-        let size = page.checkpoint.as_ref().map(|under| under.size());
-        let mut found = std::mem::take(&mut page.entries);
-        while found.len() <= args.limit
+        let size = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
+        let mut matches = std::mem::take(&mut page.entries);
+        while matches.len() <= args.limit
             && let Some(next) = page.next.take()
         {
             page = client.find_more(&next).await?;
-            found.append(&mut page.entries);
+            matches.append(&mut page.entries);
         }
-        let more = found.len() > args.limit || page.next.is_some();
-        found.truncate(args.limit);
-        Ok((found, more, size))
+        let more = matches.len() > args.limit || page.next.is_some();
+        matches.truncate(args.limit);
+        Ok((matches, more, size))
     })?;
-    let entries: Result<Vec<serde_json::Value>, _> = found
+    let entries: Result<Vec<serde_json::Value>, _> = matches
         .iter()
-        .map(|one| serde_json::from_slice(&one.line))
+        .map(|recorded| serde_json::from_slice(&recorded.line))
         .collect();
     let size_text = size.map_or("no checkpoint yet".to_owned(), |size| {
         format!("as of the checkpoint of {size} entries")
@@ -238,18 +257,22 @@ fn find(args: &FindArgs, output: Output) -> anyhow::Result<ExitCode> {
     let fields = json!({ "entries": entries?, "more": more, "size": size.map(|size| size.0) });
     output.print(fields, || {
         let mut text = Lines::default();
-        for one in &found {
-            text.push(line(one));
+        for recorded in &matches {
+            text.push(format_match(recorded));
         }
-        let end = if more { ", and there are more" } else { "" };
-        text.push(format_args!("{} found, {size_text}{end}", found.len()));
+        let suffix = if more {
+            "; more match, raise --limit to see them"
+        } else {
+            ""
+        };
+        text.push(format_args!("{} found, {size_text}{suffix}", matches.len()));
         text.into_text()
     })
 }
 
-/// An entry that was found: when, what kind, about what, by whom.
-fn line(found: &Recorded) -> String {
-    let entry = &found.entry;
+/// Formats a search result: time, kind, subject, actor and sequence number.
+fn format_match(recorded: &Recorded) -> String {
+    let entry = &recorded.entry;
     let kind = match &entry.body {
         Body::RecordAdd(record) => record.kind.clone(),
         _ => "result".to_owned(),
@@ -277,7 +300,7 @@ fn read(args: &ReadArgs, output: Output) -> anyhow::Result<ExitCode> {
         "text": std::str::from_utf8(&content.value).ok(),
         "len": content.value.len(),
     });
-    output.give(&content.value, args.out.as_deref(), fields, || {
+    output.print_data(&content.value, args.out.as_deref(), fields, || {
         format!(
             "{} bytes, {}",
             content.value.len(),
@@ -295,11 +318,11 @@ fn show(args: &ShowArgs, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(path) = &args.evidence {
         write_file(path, story.trail.evidence(&[])?.render().as_bytes())?;
         eprintln!(
-            "wrote {}: check it with `candor audit verify`",
+            "wrote {}; verify it with `candor audit verify`",
             path.display()
         );
     }
-    if let Some(path) = &args.page {
+    if let Some(path) = &args.html {
         write_file(path, story.page()?.as_bytes())?;
         eprintln!("wrote {}", path.display());
     }
@@ -321,7 +344,7 @@ fn show(args: &ShowArgs, output: Output) -> anyhow::Result<ExitCode> {
     output.print(fields, || story.to_string())
 }
 
-/// `candor erase`
+/// Runs `candor erase`.
 pub(crate) fn erase(args: &EraseArgs, output: Output) -> anyhow::Result<ExitCode> {
     let erased = session::block_on(async {
         let client = args.connection.client()?;
@@ -330,28 +353,31 @@ pub(crate) fn erase(args: &EraseArgs, output: Output) -> anyhow::Result<ExitCode
             Err(_) => client.subject(&args.subject).await?,
         };
         let mut erased = Vec::new();
-        for (what, digest) in to_erase(&client, &subject, &args.role).await? {
+        for (description, digest) in to_erase(&client, &subject, &args.role).await? {
             let options = ChangeOptions::default();
-            let made = client.erase(&subject, digest, &args.reason, &args.approver, options);
-            erased.push((what, digest, made.await?));
+            let recorded = client.erase(&subject, digest, &args.reason, &args.approver, options);
+            erased.push((description, digest, recorded.await?));
         }
         Ok(erased)
     })?;
-    let fields = erased.iter().map(|(what, digest, made)| {
-        json!({ "what": what, "digest": TaggedDigest::sha3(*digest).to_string(),
-                "entry": recorded_json(made) })
+    let fields = erased.iter().map(|(description, digest, recorded)| {
+        json!({ "what": description, "digest": TaggedDigest::sha3(*digest).to_string(),
+                "entry": recorded_json(recorded) })
     });
     let fields = json!({ "erased": fields.collect::<Vec<_>>() });
     output.print(fields, || {
         let mut text = Lines::default();
-        for (what, _, made) in &erased {
-            text.push(format_args!("erased     {what}\n{}", recorded_text(made)));
+        for (description, _, recorded) in &erased {
+            text.push(format_args!(
+                "erased     {description}\n{}",
+                recorded_text(recorded)
+            ));
         }
         text.into_text()
     })
 }
 
-/// What it is to the subject, and its SHA3-256.
+/// Returns a description and the SHA3-256 of each of the subject's values that is to be erased.
 async fn to_erase(
     client: &Client,
     subject: &Subject,
@@ -360,48 +386,49 @@ async fn to_erase(
     let trail = client.auditlog(&subject.to_string()).await?;
     if let Some(hold) = trail.hold() {
         bail!(
-            "`{subject}` is on hold since {} (entry {}), so its texts must be kept. To lift the hold, record it: \
-             `candor record add {subject} --kind hold --say action=lift --say approver=NAME`",
+            "`{subject}` has been under a legal hold since {} (entry {}), so its contents \
+                 cannot be erased; to lift the hold, run `candor record add {subject} --kind \
+                 hold --field action=lift --field approver=NAME`",
             hold.entry.time,
             hold.entry.seq
         );
     }
-    let mut found = Vec::new();
+    let mut targets = Vec::new();
     for event in &trail.entries {
         let Body::RecordAdd(record) = &event.entry.body else {
             continue;
         };
         for (role, content) in &record.content {
-            // The key goes with the last of what it opens.
+            // The encryption key is erased together with the last content that it protects.
             if roles.is_empty() || roles.contains(role) {
-                let what = format!("{} of entry {}", shown(role), event.entry.seq);
-                found.push((what, content.digest));
+                let description = format!("{} of entry {}", shown(role), event.entry.seq);
+                targets.push((description, content.digest));
             }
         }
     }
     if let Some((event, write)) = trail.newest_write() {
-        let what = format!("the output of entry {}", event.entry.seq);
-        found.push((what, write.output_hash));
+        let description = format!("the output of entry {}", event.entry.seq);
+        targets.push((description, write.output_hash));
     }
-    let is_gone = |digest: &[u8; 32]| {
+    let is_erased = |digest: &[u8; 32]| {
         let mut entries = trail.entries.iter();
         entries.any(|event| matches!(&event.entry.body, Body::Erase(e) if e.digest == *digest))
     };
-    found.retain(|(_, digest)| !is_gone(digest));
-    if found.is_empty() {
-        bail!("nothing is left to erase of `{subject}`");
+    targets.retain(|(_, digest)| !is_erased(digest));
+    if targets.is_empty() {
+        bail!("`{subject}` has nothing left to erase");
     }
-    Ok(found)
+    Ok(targets)
 }
 
-/// A decision by its id alone, or a subject.
+/// Parses a bare decision ID or a subject.
 fn subject(text: &str) -> anyhow::Result<Subject> {
-    candor_records::subject(text).map_err(|problem| Usage(problem).into())
+    candor_records::subject(text).map_err(|error| Usage(error).into())
 }
 
-fn pair(text: &str) -> Result<(String, String), String> {
+fn parse_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("want `name=value`".to_owned()),
+        _ => Err("expected `name=value`".to_owned()),
     }
 }

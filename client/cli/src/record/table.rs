@@ -1,113 +1,113 @@
-//! Files of records as people and programs save them: JSON lines, or tables of any common spelling.
+//! Parses import files: JSON Lines, a JSON array, or a delimited table in any common dialect.
 
 use anyhow::{anyhow, bail};
 use candor_ledger::shown::shown;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
-/// A table's title and blank rows stand before its heading: so many rows are searched for it.
-const HEADING_WITHIN: usize = 30;
+/// Number of rows to search for the header, which may follow a title and blank rows.
+const HEADER_SEARCH_ROWS: usize = 30;
 
-/// The text of a file, of which one row after the other is read.
+/// An import file whose format has been detected.
 pub(crate) struct Table<'t> {
     text: &'t str,
-    form: Form,
+    layout: Layout,
 }
 
-enum Form {
-    /// One JSON value with all rows in it.
+enum Layout {
+    /// A JSON array of rows.
     List,
-    /// A JSON object on each line.
+    /// One JSON object per line.
     Lines,
-    /// Cells, after so many rows that end with the heading.
+    /// A delimited table. `before` counts the rows up to and including the header.
     Cells {
         separator: u8,
         before: usize,
-        heading: Vec<String>,
+        header: Vec<String>,
     },
 }
 
-/// A row's members, or why it has none.
+/// A row's fields, or the reason why it cannot be parsed.
 pub(crate) struct Row {
-    /// Where it begins in the file, or which it is in a list, from 1.
+    /// The line on which the row starts, or its position in a JSON array, counted from 1.
     pub(crate) line: u64,
     pub(crate) members: Result<Map<String, Value>, String>,
 }
 
 impl<'t> Table<'t> {
-    /// Finds out what a text is.
+    /// Detects the format of a text.
     ///
     /// # Errors
-    /// When nothing in it can be a record, with what to do about it.
-    pub(crate) fn read(text: &'t str, is_heading: impl Fn(&str) -> bool) -> anyhow::Result<Self> {
+    /// Fails if the text is empty, is an invalid JSON array, or has no usable header.
+    pub(crate) fn read(text: &'t str, is_header: impl Fn(&str) -> bool) -> anyhow::Result<Self> {
         let start = text.trim_start();
-        let form = match start.chars().next() {
-            None => bail!("it is empty"),
+        let layout = match start.chars().next() {
+            None => bail!("the file is empty"),
             Some('[') => {
                 serde_json::from_str::<Vec<IgnoredAny>>(start)?;
-                Form::List
+                Layout::List
             }
-            Some('{') => Form::Lines,
-            Some(_) => cells_of(text, is_heading)?,
+            Some('{') => Layout::Lines,
+            Some(_) => detect_table(text, is_header)?,
         };
-        Ok(Self { text, form })
+        Ok(Self { text, layout })
     }
 
-    /// Numbers have a comma before their fraction: the file is separated by semicolons.
+    /// Returns whether numbers use a decimal comma, which is assumed for semicolon-separated files.
     pub(crate) fn has_decimal_comma(&self) -> bool {
         matches!(
-            &self.form,
-            Form::Cells {
+            &self.layout,
+            Layout::Cells {
                 separator: b';',
                 ..
             }
         )
     }
 
-    /// What [`Row::line`] counts.
-    pub(crate) fn counts(&self) -> &'static str {
-        match &self.form {
-            Form::List => "item",
-            Form::Lines | Form::Cells { .. } => "line",
+    /// Returns the unit of [`Row::line`].
+    pub(crate) fn unit(&self) -> &'static str {
+        match &self.layout {
+            Layout::List => "item",
+            Layout::Lines | Layout::Cells { .. } => "line",
         }
     }
 
     pub(crate) fn rows(&self) -> Box<dyn Iterator<Item = Row> + '_> {
-        match &self.form {
-            Form::List => Box::new(list(self.text)),
-            Form::Lines => Box::new(lines(self.text)),
-            Form::Cells {
+        match &self.layout {
+            Layout::List => Box::new(list(self.text)),
+            Layout::Lines => Box::new(lines(self.text)),
+            Layout::Cells {
                 separator,
                 before,
-                heading,
+                header,
             } => {
                 let rows = reader(self.text, *separator).into_records().skip(*before);
-                Box::new(rows.filter_map(|row| cells_row(heading, row)))
+                Box::new(rows.filter_map(|row| cells_row(header, row)))
             }
         }
     }
 }
 
-/// UTF-8 or UTF-16, with or without a byte-order mark.
+/// Decodes UTF-8 or UTF-16, with or without a byte-order mark.
 ///
 /// # Errors
-/// When it is neither, with what to do about it.
+/// Fails on any other encoding.
 pub(crate) fn decode(mut bytes: Vec<u8>) -> anyhow::Result<String> {
-    let wide = |order: fn([u8; 2]) -> u16, bytes: &[u8]| {
+    let decode_utf16 = |order: fn([u8; 2]) -> u16, bytes: &[u8]| {
         let (pairs, rest) = bytes.as_chunks();
         let units = pairs.iter().map(|pair| order(*pair));
         match (char::decode_utf16(units).collect(), rest) {
             (Ok(text), []) => Ok(text),
-            _ => bail!("it begins as UTF-16 and is none further on: save it as UTF-8"),
+            _ => bail!("the file is invalid UTF-16: save it as UTF-8"),
         }
     };
     match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => return wide(u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => return wide(u16::from_be_bytes, rest),
-        [_, 0, _, 0, ..] => return wide(u16::from_le_bytes, &bytes),
-        [0, _, 0, _, ..] => return wide(u16::from_be_bytes, &bytes),
+        [0xff, 0xfe, rest @ ..] => return decode_utf16(u16::from_le_bytes, rest),
+        [0xfe, 0xff, rest @ ..] => return decode_utf16(u16::from_be_bytes, rest),
+        [_, 0, _, 0, ..] => return decode_utf16(u16::from_le_bytes, &bytes),
+        [0, _, 0, _, ..] => return decode_utf16(u16::from_be_bytes, &bytes),
         [b'P', b'K', 3, 4, ..] => {
-            bail!("it is a spreadsheet or an archive: save the sheet as CSV")
+            bail!("the file is a spreadsheet or an archive: save the sheet as CSV")
         }
         [0xef, 0xbb, 0xbf, ..] => drop(bytes.drain(..3)),
         _ => {}
@@ -118,11 +118,11 @@ pub(crate) fn decode(mut bytes: Vec<u8>) -> anyhow::Result<String> {
             .iter()
             .take(error.utf8_error().valid_up_to());
         let line = 1 + before.filter(|byte| **byte == b'\n').count();
-        anyhow!("line {line} is not UTF-8: save the file as UTF-8")
+        anyhow!("line {line} is not valid UTF-8: save the file as UTF-8")
     })
 }
 
-/// The items of what was found to be a list, by their numbers.
+/// Splits an already validated JSON array into numbered rows.
 fn list(text: &str) -> impl Iterator<Item = Row> {
     let mut rest = text.trim_start().strip_prefix('[').unwrap_or_default();
     let items = std::iter::from_fn(move || {
@@ -150,60 +150,60 @@ fn lines(text: &str) -> impl Iterator<Item = Row> {
 fn object(text: &str) -> Result<Map<String, Value>, String> {
     match serde_json::from_str(text) {
         Ok(Value::Object(members)) => Ok(members),
-        Ok(_) => Err("is no JSON object".to_owned()),
-        Err(problem) => Err(format!("is no JSON: {problem}")),
+        Ok(_) => Err("expected a JSON object".to_owned()),
+        Err(error) => Err(format!("invalid JSON: {error}")),
     }
 }
 
-/// Finds the heading of a table, and how its cells are separated.
-fn cells_of(text: &str, is_heading: impl Fn(&str) -> bool) -> anyhow::Result<Form> {
+/// Detects a table's header row and delimiter.
+fn detect_table(text: &str, is_header: impl Fn(&str) -> bool) -> anyhow::Result<Layout> {
     let mut best: Option<(u8, usize, usize)> = None;
     for separator in [b',', b';', b'\t', b'|'] {
         for (at, row) in reader(text, separator)
             .records()
-            .take(HEADING_WITHIN)
+            .take(HEADER_SEARCH_ROWS)
             .enumerate()
         {
-            let known = row.map_or(0, |row| row.iter().filter(|cell| is_heading(cell)).count());
-            if known > best.map_or(0, |(_, _, most)| most) {
-                best = Some((separator, at, known));
+            let matches = row.map_or(0, |row| row.iter().filter(|cell| is_header(cell)).count());
+            if matches > best.map_or(0, |(_, _, most)| most) {
+                best = Some((separator, at, matches));
             }
         }
     }
-    let Some((separator, heading_at, _)) = best else {
+    let Some((separator, header_index, _)) = best else {
         let first = text
             .lines()
             .find(|line| !line.trim().is_empty())
             .unwrap_or_default();
         let first: String = first.chars().take(80).collect();
         bail!(
-            "no row names a column that says which decision a record is about, such as `decision_id`; the first \
-             row is `{}`",
+            "no header row has a column that identifies the decision, such as \
+                 `decision_id`; the first row is `{}`",
             shown(&first)
         );
     };
-    let heading = match reader(text, separator).into_records().nth(heading_at) {
+    let header = match reader(text, separator).into_records().nth(header_index) {
         Some(Ok(row)) => row.iter().map(|cell| cell.trim().to_owned()).collect(),
-        _ => bail!("its heading cannot be read"),
+        _ => bail!("cannot read the header row"),
     };
-    Ok(Form::Cells {
+    Ok(Layout::Cells {
         separator,
-        before: heading_at + 1,
-        heading,
+        before: header_index + 1,
+        header,
     })
 }
 
-/// `None` for a row without anything in it.
-fn cells_row(heading: &[String], row: csv::Result<csv::StringRecord>) -> Option<Row> {
+/// Converts a table row, or returns `None` if it is blank.
+fn cells_row(header: &[String], row: csv::Result<csv::StringRecord>) -> Option<Row> {
     let (line, members) = match row {
         Ok(row) if row.iter().all(|cell| cell.trim().is_empty()) => return None,
         Ok(row) => {
             let line = row.position().map_or(0, csv::Position::line);
-            (line, cells(heading, &row))
+            (line, cells(header, &row))
         }
-        Err(problem) => {
-            let line = problem.position().map_or(0, csv::Position::line);
-            (line, Err(format!("cannot be read: {problem}")))
+        Err(error) => {
+            let line = error.position().map_or(0, csv::Position::line);
+            (line, Err(format!("cannot parse the row: {error}")))
         }
     };
     Some(Row { line, members })
@@ -217,16 +217,18 @@ fn reader(text: &str, separator: u8) -> csv::Reader<&[u8]> {
         .from_reader(text.as_bytes())
 }
 
-fn cells(heading: &[String], row: &csv::StringRecord) -> Result<Map<String, Value>, String> {
-    let more = row
+fn cells(header: &[String], row: &csv::StringRecord) -> Result<Map<String, Value>, String> {
+    let has_extra_cells = row
         .iter()
-        .skip(heading.len())
+        .skip(header.len())
         .any(|cell| !cell.trim().is_empty());
-    if more {
-        let (cells, columns) = (row.len(), heading.len());
-        return Err(format!("has {cells} cells, and the heading {columns}"));
+    if has_extra_cells {
+        let (cells, columns) = (row.len(), header.len());
+        return Err(format!(
+            "the row has {cells} cells, but the header has {columns}"
+        ));
     }
-    let cells = heading.iter().zip(row.iter());
+    let cells = header.iter().zip(row.iter());
     let cells = cells.filter(|(name, cell)| !name.is_empty() && !cell.trim().is_empty());
     Ok(cells
         .map(|(name, cell)| (name.clone(), cell.trim().into()))

@@ -1,4 +1,4 @@
-//! `candor replay`: a recorded trace against a cluster, and what the cache saved.
+//! `candor replay`: replays a recorded trace against a cluster and reports what the cache saved.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,52 +22,52 @@ use tokio::time::Instant;
 
 use self::trace::Request;
 use crate::common::duration;
-use crate::common::output::{self, Count, Lines, Output, Took};
+use crate::common::output::{self, Count, HumanDuration, Lines, Output};
 use crate::common::session::{self, Connection};
 
 pub(crate) mod trace;
 
-/// A line whose call had no answer for a passing reason (an election, a deadline) is asked this often
-/// before the replay gives up. Every call has the SDK's own retries within.
-const TRIES: u32 = 4;
+/// Attempts per trace line on transient errors, such as an election or a timeout. Each attempt
+/// includes the SDK's own retries.
+const ATTEMPTS: u32 = 4;
 
-/// Replay a recorded trace: get, on a miss take the recorded output and set it, and so on.
+/// Replay a recorded trace through the cache and report the savings.
 ///
-/// Every line is looked up first. On a miss the recorded output stands for the inference and is
-/// attested; a later repetition is then a hit, verified like any other. Requests of one
-/// computation stay with one client, in the order of the file, so that a repetition finds what the
-/// first one wrote. Leaders may die meanwhile: the replay goes on by itself.
+/// Each request is looked up first. On a miss, the recorded output is stored in place of a real
+/// inference, so a later repeat is a verified hit. Requests with the same fingerprint run on the
+/// same client in file order, so a repeat always finds the earlier write. The replay continues
+/// across leader failures.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The trace, one JSON object a line. Default: the one that comes with this program, 517
-    /// requests to SmolLM2-135M-Instruct.
+    /// Trace file in JSON Lines format. Default: the built-in trace of 517 requests to
+    /// SmolLM2-135M-Instruct.
     trace: Option<PathBuf>,
-    /// Requests on their way at a time.
+    /// Number of concurrent clients.
     #[arg(long, value_name = "N", default_value = "8")]
     clients: NonZeroUsize,
-    /// Start at most this many requests a second.
-    #[arg(long, value_name = "R")]
+    /// Maximum requests to start per second.
+    #[arg(long, value_name = "N")]
     rate: Option<NonZeroU32>,
-    /// On a miss, take as long as the recorded inference did.
+    /// On a miss, wait for as long as the recorded inference took.
     #[arg(long)]
     real_time: bool,
     /// How long the results may be served.
-    #[arg(long, value_name = "SPAN", default_value = "24h", value_parser = duration::parse_positive)]
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = duration::parse_positive)]
     ttl: Duration,
-    /// Write each acknowledged request's id, kind and entry to this file, as it is acknowledged.
+    /// Log the ID, kind and sequence number of each request to this file as it is acknowledged.
     #[arg(long, value_name = "FILE")]
     acked: Option<PathBuf>,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// `candor replay`
+/// Runs `candor replay`.
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let requests = match &args.trace {
         Some(path) => trace::read(path)?,
         None => trace::embedded()?,
     };
-    let plan = Plan {
+    let plan = ReplayOptions {
         clients: args.clients,
         rate: args.rate,
         real_time: args.real_time,
@@ -76,13 +76,13 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     };
     session::block_on(async {
         let client = args.connection.client()?;
-        let tally = replay(&client, requests, plan).await?;
-        output.print(tally.to_json(), || tally.to_text())
+        let stats = replay(&client, requests, plan).await?;
+        output.print(stats.to_json(), || stats.to_text())
     })
 }
 
-/// How to replay.
-pub(crate) struct Plan {
+/// The settings of a replay.
+pub(crate) struct ReplayOptions {
     pub(crate) clients: NonZeroUsize,
     pub(crate) rate: Option<NonZeroU32>,
     pub(crate) real_time: bool,
@@ -90,20 +90,20 @@ pub(crate) struct Plan {
     pub(crate) acked: Option<AckedFile>,
 }
 
-/// What a replay came to.
+/// The statistics of a replay.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct ReplayStats {
     pub(crate) requests: u64,
     pub(crate) hits: u64,
     pub(crate) misses: u64,
     pub(crate) conflicts: u64,
-    /// Lines that were asked again because a call had no answer in time.
-    pub(crate) asked_again: u64,
-    /// Of the hits, as the writers told.
+    /// Number of trace lines retried after a transient error.
+    pub(crate) retried: u64,
+    /// Savings from the hits, according to the writers' metadata.
     pub(crate) input_tokens_saved: u64,
     pub(crate) output_tokens_saved: u64,
     pub(crate) model_time_saved: Duration,
-    /// Of the misses, as recorded in the trace.
+    /// Model time of the misses, as recorded in the trace.
     pub(crate) model_time_spent: Duration,
     pub(crate) acknowledged: u64,
     pub(crate) gets: Vec<Duration>,
@@ -111,7 +111,7 @@ pub(crate) struct Tally {
     pub(crate) took: Duration,
 }
 
-/// A request that was acknowledged.
+/// An acknowledged request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Acked {
     pub(crate) id: RequestId,
@@ -119,48 +119,49 @@ pub(crate) struct Acked {
     pub(crate) seq: Seq,
 }
 
-/// Replays all requests and waits for the last.
+/// Replays all requests and waits for them to complete.
 ///
 /// # Errors
-/// The first line that cannot be answered; what was acknowledged before stays so.
+/// Stops at the first line that fails. Requests acknowledged before it remain recorded.
 pub(crate) async fn replay(
     client: &Client,
     requests: Vec<Request>,
-    plan: Plan,
-) -> anyhow::Result<Tally> {
+    plan: ReplayOptions,
+) -> anyhow::Result<ReplayStats> {
     let total = u64::try_from(requests.len()).unwrap_or(u64::MAX);
     let replay = Arc::new(Replay {
         client: client.clone(),
-        progress: output::bar(total, "replay"),
+        progress: output::progress_bar(total, "replay"),
         pace: plan
             .rate
             .map(|rate| Pace::new(Duration::from_secs(1) / rate.get())),
-        tally: Mutex::default(),
+        stats: Mutex::default(),
         plan,
     });
     let started = Instant::now();
     let mut workers = Workers::default();
-    for share in shares(requests, replay.plan.clients)? {
+    for share in partition(requests, replay.plan.clients)? {
         let replay = Arc::clone(&replay);
         workers.spawn(async move {
             for (line, request) in share {
-                let done = replay.request(&request).await;
-                done.with_context(|| format!("request {line} of the trace"))?;
+                let result = replay.request(&request).await;
+                result.with_context(|| format!("request {line} of the trace"))?;
             }
             Ok(())
         });
     }
     workers.join().await?;
     replay.progress.finish_and_clear();
-    let mut tally = replay.with_tally(std::mem::take);
-    tally.took = started.elapsed();
-    tally.gets.sort_unstable();
-    tally.sets.sort_unstable();
-    Ok(tally)
+    let mut stats = replay.with_stats(std::mem::take);
+    stats.took = started.elapsed();
+    stats.gets.sort_unstable();
+    stats.sets.sort_unstable();
+    Ok(stats)
 }
 
-/// The requests of each worker: all of one computation with the same worker, in their order.
-fn shares(
+/// Partitions the requests among the workers. Requests with the same fingerprint go to the same
+/// worker, in order.
+fn partition(
     requests: Vec<Request>,
     workers: NonZeroUsize,
 ) -> anyhow::Result<Vec<Vec<(usize, Request)>>> {
@@ -177,26 +178,26 @@ fn shares(
     Ok(shares)
 }
 
-/// A replay under way, in the hands of all its workers.
+/// The state shared by the workers of a replay.
 struct Replay {
     client: Client,
-    plan: Plan,
+    plan: ReplayOptions,
     progress: ProgressBar,
     pace: Option<Pace>,
-    /// Held for a few additions at a time, by the workers in turn.
-    tally: Mutex<Tally>,
+    /// Locked only briefly, to update counters.
+    stats: Mutex<ReplayStats>,
 }
 
 impl Replay {
-    /// One line of the trace, to its acknowledgements.
+    /// Replays one line of the trace, with retries.
     async fn request(&self, request: &Request) -> anyhow::Result<()> {
         if let Some(pace) = &self.pace {
             pace.wait().await;
         }
         for attempt in 1.. {
-            match self.once(request).await {
-                Err(problem) if attempt < TRIES && is_passing(&problem) => {
-                    self.with_tally(|tally| tally.asked_again += 1);
+            match self.attempt_request(request).await {
+                Err(error) if attempt < ATTEMPTS && is_transient(&error) => {
+                    self.with_stats(|stats| stats.retried += 1);
                 }
                 other => {
                     other?;
@@ -204,26 +205,26 @@ impl Replay {
                 }
             }
         }
-        self.with_tally(|tally| tally.requests += 1);
+        self.with_stats(|stats| stats.requests += 1);
         self.progress.inc(1);
         Ok(())
     }
 
-    async fn once(&self, request: &Request) -> anyhow::Result<()> {
+    async fn attempt_request(&self, request: &Request) -> anyhow::Result<()> {
         let fields = request.fields()?;
         let started = Instant::now();
-        let found = self.client.get(&fields, GetOptions::default()).await?;
+        let lookup = self.client.get(&fields, GetOptions::default()).await?;
         let took = started.elapsed();
-        match found {
+        match lookup {
             Lookup::Hit(verified) => {
                 let about = verified.about();
                 self.acknowledged(about.request_id, "get", about.read_seq)?;
-                self.with_tally(|tally| {
-                    tally.gets.push(took);
-                    tally.hits += 1;
-                    tally.input_tokens_saved += about.input_tokens.unwrap_or(0);
-                    tally.output_tokens_saved += about.output_tokens.unwrap_or(0);
-                    tally.model_time_saved += Duration::from_millis(about.latency_ms.unwrap_or(0));
+                self.with_stats(|stats| {
+                    stats.gets.push(took);
+                    stats.hits += 1;
+                    stats.input_tokens_saved += about.input_tokens.unwrap_or(0);
+                    stats.output_tokens_saved += about.output_tokens.unwrap_or(0);
+                    stats.model_time_saved += Duration::from_millis(about.latency_ms.unwrap_or(0));
                 });
                 Ok(())
             }
@@ -231,16 +232,16 @@ impl Replay {
                 if let Some(id) = missed.entry.request_id {
                     self.acknowledged(id, "get", missed.seq)?;
                 }
-                self.with_tally(|tally| {
-                    tally.gets.push(took);
-                    tally.misses += 1;
+                self.with_stats(|stats| {
+                    stats.gets.push(took);
+                    stats.misses += 1;
                 });
                 self.infer_and_set(request).await
             }
         }
     }
 
-    /// The recorded output stands for the inference.
+    /// Stores the recorded output in place of running the model.
     async fn infer_and_set(&self, request: &Request) -> anyhow::Result<()> {
         let model_time = Duration::from_millis(request.latency_ms);
         if self.plan.real_time {
@@ -248,7 +249,7 @@ impl Replay {
         }
         let started = Instant::now();
         let options = SetOptions {
-            told: told(request)?,
+            told: metadata(request)?,
             ..SetOptions::default()
         };
         let fields = request.fields()?;
@@ -263,12 +264,12 @@ impl Replay {
                     self.acknowledged(id, "set", recorded.seq())?;
                 }
             }
-            Err(Error::Conflict { .. }) => self.with_tally(|tally| tally.conflicts += 1),
-            Err(problem) => return Err(problem.into()),
+            Err(Error::Conflict { .. }) => self.with_stats(|stats| stats.conflicts += 1),
+            Err(error) => return Err(error.into()),
         }
-        self.with_tally(|tally| {
-            tally.sets.push(started.elapsed());
-            tally.model_time_spent += model_time;
+        self.with_stats(|stats| {
+            stats.sets.push(started.elapsed());
+            stats.model_time_spent += model_time;
         });
         Ok(())
     }
@@ -277,17 +278,17 @@ impl Replay {
         if let Some(file) = &self.plan.acked {
             file.write(Acked { id, kind, seq })?;
         }
-        self.with_tally(|tally| tally.acknowledged += 1);
+        self.with_stats(|stats| stats.acknowledged += 1);
         Ok(())
     }
 
-    fn with_tally<T>(&self, change: impl FnOnce(&mut Tally) -> T) -> T {
-        change(&mut self.tally.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_stats<T>(&self, change: impl FnOnce(&mut ReplayStats) -> T) -> T {
+        change(&mut self.stats.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// What the trace says about how an output came about.
-pub(crate) fn told(request: &Request) -> anyhow::Result<Told> {
+/// Builds the metadata of a write from a trace line.
+pub(crate) fn metadata(request: &Request) -> anyhow::Result<Told> {
     let checksum = request
         .model_checksum
         .as_deref()
@@ -302,13 +303,14 @@ pub(crate) fn told(request: &Request) -> anyhow::Result<Told> {
     })
 }
 
-/// An election, a deadline, a node that lags: asking again is right.
-pub(crate) fn is_passing(problem: &anyhow::Error) -> bool {
-    let error = problem.downcast_ref::<Error>();
+/// Returns whether an error is worth retrying: an election, a timeout or a lagging node.
+pub(crate) fn is_transient(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref::<Error>();
     error.is_some_and(|error| matches!(error.fault(), Fault::World | Fault::Endpoint))
 }
 
-/// `--acked`: `<request id> <get|set> <seq>` a line, handed to the system as each is acknowledged.
+/// The `--acked` file: one `<request id> <get|set> <seq>` line per request, flushed on
+/// acknowledgement.
 pub(crate) struct AckedFile(Mutex<BufWriter<File>>);
 
 impl AckedFile {
@@ -326,8 +328,8 @@ impl AckedFile {
     }
 }
 
-impl Tally {
-    /// Prompt and output tokens of the hits.
+impl ReplayStats {
+    /// Returns the total prompt and output tokens of the hits.
     pub(crate) fn tokens_saved(&self) -> u64 {
         self.input_tokens_saved
             .saturating_add(self.output_tokens_saved)
@@ -339,7 +341,7 @@ impl Tally {
             "hits": self.hits,
             "misses": self.misses,
             "conflicts": self.conflicts,
-            "asked_again": self.asked_again,
+            "asked_again": self.retried,
             "acknowledged": self.acknowledged,
             "input_tokens_saved": self.input_tokens_saved,
             "output_tokens_saved": self.output_tokens_saved,
@@ -362,28 +364,28 @@ impl Tally {
             Count(self.misses),
             Count(self.conflicts),
             Count(self.acknowledged),
-            Took(self.took),
+            HumanDuration(self.took),
         ));
         text.push(format_args!(
-            "saved      {} tokens ({} prompt, {} output) and {} of model time, by the hits",
+            "saved      {} tokens ({} prompt, {} output) and {} of model time",
             Count(self.tokens_saved()),
             Count(self.input_tokens_saved),
             Count(self.output_tokens_saved),
-            Took(self.model_time_saved),
+            HumanDuration(self.model_time_saved),
         ));
         text.push(format_args!("get        {}", Latencies(&self.gets)));
         text.push(format_args!("set sealed {}", Latencies(&self.sets)));
-        if self.asked_again > 0 {
-            let again = Count(self.asked_again);
+        if self.retried > 0 {
+            let retries = Count(self.retried);
             text.push(format_args!(
-                "again      {again} lines, after a call without an answer"
+                "retried    {retries} requests after transient errors"
             ));
         }
         text.into_text()
     }
 }
 
-/// `p50 1.2 ms, p99 8.0 ms` of ascending durations.
+/// Displays sorted durations as `p50 1.2 ms, p99 8.0 ms`.
 pub(crate) struct Latencies<'a>(pub(crate) &'a [Duration]);
 
 impl std::fmt::Display for Latencies<'_> {
@@ -391,7 +393,7 @@ impl std::fmt::Display for Latencies<'_> {
         if self.0.is_empty() {
             return f.write_str("none");
         }
-        let at = |percent| Took(percentile(self.0, percent));
+        let at = |percent| HumanDuration(percentile(self.0, percent));
         write!(f, "p50 {}, p99 {}", at(50), at(99))
     }
 }
@@ -406,9 +408,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_computation_stays_with_one_worker_in_order_and_none_is_lost() {
+    fn each_fingerprint_stays_on_one_worker_in_order_and_no_request_is_lost() {
         let requests = trace::embedded().unwrap();
-        let shares = shares(requests.clone(), NonZeroUsize::new(7).unwrap()).unwrap();
+        let shares = partition(requests.clone(), NonZeroUsize::new(7).unwrap()).unwrap();
         let mut worker_of = BTreeMap::new();
         let mut lines = Vec::new();
         for (worker, share) in shares.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! A recorded trace: requests to a model with their results, one JSON object a line.
+//! A recorded trace: model requests and their outputs, in JSON Lines format.
 
 use std::path::Path;
 
@@ -8,13 +8,13 @@ use candor_ledger::fingerprint::FieldError;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::cache::fingerprint::digest_of;
+use crate::cache::fingerprint::prompt_digest;
 use crate::common::session;
 
-/// The trace that comes with the program: 517 real inferences of SmolLM2-135M-Instruct.
+/// The built-in trace: 517 real inferences of SmolLM2-135M-Instruct.
 const EMBEDDED: &str = include_str!("../../../examples/data/trace.jsonl");
 
-/// One request and what the model answered. Keys of the file that are not here are not needed.
+/// A request and the model's output. Other keys in the file are ignored.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Request {
     pub(crate) model_name: String,
@@ -22,10 +22,10 @@ pub(crate) struct Request {
     #[serde(default)]
     pub(crate) model_checksum: Option<String>,
     pub(crate) prompt: String,
-    /// Absent: there was none.
+    /// `None` if the request had no system prompt.
     #[serde(default)]
     pub(crate) system_prompt: Option<String>,
-    /// Decimal text, as in the file; absent: left to the provider.
+    /// A decimal string, or `None` if the provider's default was used.
     #[serde(default)]
     pub(crate) temperature: Option<String>,
     #[serde(default)]
@@ -40,24 +40,24 @@ pub(crate) struct Request {
     pub(crate) latency_ms: u64,
 }
 
-/// The embedded trace.
+/// Parses the built-in trace.
 pub(crate) fn embedded() -> anyhow::Result<Vec<Request>> {
     parse(EMBEDDED).context("the embedded trace")
 }
 
-/// A trace from a file.
+/// Reads a trace from a file.
 pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Request>> {
-    parse(&session::text_of(path)?).with_context(|| format!("`{}`", path.display()))
+    parse(&session::read_text(path)?).with_context(|| format!("`{}`", path.display()))
 }
 
 fn parse(text: &str) -> anyhow::Result<Vec<Request>> {
     let mut requests = Vec::new();
-    for (at, line) in text
+    for (index, line) in text
         .lines()
         .enumerate()
         .filter(|(_, line)| !line.trim().is_empty())
     {
-        let line_number = at + 1;
+        let line_number = index + 1;
         let request: Request =
             serde_json::from_str(line).with_context(|| format!("line {line_number}"))?;
         request
@@ -66,20 +66,21 @@ fn parse(text: &str) -> anyhow::Result<Vec<Request>> {
         requests.push(request);
     }
     if requests.is_empty() {
-        bail!("the trace holds no request");
+        bail!("the trace contains no requests");
     }
     Ok(requests)
 }
 
 impl Request {
-    /// The conditions of the inference.
+    /// Returns the fingerprint fields of the request.
     pub(crate) fn fields(&self) -> Result<FieldsWithParameters, FieldError> {
         Ok(self.fields_with(self.parameters()?))
     }
 
-    /// The conditions with one more parameter, which makes another computation of it.
+    /// Returns the fingerprint fields with one extra parameter, which yields a different
+    /// fingerprint.
     #[cfg(feature = "server")]
-    pub(crate) fn fields_and(
+    pub(crate) fn fields_with_parameter(
         &self,
         name: &str,
         value: &str,
@@ -95,11 +96,11 @@ impl Request {
         let system = self
             .system_prompt
             .as_ref()
-            .map(|text| digest_of(text.as_bytes()));
+            .map(|text| prompt_digest(text.as_bytes()));
         let fields = FingerprintFields {
             model_name: self.model_name.clone(),
             model_version: self.model_version.clone(),
-            prompt_hash: digest_of(self.prompt.as_bytes()),
+            prompt_hash: prompt_digest(self.prompt.as_bytes()),
             temperature: self.temperature.clone().unwrap_or_default(),
             top_p: self.top_p.clone().unwrap_or_default(),
             system_prompt_hash: system.unwrap_or_default(),
@@ -119,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_embedded_trace_has_as_many_computations_as_its_read_me_says() {
+    fn the_embedded_trace_has_the_documented_number_of_fingerprints() {
         let requests = embedded().unwrap();
         let fingerprints: BTreeSet<String> = requests
             .iter()
@@ -132,13 +133,13 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_line_is_named() {
+    fn errors_name_the_invalid_line() {
         let good = EMBEDDED.lines().next().unwrap();
-        let of = |text: &str| format!("{:#}", parse(text).err().unwrap());
-        assert!(of(&format!("{good}\n{{}}\n")).contains("line 2"));
-        let odd = good.replace("\"min_p\": \"0.05\"", "\"min_p\": 0.05");
-        assert_ne!(odd, good);
-        assert!(of(&odd).contains("parameters"));
-        assert!(of("\n").contains("no request"));
+        let parse_error = |text: &str| format!("{:#}", parse(text).err().unwrap());
+        assert!(parse_error(&format!("{good}\n{{}}\n")).contains("line 2"));
+        let invalid = good.replace("\"min_p\": \"0.05\"", "\"min_p\": 0.05");
+        assert_ne!(invalid, good);
+        assert!(parse_error(&invalid).contains("parameters"));
+        assert!(parse_error("\n").contains("no request"));
     }
 }

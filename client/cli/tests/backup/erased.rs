@@ -1,4 +1,4 @@
-//! What was erased, revoked or has expired stays gone.
+//! Erased, revoked and expired values must not come back.
 
 use std::fs;
 use std::path::Path;
@@ -7,13 +7,13 @@ use std::time::Duration;
 use candor_ledger::digest::sha3_256;
 use candor_local::{Cluster, PATIENCE, Setup};
 
-use super::{client_of, cluster, fields, files, holds, output, ready, refused, run, write};
+use super::{assert_cached, client_of, cluster, fields, files, output, ready, refused, run, write};
 
 fn is_on_disk(folder: &Path, text: &str) -> bool {
-    let holds = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(text);
+    let contains = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(text);
     files(folder)
         .iter()
-        .any(|file| holds(fs::read(file).unwrap()))
+        .any(|file| contains(fs::read(file).unwrap()))
 }
 
 fn fingerprint(cluster: &Cluster, seed: u64) -> String {
@@ -23,8 +23,8 @@ fn fingerprint(cluster: &Cluster, seed: u64) -> String {
 
 fn erase(cluster: &Cluster, seed: u64) {
     let (root, subject) = (cluster.root(), fingerprint(cluster, seed));
-    let why = "--reason gdpr-17 --approver officer --config client.toml";
-    run(root, &format!("erase {subject} {why}"));
+    let flags = "--reason gdpr-17 --approver officer --config client.toml";
+    run(root, &format!("erase {subject} {flags}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,32 +49,41 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
     cluster.stop_all().await.unwrap();
 
     let restore = "backup restore --from copy --trust policy --folder";
-    let blind = run(&root, &format!("{restore} blind"));
+    let without_source = run(&root, &format!("{restore} blind"));
     assert!(
-        blind.contains("come back") && blind.contains("rollback"),
-        "{blind}"
+        without_source.contains("come back") && without_source.contains("rollback"),
+        "{without_source}"
     );
     assert!(is_on_disk(&root.join("blind/values"), &output(0)));
     for source in ["export", "newer"] {
-        let told = run(&root, &format!("{restore} by-{source} --later {source}"));
+        let text = run(
+            &root,
+            &format!("{restore} by-{source} --reapply-from {source}"),
+        );
         assert_eq!(
-            told.contains("no source shows"),
+            text.contains("no source contains"),
             source == "export",
-            "{told}"
+            "{text}"
         );
         assert!(!is_on_disk(
             &root.join(format!("by-{source}/values")),
             &output(0)
         ));
     }
-    let no_source = refused(&root, &format!("{restore} unused --later logs"));
-    assert!(no_source.contains("is not a node's folder"), "{no_source}");
+    let no_source = refused(&root, &format!("{restore} unused --reapply-from logs"));
+    assert!(
+        no_source.contains("is not a node's data directory"),
+        "{no_source}"
+    );
 
     let node = cluster.make_node().unwrap();
-    run(&root, &format!("{restore} node-{node} --later node-2"));
     run(
         &root,
-        &format!("node recover --config node-{node}.toml --alone"),
+        &format!("{restore} node-{node} --reapply-from node-2"),
+    );
+    run(
+        &root,
+        &format!("node recover --config node-{node}.toml --force-new-cluster"),
     );
     cluster.start(node).await.unwrap();
     ready(&root, node).await;
@@ -83,7 +92,7 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
         let found: Option<String> = client.get_verified(&fields(seed)).await.unwrap();
         assert_eq!(found, None, "{seed}");
     }
-    holds(&client, 2..3).await;
+    assert_cached(&client, 2..3).await;
     let entries = root.join(format!("node-{node}/ledger/entries"));
     for event in ["restore", "token_revoked"] {
         assert!(
@@ -94,7 +103,7 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_was_cut_off_just_after_an_erasure_goes_on() {
+async fn a_backup_interrupted_just_after_an_erasure_resumes() {
     let cluster = cluster().await;
     let root = cluster.root();
     write(&cluster.client("service-a").unwrap(), 0..3).await;
@@ -107,10 +116,11 @@ async fn a_backup_that_was_cut_off_just_after_an_erasure_goes_on() {
     let before = read();
     erase(&cluster, 0);
     run(root, create);
-    // What a run leaves when it is cut off between writing its manifest and removing this one.
-    let mut left = read();
-    (left["values"], left["erased"]) = (before["values"].clone(), 0.into());
-    let body = format!("\n{left}\n");
+    // Recreate the state of a run interrupted between writing its manifest and removing the
+    // unfinished one.
+    let mut unfinished = read();
+    (unfinished["values"], unfinished["erased"]) = (before["values"].clone(), 0.into());
+    let body = format!("\n{unfinished}\n");
     let head = format!("candor-backup-1 {}", hex::encode(sha3_256(body.as_bytes())));
     fs::write(root.join("copy/manifest.unfinished"), head + &body).unwrap();
     run(root, create);
@@ -145,5 +155,5 @@ async fn an_expired_output_is_removed_unless_another_result_shares_it() {
     }
     // Unlike an erased output, it can be stored again.
     write(&client, 0..1).await;
-    holds(&client, 0..2).await;
+    assert_cached(&client, 0..2).await;
 }

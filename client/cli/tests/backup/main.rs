@@ -1,4 +1,4 @@
-//! `candor backup`: made while a cluster writes, checked, and made into a node again.
+//! `candor backup`: creating a backup under load, verifying it, and restoring a node from it.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -11,9 +11,13 @@ use std::time::Duration;
 use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 use candor_local::{Cluster, PATIENCE, Setup};
 use candor_node::principal::Right;
-use common::{Installed, candor, said};
+use common::{Installed, candor, output_text};
 
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 #[path = "../common/mod.rs"]
 mod common;
 mod erased;
@@ -38,7 +42,7 @@ async fn write(client: &Client, seeds: std::ops::Range<u64>) {
     }
 }
 
-/// A cluster with a principal that may make backups, and a configuration for it.
+/// Starts a cluster with a principal that has the `backup` right, and writes its configuration.
 async fn cluster() -> Cluster {
     let program = env!("CARGO_BIN_EXE_candor");
     let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
@@ -49,35 +53,43 @@ async fn cluster() -> Cluster {
     cluster
 }
 
-/// Runs a command that must succeed, and returns what it printed.
+/// Runs a command that must succeed, and returns its output.
 fn run(folder: &Path, arguments: &str) -> String {
     let output = candor(folder).args(arguments.split(' ')).output().unwrap();
-    assert!(output.status.success(), "{arguments}: {}", said(&output));
-    said(&output)
+    assert!(
+        output.status.success(),
+        "{arguments}: {}",
+        output_text(&output)
+    );
+    output_text(&output)
 }
 
-/// What a command says that must fail.
+/// Runs a command that must fail, and returns its output.
 fn refused(folder: &Path, arguments: &str) -> String {
     let output = candor(folder).args(arguments.split(' ')).output().unwrap();
-    assert!(!output.status.success(), "{arguments}: {}", said(&output));
-    said(&output)
+    assert!(
+        !output.status.success(),
+        "{arguments}: {}",
+        output_text(&output)
+    );
+    output_text(&output)
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(files(&path));
+            paths.extend(files(&path));
         } else {
-            found.push(path);
+            paths.push(path);
         }
     }
-    found
+    paths
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_made_while_a_cluster_writes_is_whole_and_one_changed_bit_is_found() {
+async fn a_backup_under_load_is_complete_and_one_flipped_bit_is_detected() {
     let cluster = cluster().await;
     let root = cluster.root();
     let client = Arc::new(cluster.client("service-a").unwrap());
@@ -99,17 +111,21 @@ async fn a_backup_made_while_a_cluster_writes_is_whole_and_one_changed_bit_is_fo
         client.set_attested(&fields, &long, HOUR).await.unwrap();
     }
     let first = tokio::task::block_in_place(|| {
-        // The first run is cut off: where its files of entries should go lies something else.
+        // Interrupt the first run by putting a file where its `entries` directory belongs.
         fs::create_dir(root.join("copy")).unwrap();
         fs::write(root.join("copy/entries"), "").unwrap();
         refused(root, create);
         fs::remove_file(root.join("copy/entries")).unwrap();
-        let begun = root.join("copy/checkpoints/000000000000");
-        let written = fs::metadata(&begun).unwrap().ino();
+        let first_file = root.join("copy/checkpoints/000000000000");
+        let written = fs::metadata(&first_file).unwrap().ino();
         let none = refused(root, "backup verify copy --trust policy");
-        assert!(none.contains("no run has ended yet"), "{none}");
+        assert!(none.contains("no backup run has completed yet"), "{none}");
         let first = run(root, create);
-        assert_eq!(fs::metadata(&begun).unwrap().ino(), written, "made anew");
+        assert_eq!(
+            fs::metadata(&first_file).unwrap().ino(),
+            written,
+            "the file was rewritten"
+        );
         first
     });
     write(&client, 20..40).await;
@@ -121,37 +137,11 @@ async fn a_backup_made_while_a_cluster_writes_is_whole_and_one_changed_bit_is_fo
         "{first}{second}"
     );
 
-    // No more than fits into memory is stored at once, however long the outputs are.
+    // Large outputs are split across files, which bounds memory use.
     let outputs = files(&root.join("copy/values"));
     assert!(outputs.len() > 2, "{outputs:?}");
 
-    let verify = "backup verify copy --trust policy";
-    let whole = run(root, verify);
-    assert!(whole.contains("proved"), "{whole}");
-    let kinds = ["manifest", "entries/", "checkpoints/", "values/"];
-    let copy = root.join("copy");
-    for kind in kinds {
-        let of_kind = |path: &&PathBuf| {
-            path.strip_prefix(&copy)
-                .unwrap()
-                .to_str()
-                .unwrap()
-                .starts_with(kind)
-        };
-        let found = files(&copy);
-        let file = found.iter().filter(of_kind).max().unwrap();
-        let bytes = fs::read(file).unwrap();
-        let mut changed = bytes.clone();
-        changed[bytes.len() / 2] ^= 1;
-        fs::write(file, changed).unwrap();
-        let said = refused(root, verify);
-        let name = file.strip_prefix(root).unwrap().to_str().unwrap();
-        assert!(
-            said.contains(name) && said.contains("damaged"),
-            "{name}: {said}"
-        );
-        fs::write(file, bytes).unwrap();
-    }
+    check_flipped_bits_are_detected(root);
 
     run(
         root,
@@ -162,7 +152,38 @@ async fn a_backup_made_while_a_cluster_writes_is_whole_and_one_changed_bit_is_fo
         "backup restore --from copy --folder restored --trust policy",
     );
     assert!(again.contains("not empty"), "{again}");
-    audited(root, "restored", "policy");
+    audit_ledger(root, "restored", "policy");
+}
+
+/// Verifies the backup, then flips one bit in each kind of file and expects an error that names it.
+fn check_flipped_bits_are_detected(root: &Path) {
+    let verify = "backup verify copy --trust policy";
+    let report = run(root, verify);
+    assert!(report.contains("proved"), "{report}");
+    let kinds = ["manifest", "entries/", "checkpoints/", "values/"];
+    let copy = root.join("copy");
+    for kind in kinds {
+        let of_kind = |path: &&PathBuf| {
+            path.strip_prefix(&copy)
+                .unwrap()
+                .to_str()
+                .unwrap()
+                .starts_with(kind)
+        };
+        let paths = files(&copy);
+        let file = paths.iter().filter(of_kind).max().unwrap();
+        let bytes = fs::read(file).unwrap();
+        let mut changed = bytes.clone();
+        changed[bytes.len() / 2] ^= 1;
+        fs::write(file, changed).unwrap();
+        let error = refused(root, verify);
+        let name = file.strip_prefix(root).unwrap().to_str().unwrap();
+        assert!(
+            error.contains(name) && error.contains("corrupt"),
+            "{name}: {error}"
+        );
+        fs::write(file, bytes).unwrap();
+    }
 }
 
 /// Waits until a node can serve.
@@ -170,27 +191,31 @@ async fn ready(root: &Path, node: u64) {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
         let config = format!("node-{node}.toml");
-        let asked = candor(root).args(["health", "--config", &config]).output();
-        let asked = asked.unwrap();
-        if asked.status.success() {
+        let health = candor(root).args(["health", "--config", &config]).output();
+        let health = health.unwrap();
+        if health.status.success() {
             return;
         }
-        assert!(tokio::time::Instant::now() < deadline, "{}", said(&asked));
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "{}",
+            output_text(&health)
+        );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Waits for a word in a node's log.
-async fn says(cluster: &Cluster, node: u64, words: &str) {
+/// Waits until a node's log contains `words`.
+async fn wait_for_log(cluster: &Cluster, node: u64, words: &str) {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while !cluster.log_text(node).contains(words) {
         let is_late = tokio::time::Instant::now() > deadline;
-        assert!(!is_late, "node {node} never says `{words}`");
+        assert!(!is_late, "node {node} never logged `{words}`");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// A client that asks this node alone, with the policy that the node states now.
+/// Builds a client that uses only this node, with the node's current trust policy.
 fn client_of(cluster: &Cluster, node: u64) -> Client {
     let (root, at) = (cluster.root(), cluster.client_address(node));
     let policy = format!("cluster --node {at} --token-file operator.token policy --out policy.new");
@@ -203,24 +228,24 @@ fn client_of(cluster: &Cluster, node: u64) -> Client {
     Client::from_config(&root.join("new.toml")).unwrap()
 }
 
-async fn holds(client: &Client, seeds: std::ops::Range<u64>) {
+async fn assert_cached(client: &Client, seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let found: Option<String> = client.get_verified(&fields(seed)).await.unwrap();
         assert_eq!(found, Some(output(seed)), "{seed}");
     }
 }
 
-fn audited(folder: &Path, ledger: &str, policy: &str) {
+fn audit_ledger(folder: &Path, ledger: &str, policy: &str) {
     let audit = Installed::copy()
         .auditor(folder)
         .args(["ledger", ledger, "--trust", policy])
         .output()
         .unwrap();
-    assert!(audit.status.success(), "{}", said(&audit));
+    assert!(audit.status.success(), "{}", output_text(&audit));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restored_node_serves_what_was_stored_takes_new_entries_and_gets_company() {
+async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     let mut cluster = cluster().await;
     write(&cluster.client("service-a").unwrap(), 0..20).await;
     let root = cluster.root().to_owned();
@@ -233,50 +258,50 @@ async fn a_restored_node_serves_what_was_stored_takes_new_entries_and_gets_compa
     let early = refused(&root, &format!("node --config node-{node}.toml"));
     assert!(early.contains("candor node recover"), "{early}");
     let recover = format!("node recover --config node-{node}.toml");
-    let told = run(&root, &recover);
+    let text = run(&root, &recover);
     assert!(
-        told.contains("--alone") && told.contains("nodes 1, 2, 3"),
-        "{told}"
+        text.contains("--force-new-cluster") && text.contains("nodes 1, 2, 3"),
+        "{text}"
     );
-    run(&root, &format!("{recover} --alone"));
+    run(&root, &format!("{recover} --force-new-cluster"));
     cluster.start(node).await.unwrap();
     ready(&root, node).await;
 
     let client = client_of(&cluster, node);
-    holds(&client, 0..20).await;
+    assert_cached(&client, 0..20).await;
     write(&client, 20..30).await;
     let other = cluster.make_node().unwrap();
     cluster.start(other).await.unwrap();
     cluster.add(other).await.unwrap();
-    holds(&client, 0..30).await;
+    assert_cached(&client, 0..30).await;
     client_of(&cluster, node);
-    // Returns when both have vouched for a checkpoint, which the audit asks for.
+    // The write returns once both nodes have cosigned a checkpoint, which the audit requires.
     write(&client, 30..31).await;
     cluster.stop_all().await.unwrap();
     for node in [node, other] {
-        audited(&root, &format!("node-{node}"), "policy.new");
+        audit_ledger(&root, &format!("node-{node}"), "policy.new");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_lost_majority_one_node_goes_on_and_a_lost_one_is_refused() {
+async fn after_quorum_loss_one_node_recovers_and_a_removed_one_is_rejected() {
     let mut cluster = cluster().await;
     write(&cluster.client("service-a").unwrap(), 0..20).await;
     let root = cluster.root().to_owned();
     cluster.kill_all().unwrap();
-    let recover = "node recover --config node-2.toml --alone";
+    let recover = "node recover --config node-2.toml --force-new-cluster";
     run(&root, recover);
     cluster.start(2).await.unwrap();
     ready(&root, 2).await;
     let client = client_of(&cluster, 2);
-    holds(&client, 0..20).await;
+    assert_cached(&client, 0..20).await;
     write(&client, 20..30).await;
 
     cluster.start(1).await.unwrap();
-    says(&cluster, 1, "was removed from this cluster").await;
+    wait_for_log(&cluster, 1, "was removed from this cluster").await;
     let busy = refused(&root, recover);
     assert!(busy.contains("folder"), "{busy}");
     write(&client, 30..40).await;
     cluster.stop_all().await.unwrap();
-    audited(&root, "node-2", "policy.new");
+    audit_ledger(&root, "node-2", "policy.new");
 }

@@ -8,16 +8,18 @@ use super::common::candor;
 use super::run;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_policy_verifies_what_was_made_before_and_after_two_quick_replacements() {
+async fn one_policy_verifies_evidence_from_before_and_after_two_quick_replacements() {
     let mut cluster = Setup::new(env!("CARGO_BIN_EXE_candor"))
         .found()
         .await
         .unwrap();
     let root = cluster.root().to_owned();
-    let hand_out = |name: &str| {
+    let save_proofs = |name: &str| {
         run(
             &root,
-            &format!("record add {name} --say model=m --say prediction=no --config client.toml"),
+            &format!(
+                "record add {name} --field model=m --field prediction=no --config client.toml"
+            ),
         );
         run(
             &root,
@@ -25,7 +27,7 @@ async fn one_policy_verifies_what_was_made_before_and_after_two_quick_replacemen
         );
         run(&root, &format!("export --out {name} --config client.toml"));
     };
-    hand_out("before");
+    save_proofs("before");
     run(&root, "cluster --config client.toml transfer 3");
     for old in [1, 2] {
         let new = cluster.make_node().unwrap();
@@ -34,14 +36,14 @@ async fn one_policy_verifies_what_was_made_before_and_after_two_quick_replacemen
         cluster.operator(3).unwrap().remove_node(old).await.unwrap();
         cluster.kill(old).unwrap();
     }
-    hand_out("after");
+    save_proofs("after");
     let policy = "cluster --config client.toml policy --trust policy";
     run(&root, &format!("{policy} --out followed"));
-    run(&root, &format!("{policy} --present-only --out present"));
+    run(&root, &format!("{policy} --current-only --out present"));
 
     let verdicts = |name: &str, policy: &str| {
-        [format!("verify {name}.json"), format!("export {name}")].map(|what| {
-            let arguments = format!("audit {what} --trust {policy}");
+        [format!("verify {name}.json"), format!("export {name}")].map(|command| {
+            let arguments = format!("audit {command} --trust {policy}");
             candor(&root)
                 .args(arguments.split(' '))
                 .output()
@@ -62,7 +64,8 @@ async fn one_policy_verifies_what_was_made_before_and_after_two_quick_replacemen
         assert_eq!(verdicts(name, policy), [code; 2], "{name} under {policy}");
     }
 
-    // Former members count only up to their size, and later ones only by their receipts.
+    // Former members are trusted only up to their tree size, and later members only with their
+    // receipts.
     let followed = fs::read_to_string(root.join("followed")).unwrap();
     let (present, former) = followed.split_once("former ").unwrap();
     let (_, keys) = former.lines().next().unwrap().split_once(' ').unwrap();

@@ -1,4 +1,4 @@
-//! What the tests of the command line share.
+//! Helpers shared by the command-line tests.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// The program, in a folder, with no settings from outside.
+/// Returns a `candor` command that runs in `folder` without inherited configuration.
 pub fn candor(folder: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_candor"));
     command
@@ -16,7 +16,7 @@ pub fn candor(folder: &Path) -> Command {
     command
 }
 
-/// The program alone in a folder, as `cargo install` leaves it.
+/// A copy of the executable in its own directory, as `cargo install` leaves it.
 pub struct Installed(tempfile::TempDir);
 
 impl Installed {
@@ -24,15 +24,15 @@ impl Installed {
     pub fn copy() -> Self {
         let candor = Path::new(env!("CARGO_BIN_EXE_candor"));
         let folder = tempfile::tempdir().unwrap();
-        // Another process writes the copy. A child that another test starts would inherit our
-        // open file for a moment, and a program that is open for writing cannot be run.
+        // Copy in a separate process. Otherwise a child spawned by another test could briefly
+        // inherit the open file, and an executable that is open for writing cannot be run.
         let mut copy = Command::new("cp");
         let copied = copy.args([candor, folder.path()]).output().unwrap();
-        assert!(copied.status.success(), "{}", said(&copied));
+        assert!(copied.status.success(), "{}", output_text(&copied));
         Self(folder)
     }
 
-    /// The program there, in a folder, with no settings from outside.
+    /// Returns a command for the copy that runs in `folder` without inherited configuration.
     pub fn candor(&self, folder: &Path) -> Command {
         let mut command = Command::new(self.0.path().join("candor"));
         command
@@ -42,7 +42,7 @@ impl Installed {
         command
     }
 
-    /// `candor audit` there, in a folder.
+    /// Returns a `candor audit` command for the copy that runs in `folder`.
     pub fn auditor(&self, folder: &Path) -> Command {
         let mut command = self.candor(folder);
         command.arg("audit");
@@ -50,23 +50,23 @@ impl Installed {
     }
 }
 
-/// A process that does not outlive the test, however that ends. Its nodes end with it.
-pub struct Ended(pub Child);
+/// A child process that is killed on drop. Its nodes exit with it.
+pub struct KillOnDrop(pub Child);
 
-impl Drop for Ended {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// What it wrote, both streams one after the other.
-pub fn said(output: &Output) -> String {
+/// Returns a process's standard output followed by its standard error.
+pub fn output_text(output: &Output) -> String {
     let text = [output.stdout.as_slice(), output.stderr.as_slice()].concat();
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Runs a line as it would be typed.
+/// Runs a command line in a shell.
 pub fn shell(folder: &Path, line: &str) -> Output {
     Command::new("sh")
         .args(["-c", line])
@@ -76,22 +76,26 @@ pub fn shell(folder: &Path, line: &str) -> Output {
         .unwrap()
 }
 
-/// A port with so many free ones after it. Somebody may take one in between: then a test fails and
-/// says which.
+/// Returns a port that is followed by `count` free ones. If another process takes one in the
+/// meantime, the test fails and reports the port.
 pub fn free_ports(count: u16) -> u16 {
-    /// Tests of one process ask at the same time.
-    static ASKED: AtomicU16 = AtomicU16::new(0);
+    /// Separates the ranges of tests that run concurrently in one process.
+    static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
     let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let before = ASKED.fetch_add(100, Ordering::Relaxed);
-    // All stay below 32,768, from where the system gives ports to outgoing connections.
-    let start = 20_000 + before + u16::try_from(std::process::id() % 7_000).unwrap();
+    let offset_in_process = NEXT_OFFSET.fetch_add(100, Ordering::Relaxed);
+    // Stay below 32,768, where the ephemeral port range starts.
+    let start = 20_000 + offset_in_process + u16::try_from(std::process::id() % 7_000).unwrap();
     (start..start + 5_000)
         .step_by(usize::from(count))
         .find(|base| (1..=count).all(|offset| free(base + offset)))
         .expect("a range of free ports")
 }
 
-/// Where a long-running child writes.
+/// Creates a log file for a long-running child process.
 pub fn log(folder: &Path, name: &str) -> File {
     File::create(folder.join(name)).unwrap()
 }
+
+// `hosts.rs` still imports this name.
+#[allow(unused_imports, reason = "each test program uses only some helpers")]
+pub use output_text as said;

@@ -8,9 +8,9 @@ use candor_proto::tls::{Tls, TlsFiles};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::{BOUND, Cluster, founded};
+use super::{Cluster, TIMEOUT, start_cluster};
 
-/// Writes `<name>.toml`: a client of one node, with these lines as its credential.
+/// Writes `<name>.toml`, a client configuration for one node with the given credential lines.
 fn configure_client(cluster: &Cluster, name: &str, node: usize, tenant: &str, credential: &str) {
     let (host, port) = (cluster.host(node), cluster.port);
     let text = format!(
@@ -30,7 +30,7 @@ fn restart_with(cluster: &mut Cluster, id: usize, from: &str, to: &str) {
 
 #[test]
 fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
-    let mut cluster = founded(3);
+    let mut cluster = start_cluster(3);
     cluster.run("keys token --file tokens --tenant _cluster --actor officer --rights read --out officer.token");
     configure_client(
         &cluster,
@@ -39,10 +39,10 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
         "_cluster",
         "token_file = \"officer.token\"",
     );
-    let trail = |cluster: &Cluster, wanted: &str| {
+    let trail = |cluster: &Cluster, expected: &str| {
         cluster.until(
             "record find --kind cluster_event --config officer.toml --output json",
-            wanted,
+            expected,
         );
     };
     trail(&cluster, "token_added");
@@ -71,7 +71,7 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
     let mistyped = cluster.refused("cluster --config client.toml revoke-token --actor servise");
     assert!(mistyped.contains("not in the token file"), "{mistyped}");
 
-    // A change made while the node is down, and on that node only.
+    // Change the token file of one node only, and restart that node with it.
     fs::copy(
         cluster.folder().join("tokens"),
         cluster.folder().join("other"),
@@ -88,7 +88,7 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
 
 #[test]
 fn with_a_client_ca_only_its_certificates_identify_clients() {
-    let mut cluster = founded(4);
+    let mut cluster = start_cluster(4);
     cluster.run("certs client before");
     cluster.run("certs client-ca");
     cluster.run("certs client after");
@@ -117,10 +117,10 @@ fn with_a_client_ca_only_its_certificates_identify_clients() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_certificate_has_expired_is_not_ready() {
-    let cluster = founded(6);
+    let cluster = start_cluster(6);
     let (host, at) = (cluster.host(1), |name: &str| cluster.folder().join(name));
     let read = |name: &str| fs::read_to_string(at(name)).unwrap();
-    // A new connection would be refused, so this one is kept open.
+    // Keep this connection open, because a new one would be rejected after the expiry.
     let files = TlsFiles::new(at("certs/ca.crt"), None, None).unwrap();
     let stream = TcpStream::connect((host.as_str(), cluster.port + 2))
         .await
@@ -138,7 +138,7 @@ async fn a_node_whose_certificate_has_expired_is_not_ready() {
     let signed = params.signed_by(&key_of(&format!("certs/{host}/node.key")), &ca.unwrap());
     fs::write(at(&format!("certs/{host}/node.crt")), signed.unwrap().pem()).unwrap();
 
-    let (mut replies, deadline) = (String::new(), Instant::now() + BOUND);
+    let (mut replies, deadline) = (String::new(), Instant::now() + TIMEOUT);
     while !replies.contains("certificate has expired") {
         assert!(Instant::now() < deadline, "{replies}");
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -155,7 +155,7 @@ async fn a_node_whose_certificate_has_expired_is_not_ready() {
 
 #[test]
 fn a_node_signs_with_encrypted_keys_and_leaves_no_plain_copy() {
-    let mut cluster = founded(5);
+    let mut cluster = start_cluster(5);
     for (name, text) in [("passphrase", "correct horse\r\n"), ("wrong", "horse\n")] {
         let path = cluster.folder().join(name);
         fs::write(&path, text).unwrap();
@@ -166,8 +166,11 @@ fn a_node_signs_with_encrypted_keys_and_leaves_no_plain_copy() {
     fs::remove_file(&plain).unwrap();
     let keys = "[keys]\nlog = \"log.age\"\npassphrase_file = \"passphrase\"\n";
     restart_with(&mut cluster, 1, "[keys]\n", keys);
-    cluster.until("cluster --config client.toml transfer 1", "node 1 leads");
-    cluster.run("record add loan-1 --say model=m --say prediction=no --config client.toml");
+    cluster.until(
+        "cluster --config client.toml transfer 1",
+        "node 1 is the leader",
+    );
+    cluster.run("record add loan-1 --field model=m --field prediction=no --config client.toml");
     assert!(!plain.exists());
 
     let config = fs::read_to_string(cluster.config(1)).unwrap();

@@ -1,5 +1,5 @@
-//! Three nodes as on three machines: each at an address of its own, under TLS with the certificates of
-//! `candor certs`.
+//! Three nodes, each on its own loopback address as if on separate machines, using TLS certificates
+//! from `candor certs`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -7,24 +7,28 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use common::{Ended, candor, free_ports, log, said};
+use common::{KillOnDrop, candor, free_ports, log, output_text};
 
 mod access;
-#[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test program uses only some helpers"
+)]
 #[path = "../common/mod.rs"]
 mod common;
 mod peer_port;
 
-/// A hang becomes a failure.
-const BOUND: Duration = Duration::from_mins(1);
+/// Turns a hang into a failure.
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 struct Cluster {
     folder: tempfile::TempDir,
-    /// Its machines are the addresses 127.0.<network>.*, other tests' are others.
+    /// The nodes use the addresses `127.0.<network>.*`. Each test has its own network.
     network: u8,
-    /// The same ports on every address, as on every machine.
+    /// The first port, which is the same on every address.
     port: u16,
-    nodes: [Option<Ended>; 3],
+    nodes: [Option<KillOnDrop>; 3],
 }
 
 impl Cluster {
@@ -36,23 +40,27 @@ impl Cluster {
         format!("127.0.{}.{host}", self.network)
     }
 
-    /// Runs a command that must succeed, and returns what it printed.
+    /// Runs a command that must succeed, and returns its output.
     fn run(&self, arguments: &str) -> String {
         let output = self.candor(arguments);
         assert!(
             output.status.success(),
             "{arguments}: {}\n{}",
-            said(&output),
+            output_text(&output),
             self.logs()
         );
-        said(&output)
+        output_text(&output)
     }
 
-    /// What a command says that must fail.
+    /// Runs a command that must fail, and returns its output.
     fn refused(&self, arguments: &str) -> String {
         let output = self.candor(arguments);
-        assert!(!output.status.success(), "{arguments}: {}", said(&output));
-        said(&output)
+        assert!(
+            !output.status.success(),
+            "{arguments}: {}",
+            output_text(&output)
+        );
+        output_text(&output)
     }
 
     fn candor(&self, arguments: &str) -> std::process::Output {
@@ -60,7 +68,8 @@ impl Cluster {
         command.args(arguments.split(' ')).output().unwrap()
     }
 
-    /// Node `id` listens at `127.0.0.<host>`, where its certificate has to be for.
+    /// Configures node `id` to listen on the address of `host`, with the certificate of the host
+    /// `certificate`.
     fn configure(&self, id: usize, host: usize, certificate: usize) {
         let (port, host) = (self.port, self.host(host));
         let certificate = self.host(certificate);
@@ -84,7 +93,7 @@ impl Cluster {
         let mut command = candor(self.folder());
         command.args(["node", "--config"]).arg(self.config(id));
         command.stderr(log(self.folder(), &format!("node-{id}.log")));
-        self.nodes[id - 1] = Some(Ended(command.spawn().unwrap()));
+        self.nodes[id - 1] = Some(KillOnDrop(command.spawn().unwrap()));
     }
 
     fn logs(&self) -> String {
@@ -95,12 +104,12 @@ impl Cluster {
         (1..=3).map(read).collect()
     }
 
-    /// Until a command prints this.
-    fn until(&self, arguments: &str, wanted: &str) {
-        let deadline = Instant::now() + BOUND;
+    /// Repeats a command until its output contains `expected`.
+    fn until(&self, arguments: &str, expected: &str) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let now = said(&self.candor(arguments));
-            if now.contains(wanted) {
+            let now = output_text(&self.candor(arguments));
+            if now.contains(expected) {
                 return;
             }
             assert!(Instant::now() < deadline, "{now}\n{}", self.logs());
@@ -109,8 +118,8 @@ impl Cluster {
     }
 }
 
-/// Founded, with a client configuration for a program that reads and writes.
-fn founded(network: u8) -> Cluster {
+/// Starts an initialized cluster, with a client configuration that can read and write.
+fn start_cluster(network: u8) -> Cluster {
     let mut cluster = Cluster {
         folder: tempfile::tempdir().unwrap(),
         network,
@@ -151,8 +160,8 @@ const KEY: &str =
     "--param seed=1 --prompt 2+2 --model-name m --model-version 1 --hardware-class undisclosed";
 
 #[test]
-fn a_cluster_under_tls_serves_moves_a_member_and_turns_strangers_away() {
-    let mut cluster = founded(0);
+fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
+    let mut cluster = start_cluster(0);
     fs::write(cluster.folder().join("four"), "4\n").unwrap();
     cluster.run(&format!("set --config client.toml --ttl 1h {KEY} four"));
     assert!(
@@ -161,7 +170,7 @@ fn a_cluster_under_tls_serves_moves_a_member_and_turns_strangers_away() {
             .contains('4')
     );
 
-    // Other authorities, none at all, and no TLS.
+    // Connections with a different CA, with no CA and without TLS all fail.
     cluster.run("certs init --folder theirs 127.0.0.1");
     let get = format!("get --config client.toml --timeout 2s {KEY}");
     let refused = cluster.refused(&format!("{get} --ca theirs/ca.crt"));
@@ -175,7 +184,8 @@ fn a_cluster_under_tls_serves_moves_a_member_and_turns_strangers_away() {
     assert!(refused.contains("--ca"), "{refused}");
     cluster.refused(&format!("{status} --node http://127.0.0.1:{port}"));
 
-    // A member at another address: it needs a certificate for it, and the others hear of it by a command.
+    // A member that moves needs a certificate for its new address, and `cluster move` informs the
+    // others.
     cluster.nodes[2] = None;
     cluster.configure(3, 4, 3);
     let refused = cluster.refused("config check node-3.toml");
@@ -192,47 +202,47 @@ fn a_cluster_under_tls_serves_moves_a_member_and_turns_strangers_away() {
         &format!("cluster --config client.toml move 127.0.0.4:{port}"),
         "node 3 is at 127.0.0.4",
     );
-    // It makes the majority.
+    // The moved node is needed for a majority.
     cluster.nodes[0] = None;
     cluster.until(&format!("get --config client.toml {KEY}"), "4");
 }
 
 #[test]
-fn certificates_and_their_authority_are_exchanged_while_every_request_succeeds() {
-    let mut cluster = founded(1);
+fn certificates_and_their_authority_are_rotated_while_every_request_succeeds() {
+    let mut cluster = start_cluster(1);
     fs::write(cluster.folder().join("four"), "4\n").unwrap();
     cluster.run(&format!("set --config client.toml {KEY} four"));
     let [one, two, three] = [1, 2, 3].map(|host| cluster.host(host));
     cluster.run(&format!("certs init --folder next {one} {two} {three}"));
     let at = |name: &str| cluster.folder().join(name);
     let (old, new) = (at("certs/ca.crt"), at("next/ca.crt"));
-    let [former, latter] = [&old, &new].map(|path| fs::read_to_string(path).unwrap());
+    let [old_pem, new_pem] = [&old, &new].map(|path| fs::read_to_string(path).unwrap());
     let replace = |path: &Path, text: &str| {
-        let beside = path.with_extension("new");
-        fs::write(&beside, text).unwrap();
-        fs::rename(&beside, path).unwrap();
+        let temporary = path.with_extension("new");
+        fs::write(&temporary, text).unwrap();
+        fs::rename(&temporary, path).unwrap();
     };
-    // Each command connects anew, to whichever node it asks.
-    let keep_asking = |what: &str| {
+    // Each command opens new connections to the nodes it uses.
+    let send_requests = |phase: &str| {
         for _ in 0..12 {
             let got = cluster.run(&format!("get --config client.toml {KEY}"));
-            assert!(got.contains('4'), "{what}: {got}");
+            assert!(got.contains('4'), "{phase}: {got}");
         }
     };
-    keep_asking("before");
-    replace(&old, &format!("{former}{latter}"));
-    keep_asking("with both authorities");
+    send_requests("before");
+    replace(&old, &format!("{old_pem}{new_pem}"));
+    send_requests("with both authorities");
     for host in [one, two, three] {
         for file in ["node.key", "node.crt"] {
             let next = fs::read_to_string(at(&format!("next/{host}/{file}"))).unwrap();
             replace(&at(&format!("certs/{host}/{file}")), &next);
-            keep_asking("while certificates are exchanged");
+            send_requests("while certificates are rotated");
         }
     }
-    replace(&old, &latter);
-    keep_asking("with the new authority alone");
+    replace(&old, &new_pem);
+    send_requests("with only the new authority");
 
-    // Members that meet anew know each other by the new ones.
+    // Members that reconnect authenticate each other with the new certificates.
     cluster.nodes[1] = None;
     cluster.start(2);
     cluster.nodes[0] = None;

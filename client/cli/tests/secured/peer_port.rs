@@ -17,7 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use super::{Cluster, founded};
+use super::{Cluster, start_cluster};
 
 const SERVICE: &str = include_str!("../../../../proto/candor/raft/v1/peer.proto");
 
@@ -77,7 +77,8 @@ impl Caller {
         Ok(reply.session)
     }
 
-    /// Whether the node looks at the request. The requests are empty, so some are invalid.
+    /// Returns whether the node accepts the caller. The requests are empty, so "invalid argument"
+    /// also counts.
     async fn is_served(&self, rpc: &str, session: Bytes) -> bool {
         let reply: Result<(), Status> = match rpc {
             "Call" | "Talk" => {
@@ -95,7 +96,7 @@ impl Caller {
     }
 }
 
-/// What a node says of itself, from its folder, under any number.
+/// Builds the handshake message of the node in `folder`, claiming the ID `node_id`.
 fn hello(cluster: &Cluster, folder: u64, node_id: u64) -> Hello {
     let read = |name| fs::read(cluster.folder().join(format!("node-{folder}/{name}"))).unwrap();
     let identity: serde_json::Value = serde_json::from_slice(&read("identity.json")).unwrap();
@@ -118,8 +119,8 @@ fn hello(cluster: &Cluster, folder: u64, node_id: u64) -> Hello {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_peer_port_answers_nothing_to_a_non_member() {
-    let cluster = founded(2);
+async fn the_peer_port_rejects_every_request_from_a_non_member() {
+    let cluster = start_cluster(2);
     cluster.run("cluster --config client.toml transfer 1");
     cluster.run("cluster --config client.toml remove 3");
     cluster.run(&format!("certs issue {}", cluster.host(9)));

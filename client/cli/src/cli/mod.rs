@@ -1,4 +1,4 @@
-//! What the command line offers, and who does it.
+//! The top-level command line: parsing and dispatch.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -16,17 +16,17 @@ use crate::{config, dev, gateway, node};
 
 /// A replicated, tamper-evident audit ledger with a verified result cache for AI inference.
 ///
-/// Every write, hit and miss of the cache is one entry of one ledger, provable by itself under three
-/// signatures of unrelated families. What a server says is verified here, against the public keys
-/// in your trust policy, before it is shown.
+/// Every cache write, hit and miss is recorded as a ledger entry that can be proved on its own,
+/// under three signatures from unrelated algorithm families. This client verifies responses against
+/// the public keys in your trust policy before it prints them.
 ///
-/// Start with `candor dev`: three nodes on this machine, a recorded trace of real inferences, and
-/// what happens when a node dies and when someone edits the ledger.
+/// To get started, run `candor dev`. It starts three local nodes, replays a trace of real
+/// inferences, and demonstrates what happens when a node crashes or someone edits the ledger.
 #[derive(Parser)]
 #[command(name = "candor", version, propagate_version = true, after_long_help = NOTES)]
 pub(crate) struct Arguments {
-    /// How results are printed: for people, or as JSON with stable names and a `schema_version`.
-    #[arg(long, value_enum, default_value_t = Output::Table, global = true)]
+    /// Output format.
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Output::Table, global = true)]
     pub(crate) output: Output,
     #[command(subcommand)]
     command: Command,
@@ -35,22 +35,22 @@ pub(crate) struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     Attest(audit::AttestArgs),
-    /// Check a ledger, an export or evidence with public keys alone, as `candor-audit` does.
+    /// Verify a ledger, an export or evidence using only public keys (same as `candor-audit`).
     #[command(subcommand, after_long_help = candor_audit::EXIT_STATUS)]
     Audit(candor_audit::Command),
     Auditlog(audit::AuditlogArgs),
-    /// Copy the ledger and all stored outputs, check the copy, and make a node's folder of it.
+    /// Create, verify and restore backups.
     #[command(subcommand)]
     Backup(backup::Command),
     Batch(cache::batch::Arguments),
-    /// Make TLS certificates: an authority of your own, and what nodes and programs show.
+    /// Create a certificate authority and issue TLS certificates.
     #[command(subcommand)]
     Certs(certs::Command),
     Checkpoint(audit::CheckpointArgs),
-    /// Found a cluster, look at it, change who is in it.
+    /// Initialize a cluster, show its status and manage its members.
     Cluster(cluster::Arguments),
     Completions(CompletionsArgs),
-    /// Check a node's configuration, or print the commented example.
+    /// Validate node configuration files, or print an example.
     #[cfg(feature = "server")]
     #[command(subcommand)]
     Config(config::Command),
@@ -64,7 +64,7 @@ enum Command {
     Get(cache::GetArgs),
     #[cfg(feature = "server")]
     Health(node::health::Arguments),
-    /// Make, install and show keys and tokens.
+    /// Manage signing keys and access tokens.
     #[command(subcommand)]
     Keys(keys::Command),
     ManPages(ManPagesArgs),
@@ -81,34 +81,38 @@ enum Command {
     SupersedeModel(cache::SupersedeModelArgs),
 }
 
-/// Print a script with which your shell completes commands and options.
-///
-/// bash: `candor completions bash > ~/.local/share/bash-completion/completions/candor`; zsh: into a
-/// file `_candor` of a folder in `$fpath`; fish: into `~/.config/fish/completions/candor.fish`.
+/// Generate a shell completion script.
 #[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor completions bash > ~/.local/share/bash-completion/completions/candor
+  candor completions zsh > ~/.zfunc/_candor    # any directory in $fpath
+  candor completions fish > ~/.config/fish/completions/candor.fish")]
 struct CompletionsArgs {
-    /// Which shell.
+    /// Shell to generate the script for.
     shell: Shell,
 }
 
-/// Write a manual page for each command, for `man`.
+/// Generate a man page for each command.
 #[derive(Args)]
 struct ManPagesArgs {
-    /// Where to, for example `~/.local/share/man/man1`; made if need be.
+    /// Output directory, such as `~/.local/share/man/man1`. Created if missing.
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 
-/// Reads the command line, or says what is wrong with it and ends.
+/// Parses the command line, or prints a usage error and exits.
 ///
-/// `--output` is a form, and `--out` a file. Who names a file with the first one means the second.
-pub(crate) fn read() -> Arguments {
-    let words: Vec<OsString> = std::env::args_os().collect();
-    let error = match Arguments::try_parse_from(&words) {
+/// Treats `--output FILE` as `--out FILE`, because `--output` (the format) is easily mistaken for
+/// it.
+pub(crate) fn parse() -> Arguments {
+    let argv: Vec<OsString> = std::env::args_os().collect();
+    let error = match Arguments::try_parse_from(&argv) {
         Ok(arguments) => return arguments,
         Err(error) => error,
     };
-    let meant = with_file(&words);
-    match meant.map(|(file, words)| (file, Arguments::try_parse_from(words))) {
+    let rewritten = rewrite_output_flag(&argv);
+    match rewritten.map(|(file, argv)| (file, Arguments::try_parse_from(argv))) {
         Some((file, Ok(arguments))) if is_path(&file) => arguments,
         Some((file, Ok(_))) => {
             drop(error.print());
@@ -119,32 +123,36 @@ pub(crate) fn read() -> Arguments {
     }
 }
 
-/// The words with `--out` in the place of an `--output` that names no form, and what it names.
-fn with_file(words: &[OsString]) -> Option<(String, Vec<OsString>)> {
+/// Rewrites an `--output` whose value is not a format to `--out`. Returns the value and the new
+/// arguments.
+fn rewrite_output_flag(argv: &[OsString]) -> Option<(String, Vec<OsString>)> {
     let is_file = |value: &str| Output::from_str(value, false).is_err();
-    let mut words = words.to_vec();
-    for at in 1..words.len() {
-        let word = words.get(at)?.to_str()?.to_owned();
-        if let Some(file) = word.strip_prefix("--output=").filter(|file| is_file(file)) {
-            *words.get_mut(at)? = format!("--out={file}").into();
-            return Some((file.to_owned(), words));
+    let mut argv = argv.to_vec();
+    for index in 1..argv.len() {
+        let argument = argv.get(index)?.to_str()?.to_owned();
+        if let Some(file) = argument
+            .strip_prefix("--output=")
+            .filter(|file| is_file(file))
+        {
+            *argv.get_mut(index)? = format!("--out={file}").into();
+            return Some((file.to_owned(), argv));
         }
-        let next = words.get(at + 1).and_then(|next| next.to_str());
-        if let Some(file) = next.filter(|next| word == "--output" && is_file(next)) {
+        let next = argv.get(index + 1).and_then(|next| next.to_str());
+        if let Some(file) = next.filter(|next| argument == "--output" && is_file(next)) {
             let file = file.to_owned();
-            *words.get_mut(at)? = "--out".into();
-            return Some((file, words));
+            *argv.get_mut(index)? = "--out".into();
+            return Some((file, argv));
         }
     }
     None
 }
 
-/// A word alone may as well be a misspelt form.
+/// Returns whether a value looks like a path. A bare word may be a misspelled format.
 fn is_path(file: &str) -> bool {
     file.contains(['.', '/'])
 }
 
-/// Does what was asked.
+/// Runs the selected command.
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let output = arguments.output;
     match arguments.command {
@@ -184,7 +192,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// `candor completions`
+/// Runs `candor completions`.
 fn completions(args: &CompletionsArgs) -> anyhow::Result<ExitCode> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Arguments::command(), "candor", &mut script);
@@ -192,7 +200,7 @@ fn completions(args: &CompletionsArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// `candor man-pages`
+/// Runs `candor man-pages`.
 fn man_pages(args: &ManPagesArgs) -> anyhow::Result<ExitCode> {
     let folder = &args.folder;
     std::fs::create_dir_all(folder)
@@ -202,16 +210,19 @@ fn man_pages(args: &ManPagesArgs) -> anyhow::Result<ExitCode> {
 }
 
 const NOTES: &str = "\
-Connection settings come from the first of: --config FILE, $CANDOR_CONFIG, ./.candor-dev/client.toml.
-Nodes at https:// are checked by --ca, by `ca_file` of those settings, or by $CANDOR_CA_FILE.
-Data goes to standard output, everything else to standard error.
+Configuration:
+  The client configuration is the first of --config, $CANDOR_CONFIG and ./.candor-dev/client.toml.
+  Nodes at https:// addresses are verified with --ca, the configured `ca_file`, or $CANDOR_CA_FILE.
+  Data is written to standard output, and everything else to standard error.
 
 Exit status:
-  0  done, and verified where there was something to verify
-  1  failed, refused by the ledger's rules, or not verified; a log that contradicts itself is
-     written to a file, which is named
-  2  wrong usage
-  3  `get`: there is no result to serve; with --as-of there was none, or its value is not kept any
-     more; the reason is on standard error
+  0  success; everything that can be verified was verified
+  1  failure, rejection by the ledger's rules, or a verification error; if the log contradicts
+     itself, the proof is saved to the file named in the error
+  2  usage error
+  3  cache miss in `get` or `batch`; with --as-of, no result existed then or its value is no
+     longer stored
+  `candor audit` has its own exit statuses.";
 
-`candor audit` checks evidence and ledgers with the public keys alone, and has its own exit statuses.";
+#[cfg(all(test, feature = "server"))]
+mod tests;
