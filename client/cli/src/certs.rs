@@ -12,8 +12,8 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
+use crate::common::secrets::{read_secret, write_secret};
 use crate::common::session::read_text;
-use crate::keys::{read_secret, write_secret};
 
 const CA_CERTIFICATE: &str = "ca.crt";
 const CLIENT_CA_CERTIFICATE: &str = "client-ca.crt";

@@ -88,7 +88,7 @@ fn sighup_reloads_the_tokens_and_the_log_filter() {
     };
     fs::remove_file(folder.join("tokens")).unwrap();
     signal("HUP");
-    wait_until("a refusal", || logged("a failed reload"));
+    wait_until("a failed reload", || logged("nothing was read again"));
     assert!(is_known(&old), "the previous tokens are still valid");
 
     let new = token();

@@ -24,8 +24,8 @@ use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output, write_data, write_file};
 use crate::common::point_in_time;
+use crate::common::secrets::read_secret;
 use crate::common::session::{self, Connection};
-use crate::keys;
 
 pub(crate) mod export;
 mod lifecycle;
@@ -395,7 +395,7 @@ pub(crate) fn receipt(args: &ReceiptArgs, output: Output) -> anyhow::Result<Exit
 
 /// Runs `candor attest`.
 pub(crate) fn attest(args: &AttestArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let key = AttestKey::parse_secret_text(&keys::read_secret(&args.key)?)
+    let key = AttestKey::parse_secret_text(&read_secret(&args.key)?)
         .with_context(|| format!("`{}`", args.key.display()))?;
     session::block_on(async {
         let client = args.connection.client()?;

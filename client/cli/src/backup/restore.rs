@@ -115,29 +115,28 @@ pub(super) async fn restore(args: &Arguments, output: Output) -> anyhow::Result<
 /// Returns the warnings that the operator must see before starting the node.
 fn warnings(redo: &Redo, unseen: u64) -> Vec<String> {
     const ROLLBACK: &str = "auditors and clients that hold a later checkpoint will see a rollback";
-    const COMES_BACK: &str = "erased contents, revoked results and revoked tokens come back";
+    const UNDONE: &str = "erased contents, revoked results and revoked tokens can come back";
     let size = Count(redo.backup_size);
     let Some(later_size) = redo.later_size else {
         return vec![
             format!(
-                "no `--reapply-from` source was given: if they were removed after the \
-                     backup's {size} entries, {COMES_BACK}"
+                "no `--reapply-from` source was given, so the entries after the first {size} are unknown: \
+                 {UNDONE}"
             ),
             format!("if the ledger had more than {size} entries, {ROLLBACK}"),
         ];
     };
     let mut warnings = vec![match later_size.saturating_sub(redo.backup_size) {
         0 => format!(
-            "no source is newer than the backup: if the ledger was, {COMES_BACK}, and \
-                 {ROLLBACK}"
+            "no source is newer than the backup; if the ledger had more entries, {UNDONE}, and \
+             {ROLLBACK}"
         ),
         lost => format!("at least {} entries are lost: {ROLLBACK}", Count(lost)),
     }];
     if unseen > 0 {
         let unseen = Count(unseen);
         warnings.push(format!(
-            "no source contains {unseen} of the later entries: if those removed anything, \
-                 {COMES_BACK}"
+            "no source contains {unseen} of the later entries: {UNDONE}"
         ));
     }
     warnings

@@ -36,11 +36,11 @@ struct BatchItem {
     model_version: String,
     hardware_class: Option<String>,
     output: Option<String>,
-    #[serde(default = "an_hour")]
+    #[serde(default = "default_ttl_s")]
     ttl_s: u64,
 }
 
-fn an_hour() -> u64 {
+fn default_ttl_s() -> u64 {
     3_600
 }
 

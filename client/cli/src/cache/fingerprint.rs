@@ -159,7 +159,7 @@ impl FieldArgs {
         self.reject_unused_flags()?;
         self.check_parameters()?;
         if let Some(file) = &self.request {
-            return conditions(&self.of_request(file)?);
+            return conditions(&self.request_fields(file)?);
         }
         match self.pattern {
             Pattern::Exact => conditions(&self.exact()?),
@@ -203,7 +203,7 @@ impl FieldArgs {
     }
 
     /// Builds the fields from a request body and any additional `--param` flags.
-    fn of_request(&self, file: &Path) -> anyhow::Result<FieldsWithParameters> {
+    fn request_fields(&self, file: &Path) -> anyhow::Result<FieldsWithParameters> {
         let version = require(self.model_version.clone(), "--model-version")?;
         let hardware = require(self.hardware_class.clone(), "--hardware-class")?;
         let body = session::read_text(file)?;

@@ -13,8 +13,8 @@ use candor_local::{found_after, node_of};
 use tokio::time::Instant;
 
 use super::{Cluster, POLL_INTERVAL};
+use crate::common::secrets::fill_random;
 use crate::common::session::read_text;
-use crate::keys::fill_random;
 
 /// Initializes a cluster and returns its trust policy. After a partial initialization, a node
 /// rejects a retry only if it already stores a different genesis.

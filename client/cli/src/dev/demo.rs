@@ -91,8 +91,8 @@ impl Demo<'_> {
         print_line("step 2  kill the leader with SIGKILL under load")?;
         self.settle_and_compare("before").await?;
         let client = self.client()?;
-        let variations = Workload::of(trace::embedded()?);
-        let mut load = Load::start(&[client], WORKERS.get(), variations);
+        let workload = Workload::new(trace::embedded()?);
+        let mut load = Load::start(&[client], WORKERS.get(), workload);
         load.wait_for(LOAD_BEFORE).await?;
         let victim = self.cluster.leader().await?;
         let term = self.cluster.status(victim).await?.term;
@@ -249,7 +249,7 @@ impl Demo<'_> {
     /// Settles the cluster and returns the position that all nodes reached.
     async fn settle(&self) -> anyhow::Result<LogPosition> {
         let nodes = self.cluster.settle().await?;
-        LogPosition::of(&nodes).context("the cluster has no nodes")
+        LogPosition::from_settled(&nodes).context("the cluster has no nodes")
     }
 
     /// Counts the acknowledged requests that have an entry in the leader's ledger.
@@ -286,7 +286,7 @@ struct LogPosition {
 }
 
 impl LogPosition {
-    fn of(nodes: &[SettledNode]) -> Option<Self> {
+    fn from_settled(nodes: &[SettledNode]) -> Option<Self> {
         nodes.first().map(|node| Self {
             index: node.applied_index,
             size: node.ledger_size,

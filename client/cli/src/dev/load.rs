@@ -31,7 +31,7 @@ pub(crate) struct Ack {
 }
 
 impl Workload {
-    pub(crate) fn of(requests: Vec<Request>) -> Self {
+    pub(crate) fn new(requests: Vec<Request>) -> Self {
         Self {
             requests,
             name: random_name(),

@@ -38,7 +38,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Enough clients to fill commit groups, and few enough for two cores.
 const WORKERS: NonZeroUsize = NonZeroUsize::new(16).expect("invariant: 16 is not zero");
 
-/// Run a local three-node cluster, with a demo.
+/// Run a local cluster with a built-in demo.
 ///
 /// Creates or reopens a directory with the nodes' data, keys, tokens, a trust policy and a client
 /// configuration, and starts each node as a separate process on localhost.

@@ -25,7 +25,7 @@ pub(super) fn current() -> anyhow::Result<(PathBuf, Vec<String>)> {
 pub(super) fn find(name: &str) -> anyhow::Result<PathBuf> {
     let program = current_exe()?;
     let sibling = program.with_file_name(name);
-    if let Some(cargo) = CargoBuild::of(&program) {
+    if let Some(cargo) = CargoBuild::detect(&program) {
         cargo.build(name)?;
         return Ok(sibling);
     }
@@ -60,7 +60,7 @@ impl CargoBuild {
     /// Detects an executable at `<target>/<profile>/candor` that is run from inside the workspace
     /// or through cargo. It looks for cargo's lock file, because cargo tags a target directory only
     /// if it created it.
-    fn of(program: &Path) -> Option<Self> {
+    fn detect(program: &Path) -> Option<Self> {
         let folder = program.parent()?;
         if !folder.join(".cargo-lock").is_file() {
             return None;

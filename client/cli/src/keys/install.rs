@@ -9,7 +9,7 @@ use candor_ledger::signature::SigningKeys;
 use candor_node::cluster::keys::encrypted;
 use candor_node::keys::LOG_KEY_PATH;
 
-use super::{read_secret, write_secret};
+use crate::common::secrets::{read_secret, write_secret};
 
 /// Copies the log's key file into a node's data directory, and returns the log's origin.
 pub(crate) fn install(log_key: &Path, folder: &Path) -> anyhow::Result<String> {

@@ -1,22 +1,17 @@
 //! `candor keys`: manages keys and tokens. Secrets are written to files with mode 0600 and never
 //! printed, except for a new token when `--out` is not given.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use candor_client::TenantKey;
 use candor_ledger::signature::{AttestKey, SigningKeys};
 use clap::{Subcommand, ValueEnum};
-use rand::TryRng as _;
-use zeroize::Zeroizing;
 
 use crate::common::error::Usage;
 use crate::common::output::write_data;
-use crate::common::session::read_text;
+use crate::common::secrets::{fill_random, read_secret, write_secret};
 
 #[cfg(feature = "server")]
 mod install;
@@ -127,26 +122,6 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fills `bytes` from the operating system's random number generator.
-pub(crate) fn fill_random(bytes: &mut [u8]) {
-    rand::rngs::SysRng
-        .try_fill_bytes(bytes)
-        .expect("invariant: the operating system provides random bytes");
-}
-
-/// Writes a secret to a new file that only its owner can read.
-pub(crate) fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
-        .with_context(|| format!("cannot create `{}`", path.display()))?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    Ok(())
-}
-
 fn generate(
     purpose: Purpose,
     origin: Option<&str>,
@@ -194,20 +169,4 @@ fn export_public(file: &Path) -> anyhow::Result<()> {
         set.vkeys().join(" ")
     );
     write_data(line.as_bytes(), true)
-}
-
-/// Reads a secret file, which must be accessible only to its owner.
-pub(crate) fn read_secret(path: &Path) -> anyhow::Result<Zeroizing<String>> {
-    let name = path.display();
-    let mode = fs::metadata(path)
-        .with_context(|| format!("cannot read `{name}`"))?
-        .permissions()
-        .mode();
-    if mode & 0o077 != 0 {
-        bail!(
-            "`{name}` has mode {:o}, but a secret file must have mode 600",
-            mode & 0o777
-        );
-    }
-    Ok(Zeroizing::new(read_text(path)?))
 }

@@ -13,10 +13,10 @@ use candor_node::api::tokens::{is_line_of, name_line};
 use candor_node::principal::{Right, Tokens, new_token, token_line};
 use clap::Args;
 
-use super::{fill_random, write_secret};
 use crate::common::duration;
 use crate::common::error::Usage;
 use crate::common::output::write_data;
+use crate::common::secrets::{fill_random, write_secret};
 use crate::common::session::read_text;
 
 /// Create a bearer token and add its hash to a token file.

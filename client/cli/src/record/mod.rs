@@ -311,26 +311,26 @@ fn read(args: &ReadArgs, output: Output) -> anyhow::Result<ExitCode> {
 
 fn show(args: &ShowArgs, output: Output) -> anyhow::Result<ExitCode> {
     let subject = subject(&args.subject)?;
-    let story = session::block_on(async {
+    let timeline = session::block_on(async {
         let client = args.connection.client()?;
         Ok(client.story(&subject, args.contents).await?)
     })?;
     if let Some(path) = &args.evidence {
-        write_file(path, story.trail.evidence(&[])?.render().as_bytes())?;
+        write_file(path, timeline.trail.evidence(&[])?.render().as_bytes())?;
         eprintln!(
             "wrote {}; verify it with `candor audit verify`",
             path.display()
         );
     }
     if let Some(path) = &args.html {
-        write_file(path, story.page()?.as_bytes())?;
+        write_file(path, timeline.page()?.as_bytes())?;
         eprintln!("wrote {}", path.display());
     }
     let json = |line: &Vec<u8>| serde_json::from_slice::<serde_json::Value>(line);
-    let events = story.trail.entries.iter().map(|event| json(&event.line));
-    let models = story.models.iter().map(|event| json(&event.line));
-    let results = story.results.iter().map(|event| json(&event.line));
-    let contents = story.contents.iter().map(|((seq, role), content)| {
+    let events = timeline.trail.entries.iter().map(|event| json(&event.line));
+    let models = timeline.models.iter().map(|event| json(&event.line));
+    let results = timeline.results.iter().map(|event| json(&event.line));
+    let contents = timeline.contents.iter().map(|((seq, role), content)| {
         json!({ "entry": seq.0, "role": role, "media_type": content.media_type,
                 "text": std::str::from_utf8(&content.value).ok(), "len": content.value.len() })
     });
@@ -341,7 +341,7 @@ fn show(args: &ShowArgs, output: Output) -> anyhow::Result<ExitCode> {
         "results": results.collect::<Result<Vec<_>, _>>()?,
         "contents": contents.collect::<Vec<_>>(),
     });
-    output.print(fields, || story.to_string())
+    output.print(fields, || timeline.to_string())
 }
 
 /// Runs `candor erase`.

@@ -1,0 +1,48 @@
+//! Generates, writes and reads secrets. Secret files have mode 0600.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+use rand::TryRng as _;
+use zeroize::Zeroizing;
+
+use super::session::read_text;
+
+/// Fills `bytes` from the operating system's random number generator.
+pub(crate) fn fill_random(bytes: &mut [u8]) {
+    rand::rngs::SysRng
+        .try_fill_bytes(bytes)
+        .expect("invariant: the operating system provides random bytes");
+}
+
+/// Writes a secret to a new file that only its owner can read.
+pub(crate) fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+        .with_context(|| format!("cannot create `{}`", path.display()))?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    Ok(())
+}
+
+/// Reads a secret file, which must be accessible only to its owner.
+pub(crate) fn read_secret(path: &Path) -> anyhow::Result<Zeroizing<String>> {
+    let name = path.display();
+    let mode = fs::metadata(path)
+        .with_context(|| format!("cannot read `{name}`"))?
+        .permissions()
+        .mode();
+    if mode & 0o077 != 0 {
+        bail!(
+            "`{name}` has mode {:o}, but a secret file must have mode 600",
+            mode & 0o777
+        );
+    }
+    Ok(Zeroizing::new(read_text(path)?))
+}
