@@ -11,14 +11,14 @@ use reqwest::redirect::Policy;
 use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
 
-use crate::asked::Api;
-use crate::cached::Cache;
+use crate::api_error::Refusal;
+use crate::cache::Cache;
 use crate::config::{Config, Route};
+use crate::journal::recorder::Recorder;
 use crate::journal::{Journal, Said};
-use crate::links::Links;
 use crate::metrics::Metrics;
-use crate::recorder::Recorder;
-use crate::refusal::Refusal;
+use crate::providers::request::Api;
+use crate::trace::Links;
 
 /// Why a gateway does not run.
 #[derive(Debug, thiserror::Error)]

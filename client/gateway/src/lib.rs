@@ -8,32 +8,25 @@
 //! `stream` passes a long answer back, `answered` reads a copy of it, `finish` and `journal` keep on disk what happened,
 //! and `recorder` brings that to the ledger. `doors` takes in what other programs tell of their calls.
 
-mod answer;
-mod answered;
-mod asked;
-mod cached;
-mod call;
+mod api_error;
+mod cache;
 mod config;
-mod doors;
 mod events;
-mod finish;
-mod flights;
-mod forward;
 mod gateway;
+mod ingest;
 mod journal;
-mod kept;
-mod links;
+mod json;
 mod metrics;
 mod price;
-mod recorder;
-mod refusal;
+mod providers;
+mod proxy;
 mod repeat;
-mod serve;
-mod stream;
+mod server;
+mod trace;
 
 pub use config::{CacheMode, Config, ConfigError, EXAMPLE, Recording, Route};
 pub use gateway::GatewayError;
 pub use journal::{Journal, Left};
 pub use price::{ModelPrice, Money, Price};
 pub use repeat::{Repeated, repeat};
-pub use serve::serve;
+pub use server::serve;

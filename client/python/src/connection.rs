@@ -20,10 +20,10 @@ use pyo3_async_runtimes::{TaskLocals, generic};
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
-use crate::answers::{AuditTrail, Found, Recorded, Value};
+use crate::errors::raised;
 use crate::fields::Fields;
-use crate::problems::raised;
 use crate::process::{self, PerProcess, Threads};
+use crate::results::{AuditTrail, Found, Recorded, Value};
 
 /// How often a blocking call looks whether somebody pressed Ctrl-C.
 const SIGNALS_EVERY: Duration = Duration::from_millis(50);

@@ -5,7 +5,7 @@ use candor_ledger::fingerprint::FieldError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyString};
 
-use crate::problems::refused;
+use crate::errors::refused;
 
 /// The conditions of a computation. Two that differ in anything never share a result.
 #[pyclass(frozen, module = "candor")]

@@ -2,18 +2,18 @@
 
 use pyo3::prelude::*;
 
-mod answers;
 mod connection;
+mod errors;
 mod fields;
-mod problems;
 mod process;
+mod results;
 
 #[pymodule]
 mod _candor {
     #[pymodule_export]
-    use crate::answers::{AuditTrail, Found, Recorded};
-    #[pymodule_export]
     use crate::connection::Connection;
     #[pymodule_export]
     use crate::fields::Fields;
+    #[pymodule_export]
+    use crate::results::{AuditTrail, Found, Recorded};
 }

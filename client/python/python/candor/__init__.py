@@ -15,7 +15,7 @@
 from candor._candor import AuditTrail, Fields, Recorded
 from candor._client import AsyncClient, Client
 from candor._logger import AIAuditLogger, AuditEntry
-from candor._questions import HARDWARE_UNDISCLOSED, Record, request_fields
+from candor._requests import HARDWARE_UNDISCLOSED, Record, request_fields
 from candor.errors import (
     CandorError,
     ConfigError,

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from candor._candor import AuditTrail, Connection, Found, Recorded
-from candor._questions import (
+from candor._requests import (
     FieldsLike,
     Record,
     to_bytes,

@@ -11,7 +11,7 @@ from datetime import datetime, timezone
 from typing import Any
 
 from candor._client import Client
-from candor._questions import Record, to_json
+from candor._requests import Record, to_json
 from candor.errors import CandorError
 
 

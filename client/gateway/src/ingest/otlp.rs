@@ -14,8 +14,8 @@ use prost::Message as _;
 use serde_json::{Map, Value, json};
 
 use super::{Told, content, digest, text_of};
-use crate::call::members;
 use crate::journal::Said;
+use crate::json::members;
 
 /// Attributes by which a span tells of AI.
 const OF_AI: [&str; 4] = ["gen_ai.", "llm.", "openinference.", "traceloop."];

@@ -1,5 +1,7 @@
 //! Answers from the verified cache, and what goes into it.
 
+mod single_flight;
+
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,8 +15,8 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Model, Told};
 use candor_ledger::fingerprint::Fingerprint;
 
+use crate::cache::single_flight::{Flights, Lead};
 use crate::config::Route;
-use crate::flights::{Flights, Lead};
 
 /// How long a lookup may keep a call waiting.
 const LOOK_UP: Duration = Duration::from_secs(2);

@@ -12,16 +12,16 @@ use candor_client::Error;
 use candor_ledger::entry::Subject;
 use serde_json::Value;
 
-use crate::answered::Answered;
-use crate::asked::{Api, Asked};
-use crate::cached::Stored;
-use crate::call::{CacheWord, Call, Outcome, says};
+use crate::api_error::Refusal;
+use crate::cache::Stored;
 use crate::config::{Recording, Route};
-use crate::forward::{patience, returned, send};
 use crate::gateway::Gateway;
-use crate::kept::{KEPT_BYTES, Kept};
-use crate::refusal::Refusal;
-use crate::stream::stream;
+use crate::providers::request::{Api, Asked};
+use crate::providers::response::Answered;
+use crate::proxy::body::{KEPT_BYTES, Kept};
+use crate::proxy::call::{CacheWord, Call, Outcome, says};
+use crate::proxy::stream::stream;
+use crate::proxy::upstream::{patience, returned, send};
 
 /// Takes a call in. It goes on when its caller goes away: the model is paid all the same.
 pub(crate) async fn take(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use bytes::Bytes;
 
-use crate::asked::Api;
+use crate::api_error::Refusal;
 use crate::config::Route;
-use crate::refusal::Refusal;
+use crate::providers::request::Api;
 
 /// Headers that belong to one connection, and those that the gateway answers for.
 const NOT_PASSED: [&str; 14] = [

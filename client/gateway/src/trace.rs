@@ -9,8 +9,8 @@ use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use serde_json::Value;
 
-use crate::answered::{Answered, ToolCall};
-use crate::asked::Followed;
+use crate::providers::request::Followed;
+use crate::providers::response::{Answered, ToolCall};
 
 /// Tool calls and responses that are remembered.
 const REMEMBERED: usize = 100_000;
@@ -163,7 +163,7 @@ fn traceparent(headers: &HeaderMap) -> Option<(Option<String>, String, String)> 
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
-    use crate::asked::Api;
+    use crate::providers::request::Api;
 
     #[test]
     fn a_call_that_brings_a_tools_result_belongs_to_the_run_that_asked_for_it() {

@@ -16,15 +16,15 @@ use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use serde_json::{Map, Value, json};
 
-use crate::answer::read;
-use crate::asked::Api;
+use crate::api_error::Refusal;
 use crate::gateway::Gateway;
 use crate::journal::Said;
-use crate::refusal::Refusal;
+use crate::providers::request::Api;
+use crate::proxy::handler::read;
 
 mod litellm;
-mod shipped;
-mod telemetry;
+mod otlp;
+mod records;
 
 /// What was read of a message.
 struct Told {
@@ -39,9 +39,9 @@ pub(crate) async fn traces(State(gateway): State<Arc<Gateway>>, request: Request
     let is_json = headers
         .get(header::CONTENT_TYPE)
         .is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
-    let read = |body: &[u8]| telemetry::read(body, is_json, gateway.config.keep_told);
+    let read = |body: &[u8]| otlp::read(body, is_json, gateway.config.keep_told);
     match take(&gateway, "traces", request, read).await {
-        Ok(told) => telemetry::reply(&told.refused, is_json),
+        Ok(told) => otlp::reply(&told.refused, is_json),
         Err(refusal) => refusal.into_response(),
     }
 }
@@ -54,7 +54,7 @@ pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Reques
 
 /// `POST /v1/ingest/records`
 pub(crate) async fn shipped(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    reply(take(&gateway, "records", request, shipped::read).await)
+    reply(take(&gateway, "records", request, records::read).await)
 }
 
 /// Puts what a message tells on disk, from where it goes to the ledger.

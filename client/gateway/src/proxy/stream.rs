@@ -11,14 +11,14 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::answered::{Answered, is_usage_alone, says_end};
-use crate::asked::Api;
-use crate::call::{Call, Outcome};
+use crate::api_error::Refusal;
 use crate::events::{Events, has_id};
-use crate::forward::returned;
 use crate::gateway::Gateway;
-use crate::kept::Kept;
-use crate::refusal::Refusal;
+use crate::providers::request::Api;
+use crate::providers::response::{Answered, is_usage_alone, says_end};
+use crate::proxy::body::Kept;
+use crate::proxy::call::{Call, Outcome};
+use crate::proxy::upstream::returned;
 
 /// Comments keep a silent stream alive: load balancers cut silent connections.
 const SILENCE: Duration = Duration::from_secs(15);

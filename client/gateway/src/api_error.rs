@@ -4,7 +4,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
-use crate::asked::Api;
+use crate::providers::request::Api;
 
 /// A call that gets no answer of a model.
 #[derive(Clone, Debug)]

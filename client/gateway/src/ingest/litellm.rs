@@ -4,8 +4,8 @@ use candor_records::parse_time;
 use serde_json::{Map, Value, json};
 
 use super::{Told, content, digest, objects, subject_of, text_of};
-use crate::call::members;
 use crate::journal::Said;
+use crate::json::members;
 
 /// Its names of operations that have another one here.
 const OPERATIONS: [(&str, &str); 10] = [

@@ -11,14 +11,15 @@ use candor_ledger::time::Micros;
 use serde_json::{Map, Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::answered::Answered;
-use crate::asked::{Api, Asked};
-use crate::cached::{Name, age};
+use crate::api_error::Refusal;
+use crate::cache::{Name, age};
 use crate::config::Route;
-use crate::kept::Kept;
-use crate::links::Place;
+use crate::json::members;
 use crate::price::{ModelPrice, Tokens};
-use crate::refusal::Refusal;
+use crate::providers::request::{Api, Asked};
+use crate::providers::response::Answered;
+use crate::proxy::body::Kept;
+use crate::trace::Place;
 
 /// A call under way.
 pub(crate) struct Call {
@@ -231,17 +232,6 @@ fn now() -> Micros {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default();
     Micros(u64::try_from(now.as_micros()).unwrap_or(0))
-}
-
-/// The members that say something.
-pub(crate) fn members(object: Value) -> Map<String, Value> {
-    match object {
-        Value::Object(members) => members
-            .into_iter()
-            .filter(|(_, value)| !value.is_null())
-            .collect(),
-        _ => Map::new(),
-    }
 }
 
 fn millis(time: Duration) -> u64 {

@@ -4,6 +4,8 @@
 //! The file has a JSON line for each thing that happened. One thread writes it, all that waits at once with one flush.
 //! A number without an outcome is a call of which nobody knows how it ended, and it cannot hide.
 
+pub(crate) mod recorder;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};

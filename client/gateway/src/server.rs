@@ -11,10 +11,10 @@ use axum::routing::{get, post};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-use crate::answer::take;
 use crate::config::Config;
-use crate::doors;
 use crate::gateway::{Gateway, GatewayError};
+use crate::ingest;
+use crate::proxy::handler::take;
 
 /// Calls under way have so long to end when the gateway is stopped.
 const LAST_CALLS: Duration = Duration::from_secs(30);
@@ -66,9 +66,9 @@ fn app(gateway: &Arc<Gateway>) -> Router {
     Router::new()
         .route("/livez", get(async || "ok\n"))
         .route("/metrics", get(metrics))
-        .route("/v1/traces", post(doors::traces))
-        .route("/v1/ingest/litellm", post(doors::litellm))
-        .route("/v1/ingest/records", post(doors::shipped))
+        .route("/v1/traces", post(ingest::traces))
+        .route("/v1/ingest/litellm", post(ingest::litellm))
+        .route("/v1/ingest/records", post(ingest::shipped))
         .fallback(take)
         .with_state(Arc::clone(gateway))
 }

@@ -5,12 +5,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::cached::Answer;
-use crate::call::{Call, Outcome, members};
+use crate::api_error::Refusal;
+use crate::cache::Answer;
 use crate::config::Recording;
 use crate::gateway::Gateway;
 use crate::journal::Said;
-use crate::refusal::Refusal;
+use crate::json::members;
+use crate::proxy::call::{Call, Outcome};
 
 impl Gateway {
     /// Keeps on disk how the call ended.

@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value};
 
-use crate::asked::Api;
 use crate::events::{Events, data};
 use crate::price::Tokens;
+use crate::providers::request::Api;
 
 /// Ends of an answer that is whole.
 const WHOLE: [&str; 6] = [
