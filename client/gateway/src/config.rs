@@ -1,4 +1,4 @@
-//! The configuration of a gateway.
+//! The gateway's configuration file.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,134 +8,150 @@ use serde::Deserialize;
 
 use crate::price::ModelPrice;
 
-/// A configuration with every key, its default and what it does.
+/// An example configuration that documents every key and its default.
 pub const EXAMPLE: &str = include_str!("example.toml");
 
-/// What a gateway is told. Unknown keys are refused.
+/// The configuration of a gateway. Unknown keys are rejected.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// IP address and port, on loopback: programs elsewhere reach it through a proxy that knows them.
+    /// The loopback address and port to listen on. Remote callers need an authenticating proxy.
     #[serde(default = "listen")]
     pub listen: SocketAddr,
-    /// Where calls lie that the ledger does not hold yet. One gateway at a time uses it.
+    /// The journal directory. Only one gateway at a time can use it.
     #[serde(default = "folder")]
     pub folder: PathBuf,
-    /// The `client.toml` of the cluster; found as other programs find it when not given.
+    /// The cluster's `client.toml`. Defaults to `$CANDOR_CONFIG`, then `.candor-dev/client.toml`.
     pub client: Option<PathBuf>,
-    /// Longest request, in bytes.
-    #[serde(default = "body_bytes")]
+    /// The maximum size of a request body, in bytes.
+    #[serde(
+        default = "body_bytes",
+        rename = "max_body_bytes",
+        alias = "body_bytes"
+    )]
     pub body_bytes: usize,
-    /// Longest headers of a request, in bytes.
-    #[serde(default = "header_bytes")]
+    /// The maximum total size of a request's headers, in bytes.
+    #[serde(
+        default = "header_bytes",
+        rename = "max_header_bytes",
+        alias = "header_bytes"
+    )]
     pub header_bytes: usize,
-    /// Calls under way at once; more are refused.
-    #[serde(default = "open_calls")]
+    /// The maximum number of concurrent calls. Further calls are rejected.
+    #[serde(
+        default = "max_in_flight",
+        rename = "max_in_flight",
+        alias = "open_calls"
+    )]
     pub open_calls: usize,
-    /// Whether prompts and answers that other programs tell are kept, encrypted, beside their records.
-    #[serde(default)]
+    /// Whether to store ingested prompts and responses as encrypted contents.
+    #[serde(default, rename = "store_ingested_content", alias = "keep_told")]
     pub keep_told: bool,
-    /// What models cost: the first that fits a model's name counts.
+    /// Token prices. The first entry that matches a model name applies.
     #[serde(default)]
     pub prices: Vec<ModelPrice>,
-    /// Where calls go. The first is for paths like `/v1/...`, each of them for `/r/NAME/v1/...`.
+    /// The upstreams. Each is served at `/r/NAME/v1`, and the first also at `/v1`.
     pub routes: Vec<Route>,
 }
 
-/// Where calls go, and how.
+/// One upstream, with its caching and recording policy.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Route {
-    /// Its name in paths and records.
+    /// The name used in paths and records.
     pub name: String,
-    /// What stands before `/chat/completions` and the like, such as `https://api.openai.com/v1`.
+    /// The provider's base URL, such as `https://api.openai.com/v1`.
     pub upstream: String,
-    /// A file with the credential to send upstream, instead of the caller's own.
+    /// A file with the API key to send upstream instead of the caller's own.
     pub key_file: Option<PathBuf>,
-    /// Which calls may be answered from the cache.
+    /// The calls that may be served from the cache.
     #[serde(default)]
     pub cache: CacheMode,
-    /// How long a stored answer may be served, in seconds.
+    /// The time to live of a cached response, in seconds.
     #[serde(default = "ttl_s")]
     pub ttl_s: u64,
-    /// The exact version of the model, where its name leaves it open.
+    /// The exact model version, for model names that do not pin one.
     pub model_version: Option<String>,
-    /// What happens to calls that cannot be recorded.
+    /// The policy for calls that cannot be recorded immediately.
     #[serde(default)]
     pub recording: Recording,
-    /// Whether requests and answers are kept, encrypted, beside their records.
-    #[serde(default)]
+    /// Whether to store requests and responses as encrypted contents.
+    #[serde(default, rename = "store_content", alias = "keep_contents")]
     pub keep_contents: bool,
-    /// Whether streams are asked for their token counts, where the caller leaves that open. The caller's copy stays as
-    /// it would be. Some older servers refuse the question.
-    #[serde(default = "yes")]
+    /// Whether to request token counts for streams that have no `stream_options`. The caller does
+    /// not receive the extra event. Some older servers reject the option.
+    #[serde(
+        default = "enabled",
+        rename = "request_stream_usage",
+        alias = "count_streams"
+    )]
     pub count_streams: bool,
 }
 
-/// Which calls may be answered from the cache.
+/// The calls that may be served from the cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CacheMode {
-    /// None.
+    /// No calls.
     #[default]
     Off,
-    /// Those that ask for the same answer each time: by temperature 0 or a seed.
+    /// Embeddings, and calls with temperature 0 or a seed.
     Deterministic,
-    /// All that do not depend on anything beyond the request.
+    /// All calls whose response depends only on the request.
     All,
 }
 
-/// What happens to calls that cannot be recorded.
+/// The policy for calls that cannot be recorded immediately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Recording {
-    /// They are refused before the model is paid.
+    /// Reject the call without forwarding it.
     #[default]
     Required,
-    /// They are served, and recorded when that is possible again.
+    /// Serve the call, and record it when the ledger is available again.
     BestEffort,
 }
 
-/// A configuration that cannot be used.
+/// A configuration file that is unreadable or invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("`{}`: {problem}", path.display())]
 pub struct ConfigError {
-    /// The file.
+    /// The path of the file.
     pub path: PathBuf,
-    /// What is wrong, and where.
+    /// The description of the error, with its location.
     pub problem: String,
 }
 
 impl Config {
-    /// Reads a file; paths in it start at its folder.
+    /// Reads and validates a file. Relative paths in it are resolved against its directory.
     ///
     /// # Errors
-    /// [`ConfigError`] names the key.
+    /// Returns a [`ConfigError`] that names the invalid key.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let refused = |problem: String| ConfigError {
+        let invalid = |problem: String| ConfigError {
             path: path.to_owned(),
             problem,
         };
-        let mut config = parse(path).map_err(|error| refused(error.to_string()))?;
+        let mut config = parse(path).map_err(|error| invalid(error.to_string()))?;
         let folder = path.parent().unwrap_or(Path::new(""));
         config.folder = folder.join(&config.folder);
         config.client = config.client.map(|name| folder.join(name));
         for route in &mut config.routes {
             route.key_file = route.key_file.take().map(|name| folder.join(name));
         }
-        config.check().map_err(refused)?;
+        config.validate().map_err(invalid)?;
         Ok(config)
     }
 
-    /// One route to one place, everything else as usual.
-    pub fn of_upstream(upstream: String, cache: CacheMode) -> Self {
+    /// Creates a default configuration with a single route.
+    pub fn for_upstream(upstream: String, cache: CacheMode) -> Self {
         Self {
             listen: listen(),
             folder: folder(),
             client: None,
             body_bytes: body_bytes(),
             header_bytes: header_bytes(),
-            open_calls: open_calls(),
+            open_calls: max_in_flight(),
             keep_told: false,
             prices: Vec::new(),
             routes: vec![Route {
@@ -152,35 +168,47 @@ impl Config {
         }
     }
 
-    /// Whether it makes sense.
+    /// Checks the listening address and the routes.
     ///
     /// # Errors
-    /// What does not, and what would.
-    pub fn check(&self) -> Result<(), String> {
+    /// Returns a message that names the invalid value and says what is expected.
+    pub fn validate(&self) -> Result<(), String> {
         if !self.listen.ip().is_loopback() {
             return Err(format!(
-                "`listen` is {}: a gateway asks nobody who they are, so it listens on 127.0.0.1 alone; for programs \
-                 elsewhere put a proxy before it that does",
+                "invalid `listen` address `{}`: the gateway does not authenticate callers, \
+                     so it listens only on loopback, such as 127.0.0.1; put an authenticating \
+                     proxy in front of it for remote callers",
                 self.listen
             ));
         }
         if self.routes.is_empty() {
-            return Err("`routes` is empty: name at least one with its `upstream`".to_owned());
+            return Err(
+                "`routes` is empty: add at least one route with a `name` and an `upstream`"
+                    .to_owned(),
+            );
         }
-        for (at, route) in self.routes.iter().enumerate() {
-            let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        for (index, route) in self.routes.iter().enumerate() {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
             let name = &route.name;
-            if name.is_empty() || name.len() > 64 || !name.bytes().all(is_name) {
-                return Err(format!("route `{name}`: want letters, digits, `-` and `_`"));
+            if name.is_empty() || name.len() > 64 || !name.bytes().all(is_allowed) {
+                return Err(format!(
+                    "invalid route name `{name}`: expected 1 to 64 letters, digits, `-` or `_`"
+                ));
             }
-            if self.routes.iter().take(at).any(|other| other.name == *name) {
-                return Err(format!("route `{name}` stands twice"));
+            if self
+                .routes
+                .iter()
+                .take(index)
+                .any(|other| other.name == *name)
+            {
+                return Err(format!("duplicate route name `{name}`"));
             }
             let url = reqwest::Url::parse(&route.upstream);
             if !url.is_ok_and(|url| ["http", "https"].contains(&url.scheme())) {
                 let example = "https://api.openai.com/v1";
                 return Err(format!(
-                    "route `{name}`: want an `upstream` like `{example}`"
+                    "route `{name}` has an invalid `upstream`: expected an HTTP or HTTPS \
+                         URL, such as `{example}`"
                 ));
             }
         }
@@ -215,11 +243,11 @@ fn header_bytes() -> usize {
     64 << 10
 }
 
-fn open_calls() -> usize {
+fn max_in_flight() -> usize {
     1_024
 }
 
-fn yes() -> bool {
+fn enabled() -> bool {
     true
 }
 
@@ -228,23 +256,49 @@ fn ttl_s() -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
 
+    /// The former name of each renamed key, which is also the name of its field, and the new name.
+    pub(crate) const RENAMED_KEYS: [(&str, &str); 6] = [
+        ("body_bytes", "max_body_bytes"),
+        ("header_bytes", "max_header_bytes"),
+        ("open_calls", "max_in_flight"),
+        ("keep_told", "store_ingested_content"),
+        ("keep_contents", "store_content"),
+        ("count_streams", "request_stream_usage"),
+    ];
+
+    fn describe(text: &str) -> String {
+        format!("{:?}", toml::from_str::<Config>(text).unwrap())
+    }
+
     #[test]
     fn the_example_shows_every_key_with_its_default() {
-        let read = |text: &str| toml::from_str::<Config>(text).unwrap();
-        let least = "[[routes]]\nname = \"openai\"\nupstream = \"https://api.openai.com/v1\"";
-        let example = format!("{:?}", read(EXAMPLE));
-        assert_eq!(example, format!("{:?}", read(least)));
-        let shown = |key: &str| EXAMPLE.contains(&format!("{key} = "));
-        let keys = example
+        let minimal = "[[routes]]\nname = \"openai\"\nupstream = \"https://api.openai.com/v1\"";
+        let example = describe(EXAMPLE);
+        assert_eq!(example, describe(minimal));
+        let fields = example
             .split([' ', '{'])
             .filter_map(|word| word.strip_suffix(':'));
-        assert!(
-            keys.filter(|key| *key != "routes" && *key != "prices")
-                .all(shown)
-        );
+        for field in fields.filter(|field| !["routes", "prices"].contains(field)) {
+            let renamed = RENAMED_KEYS.iter().find(|(old, _)| *old == field);
+            let key = renamed.map_or(field, |(_, new)| new);
+            assert!(EXAMPLE.contains(&format!("{key} = ")), "{key}");
+        }
+    }
+
+    #[test]
+    fn the_old_keys_give_the_same_configuration() {
+        let old = "body_bytes = 1\nheader_bytes = 2\nopen_calls = 3\nkeep_told = true\n\
+                   [[routes]]\nname = \"a\"\nupstream = \"http://127.0.0.1:1\"\n\
+                   keep_contents = true\ncount_streams = false";
+        let mut new = old.to_owned();
+        for (old_key, new_key) in RENAMED_KEYS {
+            assert!(old.contains(old_key), "{old_key}");
+            new = new.replace(old_key, new_key);
+        }
+        assert_eq!(describe(old), describe(&new));
     }
 }

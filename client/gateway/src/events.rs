@@ -1,42 +1,42 @@
-//! Streams of events, as their callers get them: whole events, byte for byte.
+//! Splits a stream of server-sent events into complete events, without changing any byte.
 
 use bytes::{Bytes, BytesMut};
 
-/// A longer event goes on in parts.
-const EVENT_BYTES: usize = 16 << 20;
+/// The size above which an unfinished event is emitted in parts.
+const MAX_EVENT_BYTES: usize = 16 << 20;
 
-/// Cuts pieces of a stream into events.
+/// An incremental splitter for server-sent events.
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     rest: BytesMut,
-    /// So many bytes of the rest hold no end.
-    seen: usize,
+    /// The length of the prefix of `rest` that is known to contain no event boundary.
+    scanned: usize,
 }
 
 impl Events {
-    /// Takes a piece in, and gives the events that it completes, each with its blank line.
-    pub(crate) fn take(&mut self, piece: &[u8]) -> Vec<Bytes> {
-        self.rest.extend_from_slice(piece);
-        let mut whole = Vec::new();
+    /// Appends a chunk and returns the events that it completes, each with its trailing blank line.
+    pub(crate) fn take(&mut self, chunk: &[u8]) -> Vec<Bytes> {
+        self.rest.extend_from_slice(chunk);
+        let mut complete = Vec::new();
         while let Some(end) = self.end() {
-            whole.push(self.rest.split_to(end).freeze());
-            self.seen = 0;
+            complete.push(self.rest.split_to(end).freeze());
+            self.scanned = 0;
         }
-        if self.rest.len() > EVENT_BYTES {
-            whole.push(self.rest.split().freeze());
-            self.seen = 0;
+        if self.rest.len() > MAX_EVENT_BYTES {
+            complete.push(self.rest.split().freeze());
+            self.scanned = 0;
         }
-        whole
+        complete
     }
 
-    /// What stands after the last whole event.
+    /// Returns the bytes after the last complete event.
     pub(crate) fn rest(self) -> Bytes {
         self.rest.freeze()
     }
 
-    /// Where the first event ends.
+    /// Finds the end of the first buffered event.
     fn end(&mut self) -> Option<usize> {
-        let mut from = self.seen;
+        let mut from = self.scanned;
         while let Some(at) = self
             .rest
             .get(from..)?
@@ -47,20 +47,20 @@ impl Events {
             match self.rest.get(next..).unwrap_or_default() {
                 [b'\n', ..] => return Some(next + 1),
                 [b'\r', b'\n', ..] => return Some(next + 2),
-                // What comes next decides.
+                // Only the next chunk can tell whether this is a boundary.
                 [] | [b'\r'] => {
-                    self.seen = next - 1;
+                    self.scanned = next - 1;
                     return None;
                 }
                 _ => from = next,
             }
         }
-        self.seen = self.rest.len();
+        self.scanned = self.rest.len();
         None
     }
 }
 
-/// The data of an event; of several lines the first that is not empty, for no model sends more.
+/// Returns the first non-empty `data:` line of an event. No provider sends more than one.
 pub(crate) fn data(event: &[u8]) -> Option<&str> {
     let mut lines = event.split(|byte| *byte == b'\n');
     lines.find_map(|line| {
@@ -72,7 +72,8 @@ pub(crate) fn data(event: &[u8]) -> Option<&str> {
     })
 }
 
-/// Whether an event has an id. After one, clients take a comment for an empty event.
+/// Checks whether an event has an `id:` line. After one, clients misread a comment as an empty
+/// event.
 pub(crate) fn has_id(event: &[u8]) -> bool {
     let mut lines = event.split(|byte| *byte == b'\n');
     lines.any(|line| line.starts_with(b"id:"))
@@ -83,31 +84,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_cut_alike_however_their_bytes_come() {
+    fn events_are_split_the_same_way_for_any_chunk_size() {
         let stream = b"data: a\n\n:\n\nid: 1\r\ndata: b\r\n\r\ndata: [DONE]\n\ndata: cut";
-        let whole = Events::default().take(stream);
+        let complete = Events::default().take(stream);
         let expected: [&[u8]; 4] = [
             b"data: a\n\n",
             b":\n\n",
             b"id: 1\r\ndata: b\r\n\r\n",
             b"data: [DONE]\n\n",
         ];
-        assert_eq!(whole, expected);
+        assert_eq!(complete, expected);
         for len in 1..stream.len() {
             let mut events = Events::default();
-            let cut: Vec<Bytes> = stream
+            let split: Vec<Bytes> = stream
                 .chunks(len)
-                .flat_map(|piece| events.take(piece))
+                .flat_map(|chunk| events.take(chunk))
                 .collect();
-            assert_eq!(cut, expected, "{len} bytes at a time");
+            assert_eq!(split, expected, "{len} bytes at a time");
             assert_eq!(events.rest(), "data: cut");
         }
-        let read: Vec<_> = whole
+        let parsed: Vec<_> = complete
             .iter()
             .map(|event| (data(event), has_id(event)))
             .collect();
         assert_eq!(
-            read,
+            parsed,
             [
                 (Some("a"), false),
                 (None, false),

@@ -2,10 +2,10 @@
 
 use serde_json::{Map, Value};
 
-/// The members that say something.
-pub(crate) fn members(object: Value) -> Map<String, Value> {
+/// Returns the fields of a JSON object that are not null.
+pub(crate) fn non_null_fields(object: Value) -> Map<String, Value> {
     match object {
-        Value::Object(members) => members
+        Value::Object(fields) => fields
             .into_iter()
             .filter(|(_, value)| !value.is_null())
             .collect(),

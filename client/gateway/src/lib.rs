@@ -1,13 +1,19 @@
-//! A proxy between programs and the models that they call.
+//! An auditing reverse proxy for AI providers.
 //!
-//! A program that uses the client of `OpenAI` or Anthropic changes its `base_url` and nothing else. Each call gets a
-//! number on disk before it is forwarded, and becomes a record of the ledger. What was answered before comes from the
-//! verified cache, where a route allows it.
+//! A program that uses an `OpenAI` or Anthropic client changes only its `base_url`. Each call is
+//! journaled before it is forwarded, and becomes a record in the ledger. Where a route allows it,
+//! repeated calls are served from the verified cache.
 //!
-//! The way of a call: `answer` takes it in, `asked` reads a copy of it, `cached` may answer it, `forward` sends it on,
-//! `stream` passes a long answer back, `answered` reads a copy of it, `finish` and `journal` keep on disk what happened,
-//! and `recorder` brings that to the ledger. `doors` takes in what other programs tell of their calls.
+//! | module | purpose |
+//! | --- | --- |
+//! | `proxy` | handles a call, from the request to its journaled outcome |
+//! | `providers` | parses copies of requests and responses |
+//! | `cache` | looks up and stores responses, and coalesces identical calls |
+//! | `ingest` | turns telemetry and logs from other programs into records |
+//! | `journal` | keeps records on disk and sends them to the ledger |
+//! | `trace` | links calls into agent runs |
 
+mod aliases;
 mod api_error;
 mod cache;
 mod config;
@@ -20,13 +26,18 @@ mod metrics;
 mod price;
 mod providers;
 mod proxy;
-mod repeat;
+#[cfg(test)]
+mod reference;
 mod server;
 mod trace;
 
+#[doc(hidden)]
+pub use aliases::Left;
+#[cfg(feature = "mock")]
+#[doc(hidden)]
+pub use aliases::{Repeated, repeat};
 pub use config::{CacheMode, Config, ConfigError, EXAMPLE, Recording, Route};
 pub use gateway::GatewayError;
-pub use journal::{Journal, Left};
+pub use journal::{Backlog, Journal};
 pub use price::{ModelPrice, Money, Price};
-pub use repeat::{Repeated, repeat};
 pub use server::serve;

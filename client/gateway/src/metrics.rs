@@ -1,4 +1,6 @@
-//! Every metric of a gateway, declared once. Labels come from its configuration and from short lists, never from callers.
+//! The gateway's Prometheus metrics.
+//!
+//! Label values come from the configuration or from fixed lists, never from callers.
 
 use std::sync::atomic::AtomicU64;
 
@@ -12,59 +14,90 @@ type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 type CounterBy<const N: usize> = Family<[(&'static str, String); N], Counter>;
 type HistogramBy<const N: usize> = Family<[(&'static str, String); N], Histogram>;
 
-/// Upper bounds in seconds: from an answer of the cache to a long stream.
-const SECONDS: [f64; 14] = [
+/// Histogram buckets in seconds, ranging from a cache hit to a long stream.
+const DURATION_BUCKETS: [f64; 14] = [
     0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 300.0,
 ];
 
+/// All metrics. The help texts describe each one and its labels.
 pub(crate) struct Metrics {
     registry: Registry,
-    /// By route, operation, cache and status.
     pub(crate) calls: CounterBy<4>,
-    /// By route and cache.
-    pub(crate) seconds: HistogramBy<2>,
-    /// By route, direction and whether they were bought or saved.
+    pub(crate) duration: HistogramBy<2>,
     pub(crate) tokens: CounterBy<3>,
-    /// By door.
-    pub(crate) told: CounterBy<1>,
-    pub(crate) open: Gauge,
-    pub(crate) waiting: Gauge,
+    pub(crate) ingested: CounterBy<1>,
+    pub(crate) in_flight: Gauge,
+    pub(crate) pending: Gauge,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
         let calls: CounterBy<4> = Family::default();
-        let seconds: HistogramBy<2> = Family::new_with_constructor(|| Histogram::new(SECONDS));
-        let (tokens, told): (CounterBy<3>, CounterBy<1>) = Default::default();
-        let (open, waiting): (Gauge, Gauge) = Default::default();
+        let duration: HistogramBy<2> =
+            Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
+        let (tokens, ingested): (CounterBy<3>, CounterBy<1>) = Default::default();
+        let (in_flight, pending): (Gauge, Gauge) = Default::default();
         let mut registry = Registry::with_prefix("candor_gateway");
-        registry.register("calls", "Calls that ended", calls.clone());
-        let help = "Seconds from a call's first byte to the end of its answer";
-        registry.register("call_seconds", help, seconds.clone());
-        let help = "Tokens as providers counted them, bought or saved by the cache";
+        let help = "Finished calls, by `route`, `operation` (chat, completions, embeddings, \
+                    messages, responses, other), `cache` (hit, miss, bypass, off) and `status` \
+                    (ok, error, incomplete)";
+        registry.register("calls", help, calls.clone());
+        let help = "Seconds from receiving a request to the end of its response, by `route` and \
+                    `cache`";
+        registry.register("call_seconds", help, duration.clone());
+        let help = "Tokens as reported by providers, by `route`, `direction` (input, output) and \
+                    `kind` (bought from the provider, or saved by the cache)";
         registry.register("tokens", help, tokens.clone());
-        let help = "Records that others told, by door";
-        registry.register("told_records", help, told.clone());
-        registry.register("open_calls", "Calls under way", open.clone());
-        let help = "Calls whose records wait for the ledger";
-        registry.register("waiting_calls", help, waiting.clone());
+        let help = "Ingested records, including duplicates, by endpoint in the label `door` \
+                    (traces, litellm, records)";
+        registry.register("told_records", help, ingested.clone());
+        registry.register("open_calls", "Calls in flight", in_flight.clone());
+        let help = "Finished calls and ingested batches that are in the journal but not yet in \
+                    the ledger";
+        registry.register("waiting_calls", help, pending.clone());
         Self {
             registry,
             calls,
-            seconds,
+            duration,
             tokens,
-            told,
-            open,
-            waiting,
+            ingested,
+            in_flight,
+            pending,
         }
     }
 }
 
 impl Metrics {
-    /// In the text format of `OpenMetrics`.
+    /// Renders the metrics in the `OpenMetrics` text format.
     pub(crate) fn to_text(&self) -> String {
         let mut text = String::new();
-        encode(&mut text, &self.registry).expect("invariant: a string takes all text");
+        encode(&mut text, &self.registry).expect("invariant: writing to a string cannot fail");
         text
+    }
+}
+
+#[cfg(test)]
+impl Metrics {
+    /// Renders every metric, including the labeled ones that `to_text` omits until they are used.
+    pub(crate) fn sample_text() -> String {
+        fn labels<const N: usize>() -> [(&'static str, String); N] {
+            std::array::from_fn(|_| ("label", String::new()))
+        }
+        let metrics = Self::default();
+        // No `..`, so that a new metric cannot be left out.
+        let Self {
+            registry: _,
+            calls,
+            duration,
+            tokens,
+            ingested,
+            in_flight: _,
+            pending: _,
+        } = &metrics;
+        calls.get_or_create(&labels()).inc();
+        duration.get_or_create(&labels()).observe(0.0);
+        tokens.get_or_create(&labels()).inc();
+        ingested.get_or_create(&labels()).inc();
+        metrics.to_text()
     }
 }

@@ -1,4 +1,4 @@
-//! What tokens cost, in whole millionths, so that no binary float touches money.
+//! Token prices and costs, held in integer millionths to avoid floating-point rounding.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,41 +6,41 @@ use std::str::FromStr;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _};
 
-/// What a model's tokens cost, in any currency.
+/// The token prices of one model, in any currency.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ModelPrice {
-    /// Its name, as requests or answers give it; with `*` at its end, all names that begin so.
+    /// The model name in requests or responses. A trailing `*` matches any suffix.
     pub model: String,
-    /// A million tokens of input.
+    /// The price of a million input tokens.
     pub input: Price,
-    /// A million tokens of input that the provider had in its own cache; as other input when not said.
+    /// The price of a million input tokens from the provider's prompt cache. Defaults to `input`.
     pub cached_input: Option<Price>,
-    /// A million tokens of output.
+    /// The price of a million output tokens.
     pub output: Price,
 }
 
-/// Tokens of one call, as the provider counted them.
+/// The token counts of one call, as reported by the provider.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tokens {
+pub(crate) struct TokenUsage {
     pub(crate) input: Option<u64>,
     pub(crate) output: Option<u64>,
-    /// Part of the input that the provider had in its own cache.
+    /// Input tokens read from the provider's prompt cache.
     pub(crate) provider_cached: Option<u64>,
-    /// Part of the input that it put there.
+    /// Input tokens written to the provider's prompt cache.
     pub(crate) cache_written: Option<u64>,
-    /// Part of the output that nobody sees.
+    /// Output tokens spent on hidden reasoning.
     pub(crate) reasoning: Option<u64>,
 }
 
-/// A price of a million tokens.
+/// The price of a million tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Price {
     /// Millionths of the currency.
     micros: u64,
 }
 
-/// An amount of money in the currency that the prices are in.
+/// An amount of money, in the currency of the configured prices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Money {
     micros: u128,
@@ -51,8 +51,8 @@ const PLACES: usize = 6;
 const MILLION: u128 = 1_000_000;
 
 impl Price {
-    /// What so many tokens cost, rounded down to a millionth.
-    pub fn of(self, tokens: u64) -> Money {
+    /// Returns the cost of `tokens` tokens, rounded down to a millionth.
+    pub fn cost(self, tokens: u64) -> Money {
         Money {
             micros: u128::from(self.micros) * u128::from(tokens) / MILLION,
         }
@@ -60,28 +60,31 @@ impl Price {
 }
 
 impl ModelPrice {
-    /// The first price in a list that is for one of these names.
+    /// Finds the first price that matches a name, trying the names in order.
     pub(crate) fn find<'p>(prices: &'p [Self], names: [Option<&str>; 2]) -> Option<&'p Self> {
-        let fits = |price: &&Self, name: &str| match price.model.strip_suffix('*') {
-            Some(head) => name.starts_with(head),
+        let matches = |price: &&Self, name: &str| match price.model.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
             None => name == price.model,
         };
         let mut names = names.into_iter().flatten();
-        names.find_map(|name| prices.iter().find(|price| fits(price, name)))
+        names.find_map(|name| prices.iter().find(|price| matches(price, name)))
     }
 
-    pub(crate) fn of(&self, tokens: &Tokens) -> Money {
+    pub(crate) fn cost(&self, tokens: &TokenUsage) -> Money {
         let input = tokens.input.unwrap_or(0);
         let cached = tokens.provider_cached.unwrap_or(0).min(input);
-        let output = self.output.of(tokens.output.unwrap_or(0));
+        let output = self.output.cost(tokens.output.unwrap_or(0));
         let cached_price = self.cached_input.unwrap_or(self.input);
-        let input = self.input.of(input - cached).plus(cached_price.of(cached));
+        let input = self
+            .input
+            .cost(input - cached)
+            .plus(cached_price.cost(cached));
         input.plus(output)
     }
 }
 
 impl Money {
-    /// Both together.
+    /// Adds two amounts, saturating on overflow.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -94,15 +97,20 @@ impl FromStr for Price {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let want = || format!("`{text}` is no price: want a number such as `0.15`");
-        let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
-        let digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-        if !digits(whole) || !digits(part) || part.len() > PLACES {
-            return Err(want());
+        let invalid = || {
+            format!(
+                "invalid price `{text}`: expected a number with at most 6 decimal places, such as \
+             `0.15`"
+            )
+        };
+        let (integer, fraction) = text.split_once('.').unwrap_or((text, "0"));
+        let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+        if !is_digits(integer) || !is_digits(fraction) || fraction.len() > PLACES {
+            return Err(invalid());
         }
-        let micros = format!("{whole}{part:0<PLACES$}")
+        let micros = format!("{integer}{fraction:0<PLACES$}")
             .parse()
-            .map_err(|_| want())?;
+            .map_err(|_| invalid())?;
         Ok(Self { micros })
     }
 }
@@ -111,15 +119,15 @@ impl<'de> Deserialize<'de> for Price {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged)]
-        enum Written {
+        enum RawPrice {
             Text(String),
-            Whole(u64),
+            Integer(u64),
             Fraction(f64),
         }
-        let text = match Written::deserialize(deserializer)? {
-            Written::Text(text) => text,
-            Written::Whole(number) => number.to_string(),
-            Written::Fraction(number) => number.to_string(),
+        let text = match RawPrice::deserialize(deserializer)? {
+            RawPrice::Text(text) => text,
+            RawPrice::Integer(number) => number.to_string(),
+            RawPrice::Fraction(number) => number.to_string(),
         };
         text.parse().map_err(D::Error::custom)
     }
@@ -141,9 +149,9 @@ impl fmt::Display for Money {
             self.micros / MILLION,
             self.micros % MILLION
         );
-        let least = text.find('.').map_or(text.len(), |point| point + 3);
-        let shown = text.trim_end_matches('0').len().max(least);
-        f.write_str(text.get(..shown).unwrap_or(&text))
+        let min_len = text.find('.').map_or(text.len(), |point| point + 3);
+        let len = text.trim_end_matches('0').len().max(min_len);
+        f.write_str(text.get(..len).unwrap_or(&text))
     }
 }
 
@@ -153,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_costs_what_the_list_says_of_its_model() {
+    fn a_call_is_priced_by_the_first_matching_model() {
         let price = |model: &str, input: &str| ModelPrice {
             model: model.to_owned(),
             input: input.parse().unwrap(),
@@ -169,24 +177,24 @@ mod tests {
             Some("2.00")
         );
         assert_eq!(find([Some("mine"), None]), None);
-        let tokens = Tokens {
+        let tokens = TokenUsage {
             input: Some(1_000_000),
             output: Some(500_000),
             provider_cached: Some(400_000),
-            ..Tokens::default()
+            ..TokenUsage::default()
         };
-        // 0.6 of other input, 0.2 of cached input, 2 of output.
-        assert_eq!(prices[0].of(&tokens).to_string(), "2.80");
+        // 0.6 for uncached input, 0.2 for cached input, 2 for output.
+        assert_eq!(prices[0].cost(&tokens).to_string(), "2.80");
     }
 
     #[test]
-    fn money_is_counted_in_whole_millionths() {
+    fn money_is_counted_in_integer_millionths() {
         let price: Price = "0.15".parse().unwrap();
         assert_eq!(price.to_string(), "0.15");
-        assert_eq!(price.of(2_000_000).to_string(), "0.30");
-        assert_eq!(price.of(10).to_string(), "0.000001");
+        assert_eq!(price.cost(2_000_000).to_string(), "0.30");
+        assert_eq!(price.cost(10).to_string(), "0.000001");
         assert_eq!(
-            "3".parse::<Price>().unwrap().of(1_500_000).to_string(),
+            "3".parse::<Price>().unwrap().cost(1_500_000).to_string(),
             "4.50"
         );
         for text in ["", "-1", "1e3", ".5", "1.", "0.1234567", "1,5"] {

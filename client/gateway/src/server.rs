@@ -1,4 +1,4 @@
-//! The server and its addresses.
+//! The HTTP server: its routes, startup and graceful shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use tokio::sync::oneshot;
 use crate::config::Config;
 use crate::gateway::{Gateway, GatewayError};
 use crate::ingest;
-use crate::proxy::handler::take;
+use crate::proxy::handler::handle;
 
-/// Calls under way have so long to end when the gateway is stopped.
-const LAST_CALLS: Duration = Duration::from_secs(30);
+/// The time that calls in flight have to finish at shutdown.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
 
-/// After that, what is on disk has so long to get into the ledger; the next start brings the rest.
-const LAST_RECORDS: Duration = Duration::from_secs(5);
+/// The additional time allowed at shutdown for journaled records to reach the ledger.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves until `stop` resolves. `ready` is told the address.
+/// Runs the gateway until `stop` resolves. Calls `ready` with the listening address.
 ///
 /// # Errors
-/// [`GatewayError`] for what stands in the way of a start.
+/// Returns [`GatewayError`] if the gateway cannot start or its listener fails.
 pub async fn serve(
     config: Config,
     stop: impl Future<Output = ()> + Send + 'static,
@@ -34,32 +34,36 @@ pub async fn serve(
     let address = config.listen;
     let gateway = Arc::new(Gateway::open(config).await?);
     let listener = TcpListener::bind(address).await;
-    let listener = listener.map_err(GatewayError::of(&address))?;
+    let listener = listener.map_err(GatewayError::system(&address))?;
     let recording = tokio::spawn({
         let gateway = Arc::clone(&gateway);
         async move { gateway.recorder.run().await }
     });
-    ready(listener.local_addr().map_err(GatewayError::of(&address))?);
+    ready(
+        listener
+            .local_addr()
+            .map_err(GatewayError::system(&address))?,
+    );
     let (stopping, stopped) = oneshot::channel();
     let stop = async move {
         stop.await;
-        // Whoever hears it may have ended.
+        // The receiver is gone if the server has already stopped.
         let _ = stopping.send(());
     };
     let served = axum::serve(listener, app(&gateway)).with_graceful_shutdown(stop);
     let served = tokio::select! {
         served = served.into_future() => served,
-        () = async { let _ = stopped.await; tokio::time::sleep(LAST_CALLS).await } => Ok(()),
+        () = async { let _ = stopped.await; tokio::time::sleep(SHUTDOWN_GRACE).await } => Ok(()),
     };
-    let emptied = async {
-        while gateway.journal.count_waiting() > 0 {
+    let drained = async {
+        while gateway.journal.pending_count() > 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    // What is left is brought by the next start.
-    let _ = tokio::time::timeout(LAST_RECORDS, emptied).await;
+    // The next start sends any records that remain.
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
     recording.abort();
-    served.map_err(GatewayError::of(&address))
+    served.map_err(GatewayError::system(&address))
 }
 
 fn app(gateway: &Arc<Gateway>) -> Router {
@@ -68,17 +72,20 @@ fn app(gateway: &Arc<Gateway>) -> Router {
         .route("/metrics", get(metrics))
         .route("/v1/traces", post(ingest::traces))
         .route("/v1/ingest/litellm", post(ingest::litellm))
-        .route("/v1/ingest/records", post(ingest::shipped))
-        .fallback(take)
+        .route("/v1/ingest/records", post(ingest::records))
+        .fallback(handle)
         .with_state(Arc::clone(gateway))
 }
 
 async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
     let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-    let open = gateway.config.open_calls - gateway.room.available_permits();
-    gateway.metrics.open.set(count(open));
-    let waiting = gateway.journal.count_waiting();
-    gateway.metrics.waiting.set(count(waiting));
-    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, kind)], gateway.metrics.to_text())
+    let in_flight = gateway.config.open_calls - gateway.permits.available_permits();
+    gateway.metrics.in_flight.set(count(in_flight));
+    let pending = gateway.journal.pending_count();
+    gateway.metrics.pending.set(count(pending));
+    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    (
+        [(header::CONTENT_TYPE, content_type)],
+        gateway.metrics.to_text(),
+    )
 }

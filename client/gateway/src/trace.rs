@@ -1,5 +1,7 @@
-//! Which run a call belongs to. Clients send no trace of their own, so a call that brings the result of a tool belongs
-//! to the one that asked for that tool.
+//! Links calls into agent runs.
+//!
+//! Provider clients send no trace context by default, so a call that carries a tool result joins
+//! the run of the call that requested that tool.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -9,128 +11,136 @@ use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use serde_json::Value;
 
-use crate::providers::request::Followed;
-use crate::providers::response::{Answered, ToolCall};
+use crate::providers::request::Reference;
+use crate::providers::response::{ParsedResponse, ToolCall};
 
-/// Tool calls and responses that are remembered.
-const REMEMBERED: usize = 100_000;
+/// The number of tool call IDs and response IDs to remember.
+const CAPACITY: usize = 100_000;
 
-/// A call's place in a run.
+/// The position of a call in an agent run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
-    /// What its records are about.
+pub(crate) struct TraceContext {
+    /// The decision ID, which is the subject of the call's records.
     pub(crate) decision: String,
     pub(crate) trace_id: String,
     pub(crate) span_id: String,
     pub(crate) parent_span_id: Option<String>,
 }
 
-/// The newest answers by the ids in them.
+/// An index of recent responses, by response ID and tool call ID.
 #[derive(Default)]
-pub(crate) struct Links(Mutex<Held>);
+pub(crate) struct TraceIndex(Mutex<Index>);
 
 #[derive(Default)]
-struct Held {
-    /// `None` for ids that several runs have: some models count their tool calls from 0 in each.
-    answers: HashMap<String, Option<Remembered>>,
+struct Index {
+    /// The value is `None` for an ID that occurs in several runs. Some models number their tool
+    /// calls from 0 in every run.
+    origins: HashMap<String, Option<Origin>>,
     order: VecDeque<String>,
 }
 
-struct Remembered {
-    place: Place,
-    /// A tool that was asked for, until its use is recorded.
-    tool: Option<Tool>,
+struct Origin {
+    trace: TraceContext,
+    /// The requested tool, until its use is recorded.
+    tool: Option<RequestedTool>,
 }
 
-/// A tool that a model wanted to be used.
+/// A tool that the model requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Tool {
+pub(crate) struct RequestedTool {
     pub(crate) name: String,
     pub(crate) arguments: TaggedDigest,
 }
 
-impl Links {
-    /// The place of a new call: by its `traceparent`, else by what it follows, else a run of its own.
-    pub(crate) fn place(&self, headers: &HeaderMap, follows: &[Followed]) -> Place {
+impl TraceIndex {
+    /// Returns the context of a new call: from its `traceparent` header, else from the earlier
+    /// calls it refers to, else a new run.
+    pub(crate) fn context_for(
+        &self,
+        headers: &HeaderMap,
+        references: &[Reference],
+    ) -> TraceContext {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let decision = header("x-candor-decision").map(str::to_owned);
-        let parent = traceparent(headers).or_else(|| self.followed(follows));
-        let (found, trace_id, parent_span_id) = match parent {
+        let parent = traceparent(headers).or_else(|| self.find_parent(references));
+        let (inherited, trace_id, parent_span_id) = match parent {
             Some((decision, trace_id, parent)) => (decision, trace_id, Some(parent)),
             None => (None, format!("{:032x}", rand::random::<u128>()), None),
         };
-        Place {
-            decision: decision.or(found).unwrap_or_else(|| trace_id.clone()),
+        TraceContext {
+            decision: decision.or(inherited).unwrap_or_else(|| trace_id.clone()),
             trace_id,
-            span_id: new_span(),
+            span_id: new_span_id(),
             parent_span_id,
         }
     }
 
-    /// Remembers who asked for what.
-    pub(crate) fn remember(&self, answered: &Answered, place: &Place) {
-        let mut held = self.held();
-        for id in answered.ids() {
-            let tool = answered.tool_calls.iter().find(|tool| tool.id == *id);
-            let answer = Remembered {
-                place: place.clone(),
-                tool: tool.map(Tool::of),
+    /// Indexes the IDs in `response` under the context of its call.
+    pub(crate) fn remember(&self, response: &ParsedResponse, trace: &TraceContext) {
+        let mut index = self.index();
+        for id in response.ids() {
+            let tool = response.tool_calls.iter().find(|tool| tool.id == *id);
+            let origin = Origin {
+                trace: trace.clone(),
+                tool: tool.map(RequestedTool::new),
             };
-            match held.answers.entry(id.clone()) {
-                Entry::Vacant(free) => {
-                    free.insert(Some(answer));
-                    held.order.push_back(id.clone());
+            match index.origins.entry(id.clone()) {
+                Entry::Vacant(vacant) => {
+                    vacant.insert(Some(origin));
+                    index.order.push_back(id.clone());
                 }
-                Entry::Occupied(mut taken) => {
-                    let before = taken.get().as_ref();
-                    let is_same = before.is_some_and(|one| one.place.decision == place.decision);
-                    taken.insert(is_same.then_some(answer));
+                Entry::Occupied(mut occupied) => {
+                    let earlier = occupied.get().as_ref();
+                    let is_same = earlier.is_some_and(|item| item.trace.decision == trace.decision);
+                    occupied.insert(is_same.then_some(origin));
                 }
             }
         }
-        while held.order.len() > REMEMBERED
-            && let Some(oldest) = held.order.pop_front()
+        while index.order.len() > CAPACITY
+            && let Some(oldest) = index.order.pop_front()
         {
-            held.answers.remove(&oldest);
+            index.origins.remove(&oldest);
         }
     }
 
-    /// A tool that was asked for, once: later requests bring the same results again.
-    pub(crate) fn take_tool(&self, id: &str) -> Option<(Place, Tool)> {
-        let mut held = self.held();
-        let answer = held.answers.get_mut(id)?.as_mut()?;
-        let tool = answer.tool.take()?;
-        let place = Place {
-            span_id: new_span(),
-            parent_span_id: Some(answer.place.span_id.clone()),
-            ..answer.place.clone()
+    /// Takes the tool that was requested under `id`. Returns it only once, because later requests
+    /// repeat the same tool results.
+    pub(crate) fn take_tool(&self, id: &str) -> Option<(TraceContext, RequestedTool)> {
+        let mut index = self.index();
+        let origin = index.origins.get_mut(id)?.as_mut()?;
+        let tool = origin.tool.take()?;
+        let trace = TraceContext {
+            span_id: new_span_id(),
+            parent_span_id: Some(origin.trace.span_id.clone()),
+            ..origin.trace.clone()
         };
-        Some((place, tool))
+        Some((trace, tool))
     }
 
-    /// Decision, trace and parent of a call that follows others. All of a run hang from its first call.
-    fn followed(&self, follows: &[Followed]) -> Option<(Option<String>, String, String)> {
-        let held = self.held();
-        let mut newest = follows.iter().rev();
-        let before = newest.find_map(|one| held.answers.get(&one.id)?.as_ref())?;
-        let Place {
+    /// Returns the decision, trace ID and parent span of the newest known reference. The first call
+    /// of a run is the parent of all later calls.
+    fn find_parent(&self, references: &[Reference]) -> Option<(Option<String>, String, String)> {
+        let index = self.index();
+        let mut newest = references.iter().rev();
+        let earlier = newest.find_map(|item| index.origins.get(&item.id)?.as_ref())?;
+        let TraceContext {
             decision,
             trace_id,
             span_id,
             parent_span_id,
-        } = before.place.clone();
+        } = earlier.trace.clone();
         Some((Some(decision), trace_id, parent_span_id.unwrap_or(span_id)))
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn index(&self) -> MutexGuard<'_, Index> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Tool {
-    fn of(call: &ToolCall) -> Self {
+impl RequestedTool {
+    fn new(call: &ToolCall) -> Self {
         let arguments = serde_json::from_str::<Value>(&call.arguments);
-        // Whatever blanks the model put between them.
+        // Normalize the JSON so that whitespace does not change the hash.
         let arguments =
             arguments.map_or_else(|_| call.arguments.clone(), |value| value.to_string());
         Self {
@@ -140,11 +150,11 @@ impl Tool {
     }
 }
 
-fn new_span() -> String {
+fn new_span_id() -> String {
     format!("{:016x}", rand::random::<u64>())
 }
 
-/// The trace and the span of W3C trace context; it names no decision.
+/// Parses the trace ID and parent span of a W3C `traceparent` header, which has no decision.
 fn traceparent(headers: &HeaderMap) -> Option<(Option<String>, String, String)> {
     let text = headers.get("traceparent")?.to_str().ok()?;
     let parts: Vec<&str> = text.trim().split('-').collect();
@@ -166,42 +176,42 @@ mod tests {
     use crate::providers::request::Api;
 
     #[test]
-    fn a_call_that_brings_a_tools_result_belongs_to_the_run_that_asked_for_it() {
-        let links = Links::default();
-        let none = HeaderMap::new();
-        let asks = |id: &str| {
+    fn a_call_with_a_tool_result_joins_the_run_that_requested_the_tool() {
+        let traces = TraceIndex::default();
+        let no_headers = HeaderMap::new();
+        let tool_call = |id: &str| {
             let tool = format!(r#"{{"id": "{id}", "function": {{"name": "f"}}}}"#);
-            let answer = format!(r#"{{"choices": [{{"message": {{"tool_calls": [{tool}]}}}}]}}"#);
-            Answered::of(Api::Chat, "application/json", answer.as_bytes())
+            let body = format!(r#"{{"choices": [{{"message": {{"tool_calls": [{tool}]}}}}]}}"#);
+            ParsedResponse::parse(Api::Chat, "application/json", body.as_bytes())
         };
-        let brings = |id: &str| {
-            [Followed {
+        let tool_result = |id: &str| {
+            [Reference {
                 id: id.to_owned(),
                 result: None,
             }]
         };
-        let first = links.place(&none, &[]);
-        links.remember(&asks("call_1"), &first);
-        let second = links.place(&none, &brings("call_1"));
+        let first = traces.context_for(&no_headers, &[]);
+        traces.remember(&tool_call("call_1"), &first);
+        let second = traces.context_for(&no_headers, &tool_result("call_1"));
         assert_eq!(
             (&second.decision, &second.trace_id),
             (&first.decision, &first.trace_id)
         );
         assert_eq!(second.parent_span_id.as_ref(), Some(&first.span_id));
-        links.remember(&asks("call_2"), &second);
-        let third = links.place(&none, &brings("call_2"));
+        traces.remember(&tool_call("call_2"), &second);
+        let third = traces.context_for(&no_headers, &tool_result("call_2"));
         assert_eq!(third.parent_span_id.as_ref(), Some(&first.span_id));
-        let (place, tool) = links.take_tool("call_2").unwrap();
+        let (trace, tool) = traces.take_tool("call_2").unwrap();
         assert_eq!(
-            (place.parent_span_id, tool.name.as_str()),
+            (trace.parent_span_id, tool.name.as_str()),
             (Some(second.span_id), "f")
         );
-        assert_eq!(links.take_tool("call_2"), None);
-        let other = links.place(&none, &brings("call_3"));
+        assert_eq!(traces.take_tool("call_2"), None);
+        let other = traces.context_for(&no_headers, &tool_result("call_3"));
         assert_ne!(other.decision, first.decision);
-        // An id that two runs have ties nothing.
-        links.remember(&asks("call_1"), &other);
-        let third = links.place(&none, &brings("call_1"));
+        // An ID that occurs in two runs links to neither.
+        traces.remember(&tool_call("call_1"), &other);
+        let third = traces.context_for(&no_headers, &tool_result("call_1"));
         assert!(third.decision != first.decision && third.decision != other.decision);
     }
 }

@@ -1,21 +1,21 @@
-// The npm package `openai` through the gateway: only its `baseURL` is another.
+// Calls the gateway with the npm package `openai`, changing only its `baseURL`.
 import OpenAI from "openai";
 
 const [baseURL, prompt] = process.argv.slice(2);
 const client = new OpenAI({ apiKey: "secret-key", baseURL });
 const messages = [{ role: "user", content: prompt }];
 const tools = [{ type: "function", function: { name: "weather", parameters: {} } }];
-const said = [];
+const outputs = [];
 for (let time = 0; time < 2; time++) {
-  const whole = await client.chat.completions.create({ model: "small", messages });
-  said.push(whole.choices[0].message.content);
+  const completion = await client.chat.completions.create({ model: "small", messages });
+  outputs.push(completion.choices[0].message.content);
   const stream = await client.chat.completions.create({ model: "small", messages, stream: true });
   let text = "";
   for await (const chunk of stream) text += chunk.choices[0].delta.content ?? "";
-  said.push(text);
+  outputs.push(text);
   const vectors = await client.embeddings.create({ model: "small", input: prompt });
-  said.push(vectors.data[0].embedding.join());
+  outputs.push(vectors.data[0].embedding.join());
 }
 const tool = await client.chat.completions.create({ model: "small", messages, tools });
-said.push(tool.choices[0].message.tool_calls[0].function.name);
-console.log(JSON.stringify(said));
+outputs.push(tool.choices[0].message.tool_calls[0].function.name);
+console.log(JSON.stringify(outputs));

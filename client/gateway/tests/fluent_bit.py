@@ -1,4 +1,4 @@
-"""Fluent Bit ships lines with the settings from the manual. `.ci/long` runs this."""
+"""Ships lines with the Fluent Bit configuration from the manual. `.ci/long` runs this."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import unittest
 from pathlib import Path
 
 from gateway import wait_for
-from senders import COUNT, DEFAULT, SETTINGS, SenderTest
+from senders import COUNT, DEFAULT_ADDRESS, SETTINGS, SenderTest
 
 
 class FluentBit(SenderTest):
@@ -23,7 +23,7 @@ class FluentBit(SenderTest):
         settings = (SETTINGS / "fluent-bit.yaml").read_text()
         settings = settings.replace("/var/lib/fluent-bit", str(folder))
         settings = settings.replace("/var/log/app", str(folder))
-        settings = settings.replace(DEFAULT.split(":")[1], port)
+        settings = settings.replace(DEFAULT_ADDRESS.split(":")[1], port)
         (folder / "fluent-bit.yaml").write_text(settings)
         shipper = subprocess.Popen(["fluent-bit", "--config", str(folder / "fluent-bit.yaml")])
         restart = self.restart_soon()
@@ -34,14 +34,14 @@ class FluentBit(SenderTest):
                 time.sleep(0.001)
         restart.join()
 
-        def has_come() -> bool:
-            self.assertIsNone(shipper.poll(), "Fluent Bit has ended")
-            return len(self.found()) >= COUNT
+        def has_all_records() -> bool:
+            self.assertIsNone(shipper.poll(), "Fluent Bit has exited")
+            return len(self.recorded()) >= COUNT
 
-        wait_for(has_come, lambda: len(self.found()))
+        wait_for(has_all_records, lambda: len(self.recorded()))
         shipper.terminate()
         shipper.wait()
-        self.assert_whole("n")
+        self.assert_each_recorded_once("n")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""A gateway of its own for a test, and what the ledger says of it.
+"""Helpers that run a gateway for a test and query the ledger.
 
-Start `candor dev`, and name its `client.toml` in `$CANDOR_CONFIG`; `$CANDOR` names the program.
+Start `candor dev`, set `$CANDOR_CONFIG` to its `client.toml`, and set `$CANDOR` to the program.
 """
 
 from __future__ import annotations
@@ -18,81 +18,83 @@ from typing import Any
 
 PROGRAM = os.environ.get("CANDOR", "candor")
 
-WITHIN_S = 600
-"""Generous: the machine may build and test other things at the same time."""
+TIMEOUT_S = 600
+"""Generous, because the machine may be running other builds and tests."""
 
-EMPTY = "0 calls without an outcome, 0 wait for the ledger"
+NO_BACKLOG = {"without_outcome": [], "waiting_for_the_ledger": 0}
 
 
 class Gateway:
-    """One that runs beside the tests."""
+    """A gateway process on a free port."""
 
     def __init__(self, config: str) -> None:
-        """Takes the end of a `gateway.toml`: its routes."""
+        """Starts a gateway. `config` is its `gateway.toml` without the `listen` key."""
         self.folder = Path(tempfile.mkdtemp())
         (self.folder / "gateway.toml").write_text(f'listen = "127.0.0.1:0"\n{config}')
         self.start()
 
     def start(self) -> None:
-        """Starts it, and learns where."""
+        """Starts the process and reads its URL from the log."""
         log = self.folder / "log"
         command = [PROGRAM, "gateway", "--config", str(self.folder / "gateway.toml")]
         with log.open("w") as stderr:
             self.process = subprocess.Popen(command, stderr=stderr)
-        # The line comes in pieces.
+        # Require the trailing whitespace, because the line may be only partly written.
         url = re.compile(r"set `base_url` to (\S+);?\s")
         wait_for(lambda: url.search(log.read_text()) is not None, lambda: log.read_text())
         found = url.search(log.read_text())
         assert found
         self.url = found[1].rstrip(";")
-        # The next start has the same address, as its callers expect.
+        # Pin the port, so that callers still reach the gateway after a restart.
         config = (self.folder / "gateway.toml").read_text()
         address = self.url.removeprefix("http://").removesuffix("/v1")
         (self.folder / "gateway.toml").write_text(config.replace("127.0.0.1:0", address))
 
     def kill(self) -> None:
-        """As a machine that loses its power."""
+        """Kills the process, as a power failure would."""
         self.process.kill()
         self.process.wait()
 
     def stop(self) -> None:
-        """As its users do."""
+        """Shuts the process down gracefully."""
         self.process.terminate()
         self.process.wait()
 
-    def status(self) -> str:
-        """What it has left to do."""
-        return run("gateway", "status", str(self.folder / "gateway"))
+    def status(self) -> dict[str, Any]:
+        """Returns the backlog that `candor gateway status` reports."""
+        output = run("gateway", "status", str(self.folder / "gateway"), "--output", "json")
+        status = json.loads(output)
+        return {key: status[key] for key in NO_BACKLOG}
 
     def wait_until_recorded(self) -> None:
-        """Until the ledger has everything."""
-        wait_for(lambda: EMPTY in self.status(), self.status)
+        """Waits until the journal has no backlog."""
+        wait_for(lambda: self.status() == NO_BACKLOG, self.status)
 
 
 def route(name: str, upstream: str, **settings: Any) -> str:
-    """A route of a `gateway.toml`."""
+    """Returns the TOML table of a route."""
     lines = [f"{key} = {json.dumps(value)}" for key, value in settings.items()]
     return "\n".join(["[[routes]]", f'name = "{name}"', f'upstream = "{upstream}"', *lines, ""])
 
 
 def run(*arguments: str) -> str:
-    """A command that must succeed."""
-    done = subprocess.run([PROGRAM, *arguments], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    """Runs a `candor` command that must succeed, and returns its output."""
+    result = subprocess.run([PROGRAM, *arguments], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 def records(*search: str) -> list[Any]:
-    """What was recorded, the newest first."""
-    # It waits until it is sealed: no older state is shown after that.
-    run("record", "add", uuid.uuid4().hex, "--say", "model=probe")
+    """Returns the fields of the matching records, newest first."""
+    # A read barrier: once this record is sealed, the search cannot see an older state.
+    run("record", "add", uuid.uuid4().hex, "--field", "model=probe")
     found = json.loads(run("record", "find", *search, "--limit", "100000", "--output", "json"))
     return [entry["body"]["record"] for entry in found["entries"] if "record" in entry["body"]]
 
 
-def wait_for(is_so: Callable[[], bool], otherwise: Callable[[], object]) -> None:
-    """Until something is so, or long after it should be."""
-    until = time.monotonic() + WITHIN_S
-    while not is_so():
-        assert time.monotonic() < until, otherwise()
+def wait_for(condition: Callable[[], bool], describe: Callable[[], object]) -> None:
+    """Polls `condition`, and fails with the result of `describe` after the timeout."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline, describe()
         time.sleep(0.05)

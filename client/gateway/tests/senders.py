@@ -1,4 +1,4 @@
-"""The base of tests in which another program sends records to a gateway that restarts."""
+"""The base class of tests in which a sender delivers records while the gateway restarts."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from gateway import Gateway, records, route, run
 
 COUNT = 1_000
 
-DEFAULT = "127.0.0.1:7480"
+DEFAULT_ADDRESS = "127.0.0.1:7480"
 
 SETTINGS = Path(__file__).parents[3] / "docs" / "guides" / "ingestion"
-"""What users copy."""
+"""The example configurations of the manual."""
 
 
 class SenderTest(unittest.TestCase):
-    """Has a gateway, and checks what reached the ledger."""
+    """Runs a gateway and checks the records that reach the ledger."""
 
     def setUp(self) -> None:
         self.gateway = Gateway(route("main", "http://127.0.0.1:9/v1"))
@@ -28,7 +28,7 @@ class SenderTest(unittest.TestCase):
         self.run_id = uuid.uuid4().hex
 
     def restart_soon(self) -> threading.Thread:
-        """Kills the gateway in the middle, and starts it again."""
+        """Kills and restarts the gateway in the background."""
 
         def restart() -> None:
             time.sleep(0.3)
@@ -41,21 +41,21 @@ class SenderTest(unittest.TestCase):
         return thread
 
     def address(self) -> str:
-        """Of the gateway."""
+        """Returns the gateway's host and port."""
         return self.gateway.url.removeprefix("http://").removesuffix("/v1")
 
-    def found(self) -> list[Any]:
-        """What the ledger has of this test."""
+    def recorded(self) -> list[Any]:
+        """Returns this test's records from the ledger."""
         return records("--decision", self.run_id)
 
-    def assert_whole(self, name: str) -> None:
-        """Each number is there once."""
+    def assert_each_recorded_once(self, name: str) -> None:
+        """Asserts that each of the `COUNT` values of the field `name` was recorded once."""
         self.gateway.wait_until_recorded()
-        found = self.found()
+        recorded = self.recorded()
         if name == "call_id":
-            # These are random.
-            self.assertEqual(len({record[name] for record in found}), COUNT)
-            self.assertEqual(len(found), COUNT)
+            # Call IDs are random, so only count them.
+            self.assertEqual(len({record[name] for record in recorded}), COUNT)
+            self.assertEqual(len(recorded), COUNT)
         else:
-            self.assertEqual(sorted(int(record[name]) for record in found), list(range(COUNT)))
+            self.assertEqual(sorted(int(record[name]) for record in recorded), list(range(COUNT)))
         self.assertIn(self.run_id, run("record", "show", self.run_id))

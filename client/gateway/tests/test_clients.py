@@ -1,4 +1,4 @@
-"""The official clients through the gateway: only their `base_url` is another."""
+"""Tests unmodified provider clients through the gateway, with only their `base_url` changed."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from pydantic import BaseModel
 from upstream import Upstream
 
 
-class Place(BaseModel):
-    """What a model is asked to answer with."""
+class Location(BaseModel):
+    """The schema of a structured output."""
 
     city: str
 
 
 def tool(name: str) -> Any:
-    """A tool that a model may ask for."""
+    """Returns a tool definition."""
     return {"type": "function", "function": {"name": name, "parameters": {}}}
 
 
 class Clients(unittest.TestCase):
-    """Each test asks something that nobody asked before."""
+    """Each test uses a unique prompt, so it starts with a cache miss."""
 
     @classmethod
     def setUpClass(cls) -> None:
@@ -49,54 +49,54 @@ class Clients(unittest.TestCase):
     def setUp(self) -> None:
         self.prompt = uuid.uuid4().hex
         self.messages = [{"role": "user", "content": self.prompt}]
-        self.before = len(self.upstream.asked)
+        self.before = len(self.upstream.requests)
 
-    def asked(self) -> int:
-        """How often the model was asked in this test."""
-        return len(self.upstream.asked) - self.before
+    def upstream_calls(self) -> int:
+        """Counts the requests that reached the provider during this test."""
+        return len(self.upstream.requests) - self.before
 
     def test_openai(self) -> None:
         create = self.openai.chat.completions.create
         parse = self.openai.chat.completions.parse
         for _ in range(2):
-            answer = create(model="small", messages=self.messages)
-            self.assertEqual(answer.choices[0].message.content, "hello")
+            response = create(model="small", messages=self.messages)
+            self.assertEqual(response.choices[0].message.content, "hello")
             chunks = create(model="small", messages=self.messages, stream=True)
             deltas = [chunk.choices[0].delta.content for chunk in chunks]
             self.assertEqual(deltas, ["he", "llo", None])
-            said = self.openai.responses.create(model="small", input=self.prompt)
-            self.assertEqual(said.output_text, "hello")
+            reply = self.openai.responses.create(model="small", input=self.prompt)
+            self.assertEqual(reply.output_text, "hello")
             vector = self.openai.embeddings.create(model="small", input=self.prompt)
             self.assertEqual(vector.data[0].embedding, [1.0, 2.0])
-            place = parse(model="small", messages=self.messages, response_format=Place)
-            self.assertEqual(place.choices[0].message.parsed, Place(city="Bonn"))
-        self.assertEqual(self.asked(), 5)
+            location = parse(model="small", messages=self.messages, response_format=Location)
+            self.assertEqual(location.choices[0].message.parsed, Location(city="Bonn"))
+        self.assertEqual(self.upstream_calls(), 5)
         self.assertEqual([model.id for model in self.openai.models.list()], ["small"])
 
     def test_anthropic(self) -> None:
-        asked: Any = {"model": "small", "max_tokens": 9, "messages": self.messages}
+        request: Any = {"model": "small", "max_tokens": 9, "messages": self.messages}
         for _ in range(2):
-            said = self.anthropic.messages.create(**asked)
-            self.assertEqual(said.content[0].text, "hello")
-            with self.anthropic.messages.stream(**asked) as events:
+            reply = self.anthropic.messages.create(**request)
+            self.assertEqual(reply.content[0].text, "hello")
+            with self.anthropic.messages.stream(**request) as events:
                 self.assertEqual(events.get_final_text(), "hello")
-        self.assertEqual(self.asked(), 2)
+        self.assertEqual(self.upstream_calls(), 2)
 
     def test_langchain(self) -> None:
         settings: Any = {"model": "small", "base_url": self.gateway.url, "api_key": "secret-key"}
         chat = ChatOpenAI(**settings)
-        # Else it fetches a tokenizer from elsewhere.
+        # Otherwise LangChain downloads a tokenizer.
         vectors = OpenAIEmbeddings(**settings, check_embedding_ctx_length=False)
         for _ in range(2):
             self.assertEqual(chat.invoke(self.prompt).content, "hello")
-            said = [str(chunk.content) for chunk in chat.stream(self.prompt)]
-            self.assertEqual("".join(said), "hello")
+            reply = [str(chunk.content) for chunk in chat.stream(self.prompt)]
+            self.assertEqual("".join(reply), "hello")
             self.assertEqual(vectors.embed_query(self.prompt), [1.0, 2.0])
-            place = chat.with_structured_output(Place).invoke(self.prompt)
-            self.assertEqual(place, Place(city="Bonn"))
-        self.assertEqual(self.asked(), 4)
-        asks = chat.bind_tools([tool("weather")]).invoke(self.prompt)
-        self.assertEqual(asks.tool_calls[0]["name"], "weather")
+            location = chat.with_structured_output(Location).invoke(self.prompt)
+            self.assertEqual(location, Location(city="Bonn"))
+        self.assertEqual(self.upstream_calls(), 4)
+        tool_reply = chat.bind_tools([tool("weather")]).invoke(self.prompt)
+        self.assertEqual(tool_reply.tool_calls[0]["name"], "weather")
 
     def test_llama_index(self) -> None:
         llm = OpenAILike(
@@ -107,7 +107,7 @@ class Clients(unittest.TestCase):
             self.assertEqual(llm.chat(messages).message.content, "hello")
             *_, last = llm.stream_chat(messages)
             self.assertEqual(last.message.content, "hello")
-        self.assertEqual(self.asked(), 2)
+        self.assertEqual(self.upstream_calls(), 2)
 
     def test_openai_for_node(self) -> None:
         if "npm" in os.environ.get("CANDOR_CI_WAIVE", "").split(","):
@@ -115,59 +115,59 @@ class Clients(unittest.TestCase):
         folder = os.environ["NODE_FOLDER"]
         script = shutil.copy(Path(__file__).with_name("client.mjs"), folder)
         command = ["node", script, self.gateway.url, self.prompt]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        self.assertEqual(done.returncode, 0, done.stderr)
-        self.assertEqual(json.loads(done.stdout), ["hello", "hello", "1,2"] * 2 + ["weather"])
-        self.assertEqual(self.asked(), 4)
+        process = subprocess.run(command, capture_output=True, text=True, check=False)
+        self.assertEqual(process.returncode, 0, process.stderr)
+        self.assertEqual(json.loads(process.stdout), ["hello", "hello", "1,2"] * 2 + ["weather"])
+        self.assertEqual(self.upstream_calls(), 4)
 
-    def test_a_run_with_tools_is_one_tree_without_a_word_from_the_program(self) -> None:
+    def test_a_run_with_tools_becomes_one_tree_without_trace_headers(self) -> None:
         create = self.openai.chat.completions.with_raw_response.create
         tools = [tool("weather"), tool("traffic")]
         messages: list[Any] = list(self.messages)
         runs = []
         for _ in range(3):
-            answer = create(model="small", messages=messages, tools=tools)
-            runs.append(answer.headers["x-candor-decision"])
-            said = answer.parse().choices[0].message
-            messages.append(said.model_dump(exclude_none=True))
-            for call in said.tool_calls or []:
+            response = create(model="small", messages=messages, tools=tools)
+            runs.append(response.headers["x-candor-decision"])
+            reply = response.parse().choices[0].message
+            messages.append(reply.model_dump(exclude_none=True))
+            for call in reply.tool_calls or []:
                 result = {"role": "tool", "tool_call_id": call.id, "content": "bad"}
                 messages.append(result)
-        self.assertEqual(said.content, "hello")
+        self.assertEqual(reply.content, "hello")
         self.assertEqual(len(set(runs)), 1)
         self.gateway.wait_until_recorded()
-        story = run("record", "show", runs[0])
-        steps = story.split("Answers of models")[0].splitlines()
+        timeline = run("record", "show", runs[0])
+        steps = timeline.split("Cached model responses")[0].splitlines()
         steps = [line[24:].split("   (")[0] for line in steps if "   (entry" in line]
         expected = [
-            "asked model small",
-            "  used weather",
-            "  asked model small",
-            "    used traffic",
-            "  asked model small",
+            "called model small",
+            "  called tool weather",
+            "  called model small",
+            "    called tool traffic",
+            "  called model small",
         ]
-        self.assertEqual(steps, expected, story)
-        self.assertNotIn("secret-key", story)
+        self.assertEqual(steps, expected, timeline)
+        self.assertNotIn("secret-key", timeline)
 
-    def test_tokens_of_streams_are_counted_and_callers_do_not_notice(self) -> None:
+    def test_stream_tokens_are_counted_without_changing_the_stream(self) -> None:
         create = self.openai.chat.completions.with_raw_response.create
         for _ in range(2):
-            answer = create(model="small", messages=self.messages, stream=True)
-            chunks = list(answer.parse())
+            response = create(model="small", messages=self.messages, stream=True)
+            chunks = list(response.parse())
             self.assertTrue(all(chunk.choices for chunk in chunks))
             self.gateway.wait_until_recorded()
-            run_id = answer.headers["x-candor-decision"]
+            run_id = response.headers["x-candor-decision"]
             (record,) = records("--decision", run_id, "--kind", "inference")
-            counted = "tokens" if answer.headers["x-candor-cache"] == "miss" else "tokens_saved"
-            self.assertEqual(record[counted], {"input": 3, "output": 2})
-        self.assertEqual(self.asked(), 1)
+            field = "tokens" if response.headers["x-candor-cache"] == "miss" else "tokens_saved"
+            self.assertEqual(record[field], {"input": 3, "output": 2})
+        self.assertEqual(self.upstream_calls(), 1)
         options = {"include_usage": True}
         chunks = create(
             model="small", messages=self.messages, stream=True, stream_options=options
         ).parse()
         self.assertEqual([chunk.usage.total_tokens for chunk in chunks if chunk.usage], [5])
 
-    def test_what_can_go_wrong_is_read_by_the_clients(self) -> None:
+    def test_clients_can_parse_the_errors(self) -> None:
         def client(path: str) -> openai.OpenAI:
             url = self.gateway.url.replace("/v1", path)
             return openai.OpenAI(api_key="k", base_url=url, max_retries=0)

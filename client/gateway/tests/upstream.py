@@ -1,6 +1,6 @@
-"""A model's API for the tests: it counts what it was asked, and does what the prompt says.
+"""A fake provider for the tests. It logs each request and obeys keywords in the prompt.
 
-As a program of its own it prints its URL, and serves until it is killed.
+Run as a program, it prints its URL and serves until it is killed.
 """
 
 from __future__ import annotations
@@ -18,106 +18,106 @@ Event = dict[str, Any]
 
 
 class Upstream(ThreadingHTTPServer):
-    """Serves on a free port of this machine."""
+    """A server on a free local port."""
 
     daemon_threads = True
     request_queue_size = 256
 
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Answers)
-        self.asked: list[tuple[str, Any]] = []
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.requests: list[tuple[str, Any]] = []
         self.version = "2026-01"
-        """Part of what models called `changing` call themselves."""
+        """The version that models with `changing` in their name report."""
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     @property
     def url(self) -> str:
-        """What stands before the paths of the API."""
+        """The base URL of the API."""
         return f"http://127.0.0.1:{self.server_address[1]}/v1"
 
 
-class Answers(BaseHTTPRequestHandler):
-    """One request."""
+class Handler(BaseHTTPRequestHandler):
+    """Handles the requests of one connection."""
 
     protocol_version = "HTTP/1.1"
     server: Upstream
 
     def handle(self) -> None:
-        """Until its caller is gone."""
+        """Serves until the client disconnects."""
         with contextlib.suppress(ConnectionError):
             super().handle()
 
     def log_message(self, *_: object) -> None:
-        """Says nothing."""
+        """Suppresses the access log."""
 
     def do_GET(self) -> None:
-        """The list of models."""
-        self.server.asked.append((self.path, None))
+        """Lists the models."""
+        self.server.requests.append((self.path, None))
         model = {"id": "small", "object": "model", "created": 1, "owned_by": "test"}
-        self.whole({"object": "list", "data": [model]})
+        self.send_json({"object": "list", "data": [model]})
 
     def do_POST(self) -> None:
-        """Whatever a client asks."""
-        asked = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        self.server.asked.append((self.path, asked))
-        text = json.dumps(asked)
+        """Responds to an inference request of any supported API."""
+        request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        self.server.requests.append((self.path, request))
+        text = json.dumps(request)
         if "be slow" in text:
             time.sleep(1)
         if "fail" in text:
-            return self.whole({"error": {"message": "out of order", "code": "broken"}}, 500)
-        said = f"answer {len(self.server.asked)}" if "count" in text else "hello"
-        if "response_format" in asked:
-            said = '{"city": "Bonn"}'
-        model = asked["model"]
+            return self.send_json({"error": {"message": "out of order", "code": "broken"}}, 500)
+        output = f"answer {len(self.server.requests)}" if "count" in text else "hello"
+        if "response_format" in request:
+            output = '{"city": "Bonn"}'
+        model = request["model"]
         model = f"{model}-{self.server.version if 'changing' in model else '2026-01'}"
         kind = self.path.rsplit("/", 1)[-1]
-        if asked.get("stream"):
+        if request.get("stream"):
             events = {"completions": chat_events, "messages": message_events}
-            made = events.get(kind, response_events)(asked, model, said)
-            return self.stream(made, "break off" in text)
-        answers = {
-            "completions": lambda: chat(asked, model, said),
-            "embeddings": lambda: embeddings(asked, model),
-            "messages": lambda: message(model, [{"type": "text", "text": said}], "end_turn"),
-            "responses": lambda: response(model, said),
+            build = events.get(kind, response_events)
+            return self.stream(build(request, model, output), "break off" in text)
+        builders = {
+            "completions": lambda: chat(request, model, output),
+            "embeddings": lambda: embeddings(request, model),
+            "messages": lambda: message(model, [{"type": "text", "text": output}], "end_turn"),
+            "responses": lambda: response(model, output),
         }
-        return self.whole(answers[kind]())
+        return self.send_json(builders[kind]())
 
-    def whole(self, body: Any, status: int = 200) -> None:
-        """Answers at once."""
-        sent = json.dumps(body).encode()
+    def send_json(self, body: Any, status: int = 200) -> None:
+        """Sends a JSON response."""
+        data = json.dumps(body).encode()
         self.send_response(status)
         self.send_header("content-type", "application/json")
-        self.send_header("content-length", str(len(sent)))
+        self.send_header("content-length", str(len(data)))
         self.end_headers()
-        self.wfile.write(sent)
+        self.wfile.write(data)
 
-    def stream(self, events: list[str], cut: bool) -> None:
-        """Answers event by event, or only half."""
+    def stream(self, events: list[str], truncate: bool) -> None:
+        """Sends an event stream, or only its first half if `truncate` is true."""
         self.send_response(200)
         self.send_header("content-type", "text/event-stream")
         self.send_header("transfer-encoding", "chunked")
         self.end_headers()
-        for event in events[: len(events) // 2] if cut else events:
-            # In two pieces: whoever reads them must put them together.
-            for sent in (event[:9].encode(), event[9:].encode()):
-                self.wfile.write(b"%x\r\n%s\r\n" % (len(sent), sent))
+        for event in events[: len(events) // 2] if truncate else events:
+            # Send two chunks, so that the reader has to reassemble the event.
+            for data in (event[:9].encode(), event[9:].encode()):
+                self.wfile.write(b"%x\r\n%s\r\n" % (len(data), data))
                 self.wfile.flush()
         self.wfile.write(b"0\r\n\r\n")
 
 
-def end_of(asked: Event) -> str:
-    """Why an answer ends."""
-    return "length" if "cut short" in json.dumps(asked) else "stop"
+def finish_reason(request: Event) -> str:
+    """Returns the finish reason for a request."""
+    return "length" if "cut short" in json.dumps(request) else "stop"
 
 
-def chat(asked: Event, model: str, said: str) -> Event:
-    """A chat completion; asks for a tool until it has its result."""
-    message: Event = {"role": "assistant", "content": said}
-    reason = end_of(asked)
-    steps = [turn for turn in asked["messages"] if turn["role"] == "tool"]
-    if len(steps) < len(asked.get("tools", [])):
-        name = asked["tools"][len(steps)]["function"]["name"]
+def chat(request: Event, model: str, output: str) -> Event:
+    """Builds a chat completion. It calls each offered tool before it replies with text."""
+    message: Event = {"role": "assistant", "content": output}
+    reason = finish_reason(request)
+    steps = [turn for turn in request["messages"] if turn["role"] == "tool"]
+    if len(steps) < len(request.get("tools", [])):
+        name = request["tools"][len(steps)]["function"]["name"]
         function = {"name": name, "arguments": '{"city": "Bonn"}'}
         tool = {"id": f"call_{time.time_ns()}", "type": "function", "function": function}
         message = {"role": "assistant", "content": None, "tool_calls": [tool]}
@@ -127,33 +127,35 @@ def chat(asked: Event, model: str, said: str) -> Event:
     return {**head, "choices": [choice], "usage": USAGE}
 
 
-def chat_events(asked: Event, model: str, said: str) -> list[str]:
-    """The same as a stream."""
+def chat_events(request: Event, model: str, output: str) -> list[str]:
+    """Builds a chat completion stream."""
     head = {"id": "chatcmpl-2", "object": "chat.completion.chunk", "created": 1, "model": model}
 
     def event(delta: Any, reason: str | None = None) -> str:
         choice = {"index": 0, "delta": delta, "finish_reason": reason}
         return f"data: {json.dumps({**head, 'choices': [choice]})}\n\n"
 
-    half = len(said) // 2
-    events = [event({"role": "assistant", "content": said[:half], "reasoning_content": "hm"})]
-    events += [event({"content": said[half:]}), event({}, end_of(asked))]
-    if (asked.get("stream_options") or {}).get("include_usage"):
+    half = len(output) // 2
+    events = [event({"role": "assistant", "content": output[:half], "reasoning_content": "hm"})]
+    events += [event({"content": output[half:]}), event({}, finish_reason(request))]
+    if (request.get("stream_options") or {}).get("include_usage"):
         events.append(f"data: {json.dumps({**head, 'choices': [], 'usage': USAGE})}\n\n")
     return [*events, "data: [DONE]\n\n"]
 
 
-def embeddings(asked: Event, model: str) -> Event:
-    """A vector for each text."""
-    texts = asked["input"] if isinstance(asked["input"], list) else [asked["input"]]
-    vector: Any = "AACAPwAAAEA=" if asked.get("encoding_format") == "base64" else [1.0, 2.0]
-    data = [{"object": "embedding", "index": at, "embedding": vector} for at in range(len(texts))]
+def embeddings(request: Event, model: str) -> Event:
+    """Builds a response with one vector for each input."""
+    texts = request["input"] if isinstance(request["input"], list) else [request["input"]]
+    vector: Any = "AACAPwAAAEA=" if request.get("encoding_format") == "base64" else [1.0, 2.0]
+    data = [
+        {"object": "embedding", "index": index, "embedding": vector} for index in range(len(texts))
+    ]
     usage = {"prompt_tokens": 1, "total_tokens": 1}
     return {"object": "list", "model": model, "data": data, "usage": usage}
 
 
 def message(model: str, content: list[Any], reason: str | None) -> Event:
-    """An answer of Anthropic's API."""
+    """Builds a response of Anthropic's Messages API."""
     return {
         "id": "msg_1",
         "type": "message",
@@ -166,10 +168,10 @@ def message(model: str, content: list[Any], reason: str | None) -> Event:
     }
 
 
-def message_events(_: Event, model: str, said: str) -> list[str]:
-    """The same as a stream."""
+def message_events(_: Event, model: str, output: str) -> list[str]:
+    """Builds a stream of Anthropic's Messages API."""
     text = {"type": "text", "text": ""}
-    delta = {"type": "text_delta", "text": said}
+    delta = {"type": "text_delta", "text": output}
     end = {"stop_reason": "end_turn", "stop_sequence": None}
     events = [
         {"type": "message_start", "message": message(model, [], None)},
@@ -182,9 +184,9 @@ def message_events(_: Event, model: str, said: str) -> list[str]:
     return [f"event: {event['type']}\ndata: {json.dumps(event)}\n\n" for event in events]
 
 
-def response(model: str, said: str, status: str = "completed") -> Event:
-    """An answer of OpenAI's newest API."""
-    text = {"type": "output_text", "text": said, "annotations": []}
+def response(model: str, output: str, status: str = "completed") -> Event:
+    """Builds a response of OpenAI's Responses API."""
+    text = {"type": "output_text", "text": output, "annotations": []}
     head = {"type": "message", "id": "m1", "status": "completed", "role": "assistant"}
     return {
         "id": "resp_1",
@@ -199,15 +201,15 @@ def response(model: str, said: str, status: str = "completed") -> Event:
     }
 
 
-def response_events(_: Event, model: str, said: str) -> list[str]:
-    """The same as a stream."""
-    place = {"item_id": "m1", "output_index": 0, "content_index": 0}
+def response_events(_: Event, model: str, output: str) -> list[str]:
+    """Builds a stream of OpenAI's Responses API."""
+    position = {"item_id": "m1", "output_index": 0, "content_index": 0}
     events: list[Event] = [
-        {"type": "response.created", "response": response(model, said, "in_progress")},
-        {"type": "response.output_text.delta", **place, "delta": said, "logprobs": []},
-        {"type": "response.completed", "response": response(model, said)},
+        {"type": "response.created", "response": response(model, output, "in_progress")},
+        {"type": "response.output_text.delta", **position, "delta": output, "logprobs": []},
+        {"type": "response.completed", "response": response(model, output)},
     ]
-    events = [{**event, "sequence_number": at} for at, event in enumerate(events)]
+    events = [{**event, "sequence_number": index} for index, event in enumerate(events)]
     return [f"event: {event['type']}\ndata: {json.dumps(event)}\n\n" for event in events]
 
 

@@ -1,4 +1,4 @@
-//! Answers from the verified cache, and what goes into it.
+//! The response cache, backed by the cluster's verified result cache.
 
 mod single_flight;
 
@@ -15,45 +15,45 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Model, Told};
 use candor_ledger::fingerprint::Fingerprint;
 
-use crate::cache::single_flight::{Flights, Lead};
+use crate::cache::single_flight::{Leader, SingleFlight};
 use crate::config::Route;
 
-/// How long a lookup may keep a call waiting.
-const LOOK_UP: Duration = Duration::from_secs(2);
+/// The longest time that a cache lookup may delay a call.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long an answer may take into the cache; equal calls wait for it.
-const STORE: Duration = Duration::from_secs(5);
+/// The timeout for storing a response. Identical calls wait for the store to finish.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An answer that was stored, byte for byte.
-pub(crate) struct Stored {
+/// A cached response, byte for byte as it was stored.
+pub(crate) struct CachedResponse {
     pub(crate) media_type: HeaderValue,
     pub(crate) value: Bytes,
-    pub(crate) about: About,
+    pub(crate) provenance: About,
 }
 
-/// What names an answer in the cache.
-pub(crate) struct Name {
+/// The cache key of a call, with the state needed to store its response.
+pub(crate) struct CacheSlot {
     fields: FieldsWithParameters,
-    /// Equal calls wait while there is one.
-    lead: Option<Lead>,
-    /// The kept answer has to give way.
+    /// Identical calls wait until this guard is dropped.
+    leader: Option<Leader>,
+    /// True if the new response replaces the cached one.
     is_refresh: bool,
 }
 
-/// An answer that may be stored.
-pub(crate) struct Answer<'a> {
+/// A response to store in the cache.
+pub(crate) struct NewResponse<'a> {
     pub(crate) value: &'a [u8],
     pub(crate) media_type: &'a str,
-    /// What the model calls itself.
+    /// The model name that the provider reported.
     pub(crate) observed: Option<String>,
-    pub(crate) told: Told,
+    pub(crate) metadata: Told,
 }
 
-/// What the cache needs beside the SDK.
+/// The cache client, with request coalescing and model version tracking.
 pub(crate) struct Cache {
     client: Client,
-    flights: Flights,
-    /// What hosted models called themselves last, by route and name.
+    in_flight: SingleFlight,
+    /// The last model version that each provider reported, by route and requested model.
     versions: Mutex<HashMap<(String, String), String>>,
 }
 
@@ -61,49 +61,53 @@ impl Cache {
     pub(crate) fn new(client: Client) -> Self {
         Self {
             client,
-            flights: Flights::default(),
+            in_flight: SingleFlight::default(),
             versions: Mutex::default(),
         }
     }
 
-    /// The stored answer, if there is one that can be proved and is young enough; and under which name an answer can
-    /// be stored. Of equal calls at once only the first gets no answer without waiting for the others.
+    /// Returns the slot in which to store a new response, and the cached response if one is
+    /// verified and no older than `max_age`.
+    ///
+    /// Of several identical concurrent calls, the first looks up at once and the others wait for
+    /// it.
     pub(crate) async fn look_up(
         &self,
         route: &Route,
         mut fields: FieldsWithParameters,
         max_age: Option<u64>,
-    ) -> Result<(Name, Option<Stored>), Error> {
-        // Who wants a fresh answer neither waits for that of another nor takes a stored one.
+    ) -> Result<(CacheSlot, Option<CachedResponse>), Error> {
+        // A caller that requests a fresh response neither waits for others nor reads the cache.
         let wants_fresh = max_age == Some(0);
-        let lead = if wants_fresh {
+        let leader = if wants_fresh {
             None
         } else {
-            self.flights.join(self.client.fingerprint(&fields)?).await
+            self.in_flight.join(self.client.fingerprint(&fields)?).await
         };
-        // The one that was waited for may have told the version.
+        // Read the version after waiting, because the leader may have just learned it.
         if route.model_version.is_none()
             && let Some(version) = self.version(route, &fields.fields.model_name)
         {
             fields.fields.model_version = version;
         }
-        let found = if wants_fresh {
+        let hit = if wants_fresh {
             None
         } else {
             self.get(&fields).await?
         };
-        let was_found = found.is_some();
-        let stored = found.filter(|stored| max_age.is_none_or(|most| age(&stored.about) <= most));
-        let is_refresh = wants_fresh || (was_found && stored.is_none());
-        let name = Name {
+        let was_hit = hit.is_some();
+        let cached =
+            hit.filter(|cached| max_age.is_none_or(|limit| age(&cached.provenance) <= limit));
+        let is_refresh = wants_fresh || (was_hit && cached.is_none());
+        let slot = CacheSlot {
             fields,
-            lead,
+            leader,
             is_refresh,
         };
-        Ok((name, stored))
+        Ok((slot, cached))
     }
 
-    /// What a model of a route called itself last.
+    /// Returns the version that the provider last reported for `model`.
     fn version(&self, route: &Route, model: &str) -> Option<String> {
         let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         versions
@@ -111,40 +115,40 @@ impl Cache {
             .cloned()
     }
 
-    async fn get(&self, fields: &FieldsWithParameters) -> Result<Option<Stored>, Error> {
+    async fn get(&self, fields: &FieldsWithParameters) -> Result<Option<CachedResponse>, Error> {
         let options = GetOptions {
-            timeout: Some(LOOK_UP),
+            timeout: Some(LOOKUP_TIMEOUT),
             ..GetOptions::default()
         };
-        let Lookup::Hit(found) = self.client.get(fields, options).await? else {
+        let Lookup::Hit(hit) = self.client.get(fields, options).await? else {
             return Ok(None);
         };
-        let about = found.about().clone();
-        let media_type = about.media_type.split(';').next().unwrap_or_default();
+        let provenance = hit.about().clone();
+        let media_type = provenance.media_type.split(';').next().unwrap_or_default();
         let Ok(media_type) = HeaderValue::try_from(media_type) else {
             return Ok(None);
         };
-        Ok(Some(Stored {
+        Ok(Some(CachedResponse {
             media_type,
-            value: found.into_value(),
-            about,
+            value: hit.into_value(),
+            provenance,
         }))
     }
 
-    /// Stores an answer under the version that the model calls itself.
+    /// Stores a response. Unless the route pins a version, the key uses the reported one.
     pub(crate) async fn set(
         &self,
         route: &Route,
-        name: Name,
-        answer: Answer<'_>,
+        slot: CacheSlot,
+        response: NewResponse<'_>,
     ) -> Result<(), Error> {
-        let Name {
+        let CacheSlot {
             mut fields,
-            lead: _lead,
+            leader: _leader,
             is_refresh,
-        } = name;
+        } = slot;
         if route.model_version.is_none()
-            && let Some(observed) = answer.observed
+            && let Some(observed) = response.observed
         {
             let is_newest = self.observe(route, &fields.fields.model_name, &observed);
             if !is_newest.await? {
@@ -153,29 +157,30 @@ impl Cache {
             fields.fields.model_version = observed;
         }
         let options = SetOptions {
-            media_type: Some(answer.media_type.to_owned()),
-            told: answer.told,
-            timeout: Some(STORE),
+            media_type: Some(response.media_type.to_owned()),
+            told: response.metadata,
+            timeout: Some(STORE_TIMEOUT),
             ..SetOptions::default()
         };
         let set = || {
             self.client
-                .set(&fields, answer.value, route.ttl(), options.clone())
+                .set(&fields, response.value, route.ttl(), options.clone())
         };
         match set().await {
             Err(Error::Conflict { held, .. }) if is_refresh => {
-                self.withdraw(self.client.fingerprint(&fields)?, &held)
+                self.revoke(self.client.fingerprint(&fields)?, &held)
                     .await?;
                 set().await.map(drop)
             }
-            // Another answer is held: the model is not as determined as its caller hoped.
+            // On a conflict the first response stays: the model is less deterministic than the
+            // caller assumed.
             Ok(_) | Err(Error::Conflict { .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Makes room for a fresh answer.
-    async fn withdraw(&self, fingerprint: Fingerprint, held: &str) -> Result<(), Error> {
+    /// Revokes the cached response so that a fresh one can be stored.
+    async fn revoke(&self, fingerprint: Fingerprint, held: &str) -> Result<(), Error> {
         let Ok(held) = TaggedDigest::parse(held) else {
             return Ok(());
         };
@@ -185,22 +190,25 @@ impl Cache {
         revoked.await.map(drop)
     }
 
-    /// A hosted model that changes under its name ends what was stored for it. While its provider changes over, some
-    /// answers still come from the former version: `false` says that this is one.
+    /// Notes the reported version of `model`. If it changed, supersedes the previous version, which
+    /// invalidates the responses cached for it.
+    ///
+    /// Returns `false` if `observed` is itself already superseded, which happens while a provider
+    /// rolls out a new version.
     async fn observe(&self, route: &Route, model: &str, observed: &str) -> Result<bool, Error> {
         let key = (route.name.clone(), model.to_owned());
-        let note = |version: &str| {
+        let remember = |version: &str| {
             let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
             versions.insert(key.clone(), version.to_owned())
         };
-        let Some(before) = note(observed).filter(|before| before != observed) else {
+        let Some(previous) = remember(observed).filter(|previous| previous != observed) else {
             return Ok(true);
         };
-        let of = |version: &str| Model {
+        let model_at = |version: &str| Model {
             name: model.to_owned(),
             version: version.to_owned(),
         };
-        let (from, to) = (of(&before), of(observed));
+        let (from, to) = (model_at(&previous), model_at(observed));
         let reason = "the provider answers with another version";
         let options = ChangeOptions::default();
         match self
@@ -208,7 +216,7 @@ impl Cache {
             .supersede_model(&from, &to, reason, options)
             .await
         {
-            // What the other version said ended for good, so lookups find nothing and the model is asked.
+            // Supersession is permanent, so lookups under this version miss and go upstream.
             Err(Error::Refused { reason, .. }) if reason == "successor_circular" => Ok(false),
             Ok(_) | Err(Error::Refused { .. }) => Ok(true),
             Err(error) => Err(error),
@@ -216,9 +224,9 @@ impl Cache {
     }
 }
 
-/// How many seconds ago an answer was stored.
-pub(crate) fn age(about: &About) -> u64 {
+/// Returns the age of a cached response in seconds.
+pub(crate) fn age(provenance: &About) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| now.as_secs());
-    now.saturating_sub(about.written.as_seconds())
+    now.saturating_sub(provenance.written.as_seconds())
 }

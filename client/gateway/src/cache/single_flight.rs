@@ -1,4 +1,5 @@
-//! Equal calls at once: one asks the model, and the others wait for what it brings.
+//! Request coalescing: of several identical concurrent calls, one goes upstream while the others
+//! wait.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,46 +7,47 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use candor_ledger::fingerprint::Fingerprint;
 use tokio::sync::watch;
 
-/// Calls under way that others may wait for.
+/// The calls in flight, by fingerprint.
 #[derive(Clone, Default)]
-pub(crate) struct Flights(Arc<Mutex<HashMap<Fingerprint, watch::Receiver<()>>>>);
+pub(crate) struct SingleFlight(Arc<Mutex<HashMap<Fingerprint, watch::Receiver<()>>>>);
 
-/// The one that asks. The others go on when it is dropped.
-pub(crate) struct Lead {
-    flights: Flights,
-    of: Fingerprint,
+/// Held by the call that goes upstream. Dropping it wakes the waiting calls.
+pub(crate) struct Leader {
+    flights: SingleFlight,
+    fingerprint: Fingerprint,
     _done: watch::Sender<()>,
 }
 
-impl Flights {
-    /// The right to ask for the others; `None` once somebody else did, whatever came of it.
-    pub(crate) async fn join(&self, of: Fingerprint) -> Option<Lead> {
-        let mut other = {
-            let mut flights = self.held();
-            let Some(other) = flights.get(&of) else {
-                let (done, others) = watch::channel(());
-                flights.insert(of, others);
-                return Some(Lead {
+impl SingleFlight {
+    /// Makes this call the leader for `fingerprint`. If there already is one, waits until it
+    /// finishes, successfully or not, and returns `None`.
+    pub(crate) async fn join(&self, fingerprint: Fingerprint) -> Option<Leader> {
+        let mut follower = {
+            let mut flights = self.lock();
+            let Some(follower) = flights.get(&fingerprint) else {
+                let (done, followers) = watch::channel(());
+                flights.insert(fingerprint, followers);
+                return Some(Leader {
                     flights: self.clone(),
-                    of,
+                    fingerprint,
                     _done: done,
                 });
             };
-            other.clone()
+            follower.clone()
         };
-        // Ends with an error, when the other one is dropped.
-        while other.changed().await.is_ok() {}
+        // `changed` fails once the leader is dropped.
+        while follower.changed().await.is_ok() {}
         None
     }
 
-    fn held(&self) -> MutexGuard<'_, HashMap<Fingerprint, watch::Receiver<()>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Fingerprint, watch::Receiver<()>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Lead {
+impl Drop for Leader {
     fn drop(&mut self) {
-        self.flights.held().remove(&self.of);
+        self.flights.lock().remove(&self.fingerprint);
     }
 }
 
@@ -54,24 +56,24 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_of_equal_calls_leads_and_the_others_go_on_together() {
-        let flights = Flights::default();
-        let of = Fingerprint([7; 32]);
-        let lead = flights.join(of).await;
-        assert!(lead.is_some());
+    async fn one_identical_call_leads_and_the_others_resume_together() {
+        let flights = SingleFlight::default();
+        let fingerprint = Fingerprint([7; 32]);
+        let leader = flights.join(fingerprint).await;
+        assert!(leader.is_some());
         assert!(flights.join(Fingerprint([8; 32])).await.is_some());
-        let others: Vec<_> = (0..3)
+        let followers: Vec<_> = (0..3)
             .map(|_| {
                 let flights = flights.clone();
-                tokio::spawn(async move { flights.join(of).await.is_none() })
+                tokio::spawn(async move { flights.join(fingerprint).await.is_none() })
             })
             .collect();
         tokio::task::yield_now().await;
-        assert!(others.iter().all(|other| !other.is_finished()));
-        drop(lead);
-        for other in others {
-            assert!(other.await.is_ok_and(|follows| follows));
+        assert!(followers.iter().all(|follower| !follower.is_finished()));
+        drop(leader);
+        for follower in followers {
+            assert!(follower.await.is_ok_and(|references| references));
         }
-        assert!(flights.join(of).await.is_some());
+        assert!(flights.join(fingerprint).await.is_some());
     }
 }

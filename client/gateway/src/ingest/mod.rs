@@ -1,14 +1,14 @@
-//! Doors for those who cannot change a URL: what other programs tell of their calls becomes records too.
+//! Ingestion endpoints, which turn telemetry and logs from other programs into records.
 //!
-//! It is told after the fact, so nothing can be refused or answered here. Senders repeat what they got no answer for:
-//! a record that is there already is not added again.
+//! The calls have already happened, so they cannot be blocked or served from the cache. Senders
+//! retry unacknowledged requests, and duplicates are recorded once.
 
 use std::io::Read as _;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,85 +16,81 @@ use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use serde_json::{Map, Value, json};
 
-use crate::api_error::Refusal;
+use crate::api_error::{ApiError, ErrorCode};
 use crate::gateway::Gateway;
-use crate::journal::Said;
+use crate::journal::PendingRecord;
 use crate::providers::request::Api;
-use crate::proxy::handler::read;
+use crate::proxy::handler::read_body;
 
 mod litellm;
 mod otlp;
 mod records;
 
-/// What was read of a message.
-struct Told {
-    records: Vec<Said>,
-    /// Parts that can never be a record, and why.
-    refused: Vec<String>,
+/// The result of parsing one ingestion request.
+struct Ingested {
+    records: Vec<PendingRecord>,
+    /// The reason for each item that is permanently rejected.
+    rejected: Vec<String>,
 }
 
-/// `POST /v1/traces`
+/// Handles `POST /v1/traces`.
 pub(crate) async fn traces(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let headers = request.headers().clone();
     let is_json = headers
         .get(header::CONTENT_TYPE)
-        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
-    let read = |body: &[u8]| otlp::read(body, is_json, gateway.config.keep_told);
-    match take(&gateway, "traces", request, read).await {
-        Ok(told) => otlp::reply(&told.refused, is_json),
-        Err(refusal) => refusal.into_response(),
+        .is_some_and(|value| value.as_bytes().starts_with(b"application/json"));
+    let parse = |body: &[u8]| otlp::parse(body, is_json, gateway.config.keep_told);
+    match ingest(&gateway, "traces", request, parse).await {
+        Ok(ingested) => otlp::reply(&ingested.rejected, is_json),
+        Err(api_error) => api_error.into_response(),
     }
 }
 
-/// `POST /v1/ingest/litellm`
+/// Handles `POST /v1/ingest/litellm`.
 pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    let read = |body: &[u8]| litellm::read(body, gateway.config.keep_told);
-    reply(take(&gateway, "litellm", request, read).await)
+    let parse = |body: &[u8]| litellm::parse(body, gateway.config.keep_told);
+    reply(ingest(&gateway, "litellm", request, parse).await)
 }
 
-/// `POST /v1/ingest/records`
-pub(crate) async fn shipped(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    reply(take(&gateway, "records", request, records::read).await)
+/// Handles `POST /v1/ingest/records`.
+pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
+    reply(ingest(&gateway, "records", request, records::parse).await)
 }
 
-/// Puts what a message tells on disk, from where it goes to the ledger.
-async fn take(
+/// Parses a request and writes its records to the journal.
+async fn ingest(
     gateway: &Gateway,
-    door: &'static str,
+    source: &'static str,
     request: Request,
-    read_records: impl FnOnce(&[u8]) -> Result<Told, String>,
-) -> Result<Told, Refusal> {
+    parse: impl FnOnce(&[u8]) -> Result<Ingested, String>,
+) -> Result<Ingested, ApiError> {
     let (parts, body) = request.into_parts();
-    let body = body_of(gateway, &parts.headers, body).await?;
-    let refused = |problem| {
-        Refusal::new(
-            Api::Other,
-            StatusCode::BAD_REQUEST,
-            "not_understood",
-            problem,
-        )
-    };
-    let mut told = read_records(&body).map_err(refused)?;
-    let records = std::mem::take(&mut told.records);
+    let body = read_decompressed(gateway, &parts.headers, body).await?;
+    let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
+    let mut ingested = parse(&body).map_err(invalid)?;
+    let records = std::mem::take(&mut ingested.records);
     let count = u64::try_from(records.len()).unwrap_or(0);
     if !records.is_empty() {
-        gateway.journal.tell(records).await.map_err(|problem| {
-            tracing::error!(%problem, door, "records were refused");
-            let message = "the gateway cannot write to its disk".to_owned();
-            let status = StatusCode::SERVICE_UNAVAILABLE;
-            Refusal::new(Api::Other, status, "audit_unavailable", message).again()
+        gateway.journal.ingest(records).await.map_err(|error| {
+            tracing::error!(problem = %error, door = source, "rejected ingested records because the journal is not writable");
+            let message = "the gateway cannot write to its journal: retry later".to_owned();
+            ApiError::new(Api::Other, ErrorCode::AuditUnavailable, message)
         })?;
     }
     let counter = gateway
         .metrics
-        .told
-        .get_or_create(&[("door", door.to_owned())]);
+        .ingested
+        .get_or_create(&[("door", source.to_owned())]);
     counter.inc_by(count);
-    Ok(told)
+    Ok(ingested)
 }
 
-async fn body_of(gateway: &Gateway, headers: &HeaderMap, body: Body) -> Result<Bytes, Refusal> {
-    let body = read(gateway, Api::Other, headers, body).await?;
+async fn read_decompressed(
+    gateway: &Gateway,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Bytes, ApiError> {
+    let body = read_body(gateway, Api::Other, headers, body).await?;
     match headers
         .get(header::CONTENT_ENCODING)
         .map(HeaderValue::as_bytes)
@@ -102,57 +98,62 @@ async fn body_of(gateway: &Gateway, headers: &HeaderMap, body: Body) -> Result<B
         None | Some(b"identity" | b"") => return Ok(body),
         Some(b"gzip") => {}
         Some(_) => {
-            let (status, code) = (StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown_encoding");
-            let message = "want `gzip` or no compression".to_owned();
-            return Err(Refusal::new(Api::Other, status, code, message));
+            let code = ErrorCode::UnsupportedEncoding;
+            let message = "unsupported `Content-Encoding`: expected `gzip` or none".to_owned();
+            return Err(ApiError::new(Api::Other, code, message));
         }
     }
-    let most = gateway.config.body_bytes;
-    let mut plain = Vec::new();
-    let unpacked = flate2::read::MultiGzDecoder::new(&*body);
-    let unpacked = unpacked
-        .take(u64::try_from(most).unwrap_or(u64::MAX).saturating_add(1))
-        .read_to_end(&mut plain);
-    let (status, code, message) = match unpacked {
-        Ok(len) if len <= most => return Ok(plain.into()),
+    let limit = gateway.config.body_bytes;
+    let mut decompressed = Vec::new();
+    let decoder = flate2::read::MultiGzDecoder::new(&*body);
+    let result = decoder
+        .take(u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1))
+        .read_to_end(&mut decompressed);
+    let (code, message) = match result {
+        Ok(len) if len <= limit => return Ok(decompressed.into()),
         Ok(_) => {
-            let message = format!("unpacked it is longer than {most} bytes");
-            (StatusCode::PAYLOAD_TOO_LARGE, "request_too_large", message)
+            let message = format!(
+                "the decompressed request body exceeds the limit of {limit} bytes (`max_body_bytes`)"
+            );
+            (ErrorCode::RequestTooLarge, message)
         }
-        Err(problem) => (
-            StatusCode::BAD_REQUEST,
-            "not_understood",
-            problem.to_string(),
+        Err(error) => (
+            ErrorCode::InvalidBody,
+            format!("invalid gzip data: {error}"),
         ),
     };
-    Err(Refusal::new(Api::Other, status, code, message))
+    Err(ApiError::new(Api::Other, code, message))
 }
 
-fn reply(told: Result<Told, Refusal>) -> Response {
-    match told {
-        Ok(told) => {
-            let body = json!({ "refused": told.refused }).to_string();
+fn reply(result: Result<Ingested, ApiError>) -> Response {
+    match result {
+        Ok(ingested) => {
+            let body = json!({ "refused": ingested.rejected }).to_string();
             ([(header::CONTENT_TYPE, "application/json")], body).into_response()
         }
-        Err(refusal) => refusal.into_response(),
+        Err(api_error) => api_error.into_response(),
     }
 }
 
-/// JSON objects as programs send them: one, a list, or one a line.
+/// Parses JSON objects given as a single object, an array or JSON Lines.
 fn objects(body: &[u8]) -> Result<Vec<Map<String, Value>>, String> {
-    let text = candor_ledger::text::read(body).map_err(|problem| problem.to_string())?;
+    let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
     let mut objects = Vec::new();
     for value in serde_json::Deserializer::from_str(&text).into_iter::<Value>() {
-        let items = match value.map_err(|problem| format!("is no JSON: {problem}"))? {
+        let items = match value.map_err(|error| format!("invalid JSON: {error}"))? {
             Value::Array(items) => items,
             other => vec![other],
         };
         for item in items {
             match item {
-                Value::Object(members) => objects.push(members),
-                // LiteLLM has some where it could not tell about a call.
+                Value::Object(object) => objects.push(object),
+                // LiteLLM sends `null` for a call that it could not serialize.
                 Value::Null => {}
-                _ => return Err("want JSON objects".to_owned()),
+                _ => {
+                    return Err(
+                        "expected a JSON object, an array of objects or JSON Lines".to_owned()
+                    );
+                }
             }
         }
     }
@@ -163,12 +164,12 @@ fn digest(text: &str) -> String {
     TaggedDigest::sha3(sha3_256(text.as_bytes())).to_string()
 }
 
-/// Names a record that names nothing itself, by its digest.
+/// Derives a decision ID from a digest, for a record that has no ID of its own.
 fn subject_of(digest: &str) -> String {
     digest.trim_start_matches("sha3-256:").to_owned()
 }
 
-/// As text, where it says something.
+/// Converts a value to text. Returns `None` for null and for the empty string.
 fn text_of(value: Option<&Value>) -> Option<String> {
     match value? {
         Value::Null => None,

@@ -1,34 +1,35 @@
-//! Records that log shippers such as Fluent Bit bring, as JSON objects.
+//! Converts the JSON objects that log shippers such as Fluent Bit send.
 
 use candor_records::{Spelled, Spelling, names_subject, names_time};
 use serde_json::{Map, Value, json};
 
-use super::{Told, content, digest, objects, subject_of};
-use crate::journal::Said;
+use super::{Ingested, content, digest, objects, subject_of};
+use crate::journal::PendingRecord;
 
-/// Where Fluent Bit says when it read a line.
-const READ_AT: &str = "date";
+/// The field in which Fluent Bit puts the time at which it read a line.
+const READ_TIME_FIELD: &str = "date";
 
-/// Where it puts a line that it does not understand.
-const LINE: &str = "log";
+/// The field in which Fluent Bit puts a line that it did not parse.
+const RAW_LINE_FIELD: &str = "log";
 
-pub(super) fn read(body: &[u8]) -> Result<Told, String> {
+pub(super) fn parse(body: &[u8]) -> Result<Ingested, String> {
     let lines = objects(body)?;
-    Ok(Told {
+    Ok(Ingested {
         records: lines.into_iter().map(record).collect(),
-        refused: Vec::new(),
+        rejected: Vec::new(),
     })
 }
 
-fn record(line: Map<String, Value>) -> Said {
-    let mut line = unwrapped(line);
-    // A line that is read again has another time of reading, and is the same line.
+fn record(line: Map<String, Value>) -> PendingRecord {
+    let mut line = unwrap_raw_line(line);
+    // Drop the read time if the line has its own, so that a line that is read twice is still a
+    // duplicate.
     let has_time = |line: &Map<String, Value>| {
         let mut names = line.keys();
-        names.any(|name| name != READ_AT && names_time(name))
+        names.any(|name| name != READ_TIME_FIELD && names_time(name))
     };
-    if line.contains_key(READ_AT) && has_time(&line) {
-        line.remove(READ_AT);
+    if line.contains_key(READ_TIME_FIELD) && has_time(&line) {
+        line.remove(READ_TIME_FIELD);
     }
     let text = Value::Object(line.clone()).to_string();
     let id = digest(&text);
@@ -47,17 +48,16 @@ fn record(line: Map<String, Value>) -> Said {
         }) => {
             record.insert("capture".to_owned(), "shipped".into());
             record.insert("source_id".to_owned(), id.into());
-            Said {
+            PendingRecord {
                 subject: subject.to_string(),
                 kind,
                 record: Value::Object(record).to_string(),
                 contents: Vec::new(),
             }
         }
-        // Nobody can be asked to send it in another form: it is kept as it came.
-        Err(problem) => Said {
-            record: json!({ "capture": "shipped", "problem": problem, "source_id": id })
-                .to_string(),
+        // The sender cannot correct the line, so store it unchanged as a dead letter.
+        Err(error) => PendingRecord {
+            record: json!({ "capture": "shipped", "problem": error, "source_id": id }).to_string(),
             subject: subject_of(&id),
             kind: "unfit".to_owned(),
             contents: vec![content("original", &text)],
@@ -65,13 +65,13 @@ fn record(line: Map<String, Value>) -> Said {
     }
 }
 
-/// Where nobody told Fluent Bit that a program writes JSON, its line comes as a text.
-fn unwrapped(mut line: Map<String, Value>) -> Map<String, Value> {
-    let written = line.get(LINE).and_then(Value::as_str);
-    let written = written.and_then(|text| serde_json::from_str::<Map<String, Value>>(text).ok());
-    if let Some(written) = written {
-        line.remove(LINE);
-        line.extend(written);
+/// Parses the JSON in the `log` field, where Fluent Bit leaves it if no parser is configured.
+fn unwrap_raw_line(mut line: Map<String, Value>) -> Map<String, Value> {
+    let inner = line.get(RAW_LINE_FIELD).and_then(Value::as_str);
+    let inner = inner.and_then(|text| serde_json::from_str::<Map<String, Value>>(text).ok());
+    if let Some(inner) = inner {
+        line.remove(RAW_LINE_FIELD);
+        line.extend(inner);
     }
     line
 }
@@ -81,12 +81,12 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
     use super::*;
 
-    fn records(body: &str) -> Vec<Said> {
-        read(body.as_bytes()).unwrap().records
+    fn records(body: &str) -> Vec<PendingRecord> {
+        parse(body.as_bytes()).unwrap().records
     }
 
     #[test]
-    fn a_line_is_the_same_however_often_it_is_read() {
+    fn a_line_that_is_read_twice_gives_the_same_record() {
         let line = |read_at: &str| {
             format!(
                 r#"{{"date": {read_at}, "decisionId": "loan-17", "timestamp": "2026-03-31 14:05", "modelId": "m", "prediction": "approved"}}"#
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_kept_all_the_same() {
+    fn lines_that_are_not_valid_records_are_still_stored() {
         let lines = "{\"date\": 1767225599.25, \"log\": \"GET /\"}\n{\"decision\": \"1\", \"time\": \"once\"}";
         let records = records(lines);
         assert_eq!(

@@ -1,8 +1,11 @@
-//! What the ledger does not hold yet: each call has a number here before it is forwarded, and its outcome before it is
-//! answered.
+//! The write-ahead journal of calls that are not yet in the ledger.
 //!
-//! The file has a JSON line for each thing that happened. One thread writes it, all that waits at once with one flush.
-//! A number without an outcome is a call of which nobody knows how it ended, and it cannot hide.
+//! A call gets a sequence number on disk before it is forwarded, and its outcome is on disk before
+//! the caller receives the end of the response. A number without an outcome therefore reveals a
+//! call whose result is unknown.
+//!
+//! The file holds one JSON line per event. A single thread writes it, with one flush for all
+//! pending writes.
 
 pub(crate) mod recorder;
 
@@ -17,128 +20,135 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 
 const FILE: &str = "calls.jsonl";
-const ANEW: &str = "calls.new";
-/// Keeps a file with damaged lines, for whoever wants to find out what they said.
-const DAMAGED: &str = "calls.damaged";
-const LOCK: &str = "lock";
+const COMPACTION_FILE: &str = "calls.new";
+/// The name under which a damaged journal is preserved for inspection.
+const DAMAGED_FILE: &str = "calls.damaged";
+const LOCK_FILE: &str = "lock";
 
-/// What others told has numbers from here on: those of calls go from 1 on without a gap, which shows that none is
-/// missing.
-const TOLD_FROM: u64 = 1 << 62;
+/// The first sequence number of ingested batches. Proxied calls are numbered separately, from 1 and
+/// without gaps, so that a missing call is detectable.
+const FIRST_INGEST_NUMBER: u64 = 1 << 62;
 
-/// No line that brings a number is shorter.
-const LINE_LEN_LEAST: u64 = 12;
+/// A lower bound on the length of a line that assigns a sequence number.
+const MIN_LINE_LEN: u64 = 12;
 
-/// What is known of a call whose line cannot be read.
+/// The placeholder for the fields of a call whose line is unreadable.
 const UNKNOWN: &str = "unknown: its line in the journal is damaged";
 
-/// The file is written anew when it is so long and little of it is needed.
-const ANEW_FROM: u64 = 64 << 20;
+/// The file is compacted once it exceeds this size and less than a quarter of it is live.
+const COMPACTION_THRESHOLD: u64 = 64 << 20;
 
-/// A line of the file.
+/// One line of the journal. The serialized names are part of the stored format.
 #[derive(Debug, Deserialize, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Line {
-    /// Of a new file: the gateway's name, and the next number.
-    Begins(String, u64),
-    Began(u64, String),
-    Ended(u64, Vec<Said>),
-    /// What others told, who may tell it again.
-    Told(u64, Vec<Said>),
-    /// The ledger has them.
+enum JournalLine {
+    /// The first line of a file: the gateway's name and the next call number.
+    #[serde(rename = "begins")]
+    Header(String, u64),
+    /// The start of a call, with its initial record fields as JSON.
+    #[serde(rename = "began")]
+    Started(u64, String),
+    /// The outcome of a call.
+    #[serde(rename = "ended")]
+    Finished(u64, Vec<PendingRecord>),
+    /// A batch of ingested records, which the sender may deliver again.
+    #[serde(rename = "told")]
+    Ingested(u64, Vec<PendingRecord>),
+    /// The numbers whose records are now in the ledger.
+    #[serde(rename = "recorded")]
     Recorded(Vec<u64>),
 }
 
-/// A record as the ledger will get it.
+/// A record that is waiting to be added to the ledger.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
-pub(crate) struct Said {
-    /// The decision's id, or a subject.
+pub(crate) struct PendingRecord {
+    /// A decision ID or a full subject.
     pub(crate) subject: String,
     pub(crate) kind: String,
-    /// A JSON object.
+    /// The record's fields, as a JSON object.
     pub(crate) record: String,
-    /// Role, media type and base64.
+    /// The role, media type and base64 value of each content.
     pub(crate) contents: Vec<(String, String, String)>,
 }
 
-/// What waits for the ledger under one number.
+/// The records that are pending under one sequence number.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingBatch {
     pub(crate) number: u64,
-    /// Others told it, and may have told it before.
-    pub(crate) may_repeat: bool,
-    pub(crate) records: Vec<Said>,
+    /// True for ingested records, which may be duplicates.
+    pub(crate) may_be_duplicate: bool,
+    pub(crate) records: Vec<PendingRecord>,
 }
 
-/// The calls of a gateway that are not in the ledger.
+/// A gateway's on-disk log of the calls that are not yet in the ledger.
 pub struct Journal {
     name: String,
     jobs: mpsc::Sender<Job>,
     state: Arc<Mutex<State>>,
-    /// Told when there is something to record.
+    /// Notified after each write, to wake the recorder.
     pub(crate) changed: Arc<Notify>,
     _lock: File,
 }
 
-/// What a gateway has left to do.
+/// The unfinished work in a journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Left {
-    /// Calls without an outcome, with when and what.
+pub struct Backlog {
+    /// The calls without an outcome: the initial record fields as JSON, by call number.
     pub open: BTreeMap<u64, String>,
-    /// Calls that wait for the ledger.
+    /// The number of finished calls and ingested batches that are not yet in the ledger.
     pub waiting: usize,
 }
 
 struct Job {
-    what: What,
-    /// Gets the number.
+    operation: Operation,
+    /// Receives the sequence number once the write is durable.
     done: oneshot::Sender<io::Result<u64>>,
 }
 
-/// What is to be written; the first two get the next number when it stands on disk, so that none is missing.
-enum What {
+/// A requested write. `Begin` and `Ingest` use up a number only if the write succeeds, which keeps
+/// the numbering free of gaps.
+enum Operation {
     Begin(String),
-    Tell(Vec<Said>),
-    End(u64, Vec<Said>),
+    Ingest(Vec<PendingRecord>),
+    End(u64, Vec<PendingRecord>),
     Recorded(Vec<u64>),
 }
 
 struct State {
-    /// The next number of a call.
+    /// The next call number.
     next: u64,
-    /// The next number of what others tell.
-    next_told: u64,
+    /// The next number for an ingested batch.
+    next_ingest: u64,
     open: BTreeMap<u64, String>,
-    /// Where the outcomes stand in the file.
-    ended: BTreeMap<u64, (u64, usize)>,
-    /// How long they are together.
-    needed: usize,
+    /// The offset and length of each pending line in the file.
+    pending: BTreeMap<u64, (u64, usize)>,
+    /// The total length of the pending lines.
+    live_bytes: usize,
     file: Option<Arc<File>>,
     len: u64,
-    /// Bytes of lines that cannot be read.
+    /// The total length of the unreadable lines.
     damaged: u64,
 }
 
 impl Journal {
-    /// Opens the journal of a folder, or makes it.
+    /// Opens the journal in `folder`, creating it if necessary.
     ///
     /// # Errors
-    /// The system's; `ResourceBusy` when another gateway has it.
+    /// Returns any I/O error, and `ResourceBusy` if another gateway holds the lock.
     pub fn open(folder: &Path) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
-        let lock = File::create(folder.join(LOCK))?;
+        let lock = File::create(folder.join(LOCK_FILE))?;
         if lock.try_lock().is_err() {
-            let problem = format!("`{}` is in use by another gateway", folder.display());
-            return Err(io::Error::new(io::ErrorKind::ResourceBusy, problem));
+            let error = format!("`{}` is in use by another gateway", folder.display());
+            return Err(io::Error::new(io::ErrorKind::ResourceBusy, error));
         }
         let (mut state, name) = State::read(&folder.join(FILE))?;
         if state.damaged > 0 {
-            keep_damaged(folder, state.damaged)?;
+            preserve_damaged(folder, state.damaged)?;
         }
         let name = name.unwrap_or_else(|| format!("gw-{:08x}", rand::random::<u32>()));
-        state.write_anew(folder, &name)?;
+        state.compact(folder, &name)?;
         let state = Arc::new(Mutex::new(state));
-        let (jobs, waiting) = mpsc::channel();
+        let (jobs, receiver) = mpsc::channel();
         let changed = Arc::new(Notify::new());
         let writer = Writer {
             folder: folder.to_owned(),
@@ -148,7 +158,7 @@ impl Journal {
         };
         std::thread::Builder::new()
             .name("journal".to_owned())
-            .spawn(move || writer.run(&waiting))?;
+            .spawn(move || writer.run(&receiver))?;
         Ok(Self {
             name,
             jobs,
@@ -158,91 +168,98 @@ impl Journal {
         })
     }
 
-    /// What a folder has left to do, whether its gateway runs or not.
+    /// Reads the backlog of the journal in `folder`, whether or not its gateway is running.
     ///
     /// # Errors
-    /// The system's; `NotFound` when no gateway ever used the folder.
-    pub fn left_in(folder: &Path) -> io::Result<Left> {
+    /// Returns any I/O error, and `NotFound` if the directory has no journal.
+    pub fn read_backlog(folder: &Path) -> io::Result<Backlog> {
         let (state, name) = State::read(&folder.join(FILE))?;
         if name.is_none() {
-            let problem = "no gateway has used it: name the `folder` of its configuration";
-            return Err(io::Error::new(io::ErrorKind::NotFound, problem));
+            let error = "no gateway journal in this directory: pass the `folder` from the gateway's \
+                 configuration";
+            return Err(io::Error::new(io::ErrorKind::NotFound, error));
         }
-        Ok(state.left())
+        Ok(state.backlog())
     }
 
-    /// The name that records give as their source.
+    /// Returns the gateway's name, which records carry in `source`.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    /// What is left to do.
-    pub fn left(&self) -> Left {
-        locked(&self.state).left()
+    /// Returns the current backlog.
+    pub fn backlog(&self) -> Backlog {
+        locked(&self.state).backlog()
     }
 
-    /// Calls that wait for the ledger.
-    pub(crate) fn count_waiting(&self) -> usize {
-        locked(&self.state).ended.len()
+    /// Counts the finished calls and ingested batches that are not yet in the ledger.
+    pub(crate) fn pending_count(&self) -> usize {
+        locked(&self.state).pending.len()
     }
 
-    /// Gives a call its number; it is on disk on return.
-    pub(crate) async fn begin(&self, what: String) -> io::Result<u64> {
-        self.write(What::Begin(what)).await
+    /// Durably assigns the next number to a call.
+    pub(crate) async fn begin(&self, fields: String) -> io::Result<u64> {
+        self.write(Operation::Begin(fields)).await
     }
 
-    /// Takes an outcome; it is on disk on return.
-    pub(crate) async fn end(&self, call: u64, records: Vec<Said>) -> io::Result<()> {
-        self.write(What::End(call, records)).await.map(drop)
+    /// Durably stores the records of a finished call.
+    pub(crate) async fn end(&self, call: u64, records: Vec<PendingRecord>) -> io::Result<()> {
+        self.write(Operation::End(call, records)).await.map(drop)
     }
 
-    /// Takes what others tell; it is on disk on return.
-    pub(crate) async fn tell(&self, records: Vec<Said>) -> io::Result<()> {
-        self.write(What::Tell(records)).await.map(drop)
+    /// Durably stores a batch of ingested records.
+    pub(crate) async fn ingest(&self, records: Vec<PendingRecord>) -> io::Result<()> {
+        self.write(Operation::Ingest(records)).await.map(drop)
     }
 
-    /// The ledger has these.
+    /// Marks these numbers as recorded in the ledger.
     pub(crate) async fn recorded(&self, calls: Vec<u64>) -> io::Result<()> {
-        self.write(What::Recorded(calls)).await.map(drop)
+        self.write(Operation::Recorded(calls)).await.map(drop)
     }
 
-    /// The oldest that wait for the ledger: as many as have so many bytes, and at least one.
-    pub(crate) fn waiting(&self, most: usize, bytes_most: usize) -> io::Result<Vec<Waiting>> {
+    /// Reads the oldest pending batches, up to both limits. The first batch may exceed `max_bytes`.
+    pub(crate) fn pending_batches(
+        &self,
+        max_batches: usize,
+        max_bytes: usize,
+    ) -> io::Result<Vec<PendingBatch>> {
         let state = locked(&self.state);
         let Some(file) = &state.file else {
             return Ok(Vec::new());
         };
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        for (number, (at, len)) in state.ended.iter().take(most) {
+        let (mut batches, mut bytes) = (Vec::new(), 0);
+        for (number, (offset, len)) in state.pending.iter().take(max_batches) {
             bytes += len;
-            if bytes > bytes_most && !found.is_empty() {
+            if bytes > max_bytes && !batches.is_empty() {
                 break;
             }
             let mut line = vec![0; *len];
-            file.read_exact_at(&mut line, *at)?;
-            let (records, may_repeat) = match serde_json::from_slice(&line)? {
-                Line::Ended(_, records) => (records, false),
-                Line::Told(_, records) => (records, true),
+            file.read_exact_at(&mut line, *offset)?;
+            let (records, may_be_duplicate) = match serde_json::from_slice(&line)? {
+                JournalLine::Finished(_, records) => (records, false),
+                JournalLine::Ingested(_, records) => (records, true),
                 _ => continue,
             };
-            found.push(Waiting {
+            batches.push(PendingBatch {
                 number: *number,
-                may_repeat,
+                may_be_duplicate,
                 records,
             });
         }
-        Ok(found)
+        Ok(batches)
     }
 
-    async fn write(&self, what: What) -> io::Result<u64> {
+    async fn write(&self, operation: Operation) -> io::Result<u64> {
         let (done, written) = oneshot::channel();
-        let gone = || io::Error::other("the journal has failed");
-        self.jobs.send(Job { what, done }).map_err(|_| gone())?;
-        written.await.map_err(|_| gone())?
+        let stopped = || io::Error::other("the journal's writer thread has stopped");
+        self.jobs
+            .send(Job { operation, done })
+            .map_err(|_| stopped())?;
+        written.await.map_err(|_| stopped())?
     }
 }
 
-/// The thread that writes.
+/// The state of the writer thread.
 struct Writer {
     folder: PathBuf,
     name: String,
@@ -251,78 +268,81 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(self, waiting: &mpsc::Receiver<Job>) {
-        while let Ok(first) = waiting.recv() {
-            let jobs = std::iter::once(first).chain(waiting.try_iter());
-            let (what, done): (Vec<_>, Vec<_>) = jobs.map(|job| (job.what, job.done)).unzip();
-            let written = self.write(what);
-            for (at, done) in done.into_iter().enumerate() {
+    fn run(self, receiver: &mpsc::Receiver<Job>) {
+        while let Ok(first) = receiver.recv() {
+            let jobs = std::iter::once(first).chain(receiver.try_iter());
+            let (operations, done): (Vec<_>, Vec<_>) =
+                jobs.map(|job| (job.operation, job.done)).unzip();
+            let written = self.write(operations);
+            for (index, done) in done.into_iter().enumerate() {
                 let result = match &written {
-                    Ok(numbers) => Ok(numbers.get(at).copied().unwrap_or_default()),
-                    Err(problem) => Err(io::Error::new(
-                        problem.kind(),
-                        format!("the journal cannot be written: {problem}"),
+                    Ok(numbers) => Ok(numbers.get(index).copied().unwrap_or_default()),
+                    Err(error) => Err(io::Error::new(
+                        error.kind(),
+                        format!("failed to write the journal: {error}"),
                     )),
                 };
-                // Whoever asked may have gone.
+                // The requester may no longer be waiting.
                 let _ = done.send(result);
             }
             self.changed.notify_one();
         }
     }
 
-    /// Writes all of it or nothing, and says the number of each.
-    fn write(&self, jobs: Vec<What>) -> io::Result<Vec<u64>> {
-        let (file, start, mut next, mut next_told) = {
+    /// Writes all operations or none, and returns the sequence number of each.
+    fn write(&self, jobs: Vec<Operation>) -> io::Result<Vec<u64>> {
+        let (file, start, mut next, mut next_ingest) = {
             let state = locked(&self.state);
             let file = state.file.clone();
-            let file = file.ok_or_else(|| io::Error::other("it was closed"))?;
-            (file, state.len, state.next, state.next_told)
+            let file = file.ok_or_else(|| {
+                io::Error::other("the file was closed after an earlier write error")
+            })?;
+            (file, state.len, state.next, state.next_ingest)
         };
         let (mut bytes, mut lines, mut numbers) = (Vec::new(), Vec::new(), Vec::new());
-        let mut at = start;
+        let mut offset = start;
         for job in jobs {
-            let new = |next: &mut u64| {
+            let assign = |next: &mut u64| {
                 *next += 1;
                 *next - 1
             };
             let (number, line) = match job {
-                What::Begin(what) => {
-                    let number = new(&mut next);
-                    (number, Line::Began(number, what))
+                Operation::Begin(fields) => {
+                    let number = assign(&mut next);
+                    (number, JournalLine::Started(number, fields))
                 }
-                What::Tell(records) => {
-                    let number = new(&mut next_told);
-                    (number, Line::Told(number, records))
+                Operation::Ingest(records) => {
+                    let number = assign(&mut next_ingest);
+                    (number, JournalLine::Ingested(number, records))
                 }
-                What::End(number, records) => (number, Line::Ended(number, records)),
-                What::Recorded(calls) => (0, Line::Recorded(calls)),
+                Operation::End(number, records) => (number, JournalLine::Finished(number, records)),
+                Operation::Recorded(calls) => (0, JournalLine::Recorded(calls)),
             };
             let text = serde_json::to_vec(&line)?;
-            lines.push((line, (at, text.len())));
+            lines.push((line, (offset, text.len())));
             numbers.push(number);
-            at += u64::try_from(text.len()).unwrap_or(0) + 1;
+            offset += u64::try_from(text.len()).unwrap_or(0) + 1;
             bytes.extend(text);
             bytes.push(b'\n');
         }
         let written = file
             .write_all_at(&bytes, start)
             .and_then(|()| file.sync_data());
-        if let Err(problem) = written {
-            // Nobody is told that these lines stand, so no later start may read them.
+        if let Err(error) = written {
+            // The write is reported as failed, so a later start must not read these lines.
             if file.set_len(start).is_err() {
                 locked(&self.state).file = None;
             }
-            return Err(problem);
+            return Err(error);
         }
         let mut state = locked(&self.state);
-        state.len = at;
-        for (line, place) in &lines {
-            state.take(line, *place);
+        state.len = offset;
+        for (line, location) in &lines {
+            state.apply(line, *location);
         }
-        let needed = u64::try_from(state.needed).unwrap_or(u64::MAX);
-        if state.len > ANEW_FROM && needed < state.len / 4 {
-            state.write_anew(&self.folder, &self.name)?;
+        let live_bytes = u64::try_from(state.live_bytes).unwrap_or(u64::MAX);
+        if state.len > COMPACTION_THRESHOLD && live_bytes < state.len / 4 {
+            state.compact(&self.folder, &self.name)?;
         }
         Ok(numbers)
     }
@@ -332,10 +352,10 @@ impl Default for State {
     fn default() -> Self {
         Self {
             next: 1,
-            next_told: TOLD_FROM,
+            next_ingest: FIRST_INGEST_NUMBER,
             open: BTreeMap::new(),
-            ended: BTreeMap::new(),
-            needed: 0,
+            pending: BTreeMap::new(),
+            live_bytes: 0,
             file: None,
             len: 0,
             damaged: 0,
@@ -344,42 +364,42 @@ impl Default for State {
 }
 
 impl State {
-    /// Reads a file, as far as there is one; with the gateway's name.
+    /// Replays the file, if it exists, and returns the state and the gateway's name.
     fn read(path: &Path) -> io::Result<(Self, Option<String>)> {
         let file = match File::open(path) {
             Ok(file) => file,
-            Err(problem) if problem.kind() == io::ErrorKind::NotFound => {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok((Self::default(), None));
             }
-            Err(problem) => return Err(problem),
+            Err(error) => return Err(error),
         };
         let (mut state, mut name) = (Self::default(), None);
         let mut reader = BufReader::new(&file);
         let mut line = Vec::new();
-        let mut damaged_last = 0;
+        let mut trailing_damaged = 0;
         while reader.read_until(b'\n', &mut line)? > 0 {
             let len = line.len();
-            // The last line may have been cut off: then nobody was told that it stands.
+            // Ignore a last line without a newline: that write was never acknowledged.
             if let Some(text) = line.strip_suffix(b"\n") {
-                if let Ok(read) = serde_json::from_slice::<Line>(text) {
-                    if !matches!(read, Line::Recorded(_)) {
-                        damaged_last = 0;
+                if let Ok(parsed) = serde_json::from_slice::<JournalLine>(text) {
+                    if !matches!(parsed, JournalLine::Recorded(_)) {
+                        trailing_damaged = 0;
                     }
-                    state.miss_before(&read);
-                    state.take(&read, (state.len, text.len()));
-                    if let Line::Begins(own, _) = read {
-                        name = Some(own);
+                    state.open_skipped_calls(&parsed);
+                    state.apply(&parsed, (state.len, text.len()));
+                    if let JournalLine::Header(gateway_name, _) = parsed {
+                        name = Some(gateway_name);
                     }
                 } else {
-                    damaged_last += 1;
+                    trailing_damaged += 1;
                     state.damaged += u64::try_from(len).unwrap_or(0);
                 }
             }
             state.len += u64::try_from(len).unwrap_or(0);
             line.clear();
         }
-        // These may have brought numbers, and none is given twice.
-        for _ in 0..damaged_last {
+        // Damaged lines at the end may have assigned numbers, which must not be reused.
+        for _ in 0..trailing_damaged {
             state.open.insert(state.next, UNKNOWN.to_owned());
             state.next += 1;
         }
@@ -387,49 +407,50 @@ impl State {
         Ok((state, name))
     }
 
-    /// Numbers are given in order: one that is skipped stood in a damaged line, and its call must not hide.
-    fn miss_before(&mut self, line: &Line) {
-        let most = self.damaged / LINE_LEN_LEAST;
-        if let Line::Began(call, _) | Line::Ended(call, _) = line
-            && (1..=most).contains(&call.saturating_sub(self.next))
+    /// Opens a placeholder call for each number that `line` skips. Numbers are assigned in order,
+    /// so a skipped number was on a damaged line.
+    fn open_skipped_calls(&mut self, line: &JournalLine) {
+        let max_skipped = self.damaged / MIN_LINE_LEN;
+        if let JournalLine::Started(call, _) | JournalLine::Finished(call, _) = line
+            && (1..=max_skipped).contains(&call.saturating_sub(self.next))
         {
-            let missed = self.next..*call;
+            let skipped = self.next..*call;
             self.open
-                .extend(missed.map(|number| (number, UNKNOWN.to_owned())));
+                .extend(skipped.map(|number| (number, UNKNOWN.to_owned())));
         }
     }
 
-    fn take(&mut self, line: &Line, place: (u64, usize)) {
+    fn apply(&mut self, line: &JournalLine, location: (u64, usize)) {
         match line {
-            Line::Begins(_, next) => self.next = self.next.max(*next),
-            Line::Began(call, what) => {
+            JournalLine::Header(_, next) => self.next = self.next.max(*next),
+            JournalLine::Started(call, fields) => {
                 self.next = self.next.max(call + 1);
-                self.open.insert(*call, what.clone());
+                self.open.insert(*call, fields.clone());
             }
-            Line::Ended(call, _) | Line::Told(call, _) => {
-                let next = if *call < TOLD_FROM {
+            JournalLine::Finished(call, _) | JournalLine::Ingested(call, _) => {
+                let next = if *call < FIRST_INGEST_NUMBER {
                     &mut self.next
                 } else {
-                    &mut self.next_told
+                    &mut self.next_ingest
                 };
                 *next = (*next).max(call + 1);
                 self.open.remove(call);
-                self.needed += place.1;
-                let before = self.ended.insert(*call, place);
-                self.needed -= before.map_or(0, |(_, len)| len);
+                self.live_bytes += location.1;
+                let before = self.pending.insert(*call, location);
+                self.live_bytes -= before.map_or(0, |(_, len)| len);
             }
-            Line::Recorded(calls) => {
+            JournalLine::Recorded(calls) => {
                 for call in calls {
                     self.open.remove(call);
-                    self.needed -= self.ended.remove(call).map_or(0, |(_, len)| len);
+                    self.live_bytes -= self.pending.remove(call).map_or(0, |(_, len)| len);
                 }
             }
         }
     }
 
-    /// A new file with only what is needed, in the place of the old one.
-    fn write_anew(&mut self, folder: &Path, name: &str) -> io::Result<()> {
-        let path = folder.join(ANEW);
+    /// Atomically replaces the file with one that holds only the live lines.
+    fn compact(&mut self, folder: &Path, name: &str) -> io::Result<()> {
+        let path = folder.join(COMPACTION_FILE);
         let mut options = OpenOptions::new();
         let file = options
             .read(true)
@@ -437,62 +458,64 @@ impl State {
             .create(true)
             .truncate(true)
             .open(&path)?;
-        let (mut out, mut fresh) = (io::BufWriter::new(&file), Self::default());
-        let mut put = |line: &[u8], read: &Line| {
-            let place = (fresh.len, line.len());
-            fresh.len += u64::try_from(line.len()).unwrap_or(0) + 1;
-            fresh.take(read, place);
+        let (mut out, mut compacted) = (io::BufWriter::new(&file), Self::default());
+        let mut append = |line: &[u8], parsed: &JournalLine| {
+            let location = (compacted.len, line.len());
+            compacted.len += u64::try_from(line.len()).unwrap_or(0) + 1;
+            compacted.apply(parsed, location);
             out.write_all(line).and_then(|()| out.write_all(b"\n"))
         };
-        let begins = Line::Begins(name.to_owned(), self.next);
-        put(&serde_json::to_vec(&begins)?, &begins)?;
-        for (call, what) in &self.open {
-            let began = Line::Began(*call, what.clone());
-            put(&serde_json::to_vec(&began)?, &began)?;
+        let header = JournalLine::Header(name.to_owned(), self.next);
+        append(&serde_json::to_vec(&header)?, &header)?;
+        for (call, fields) in &self.open {
+            let started = JournalLine::Started(*call, fields.clone());
+            append(&serde_json::to_vec(&started)?, &started)?;
         }
-        for (at, len) in self.ended.values() {
+        for (offset, len) in self.pending.values() {
             let mut line = vec![0; *len];
             if let Some(old) = &self.file {
-                old.read_exact_at(&mut line, *at)?;
+                old.read_exact_at(&mut line, *offset)?;
             }
-            put(&line, &serde_json::from_slice(&line)?)?;
+            append(&line, &serde_json::from_slice(&line)?)?;
         }
         out.flush()?;
         drop(out);
         file.sync_all()?;
         fs::rename(&path, folder.join(FILE))?;
         File::open(folder)?.sync_all()?;
-        fresh.file = Some(Arc::new(file));
-        *self = fresh;
+        compacted.file = Some(Arc::new(file));
+        *self = compacted;
         Ok(())
     }
 
-    fn left(&self) -> Left {
-        Left {
+    fn backlog(&self) -> Backlog {
+        Backlog {
             open: self.open.clone(),
-            waiting: self.ended.len(),
+            waiting: self.pending.len(),
         }
     }
 }
 
-/// The journal is about to be written anew, without the lines that cannot be read.
-fn keep_damaged(folder: &Path, bytes: u64) -> io::Result<()> {
-    // One that was kept before stays.
-    let place = |number: u32| match number {
-        1 => folder.join(DAMAGED),
-        _ => folder.join(format!("{DAMAGED}-{number}")),
+/// Copies a damaged journal aside before compaction drops its unreadable lines.
+fn preserve_damaged(folder: &Path, bytes: u64) -> io::Result<()> {
+    // Never overwrite an earlier copy.
+    let candidate = |number: u32| match number {
+        1 => folder.join(DAMAGED_FILE),
+        _ => folder.join(format!("{DAMAGED_FILE}-{number}")),
     };
-    let free = (1..=u32::MAX).map(place).find(|place| !place.exists());
-    let kept = free.expect("invariant: nobody has so many");
-    // A crash or a full disk leaves one half of a copy at most, which the next start replaces.
-    let copy = folder.join(format!("{DAMAGED}.tmp"));
+    let unused = (1..=u32::MAX)
+        .map(candidate)
+        .find(|candidate| !candidate.exists());
+    let destination = unused.expect("invariant: there are fewer than 2^32 copies");
+    // A crash or a full disk leaves at most one partial copy, which the next start replaces.
+    let copy = folder.join(format!("{DAMAGED_FILE}.tmp"));
     fs::copy(folder.join(FILE), &copy)?;
-    // The original goes next.
+    // The copy must be durable before the original is replaced.
     File::open(&copy)?.sync_all()?;
-    fs::rename(&copy, &kept)?;
+    fs::rename(&copy, &destination)?;
     File::open(folder)?.sync_all()?;
-    let file = kept.display();
-    tracing::warn!(bytes, %file, "the journal is damaged: some calls may lack their outcome");
+    let file = destination.display();
+    tracing::warn!(bytes, %file, "the journal is damaged: some calls may have no outcome");
     Ok(())
 }
 
@@ -505,8 +528,8 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
 
-    fn said(decision: &str) -> Vec<Said> {
-        vec![Said {
+    fn records_for(decision: &str) -> Vec<PendingRecord> {
+        vec![PendingRecord {
             subject: decision.to_owned(),
             kind: "inference".to_owned(),
             record: "{}".to_owned(),
@@ -515,7 +538,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_journal_goes_on_after_a_crash_and_no_number_is_given_twice() {
+    async fn the_journal_recovers_from_a_crash_and_never_reuses_a_number() {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path()).unwrap();
         let busy = Journal::open(folder.path()).err().unwrap();
@@ -524,38 +547,48 @@ mod tests {
             assert_eq!(journal.begin(format!("call {call}")).await.unwrap(), call);
         }
         for call in [1, 2, 3] {
-            journal.end(call, said(&call.to_string())).await.unwrap();
+            journal
+                .end(call, records_for(&call.to_string()))
+                .await
+                .unwrap();
         }
-        journal.tell(said("told")).await.unwrap();
+        journal.ingest(records_for("ingested")).await.unwrap();
         journal.recorded(vec![1]).await.unwrap();
         drop(journal);
-        // Cut off in the middle of a line.
+        // Simulate a crash in the middle of a line.
         let path = folder.path().join(FILE);
         let mut bytes = fs::read(&path).unwrap();
         bytes.extend(br#"{"ended":[4,[{"subj"#);
         fs::write(&path, bytes).unwrap();
 
         let journal = Journal::open(folder.path()).unwrap();
-        let waiting = journal.waiting(10, usize::MAX).unwrap();
-        let expected = [(2, "2", false), (3, "3", false), (TOLD_FROM, "told", true)];
-        let expected = expected.map(|(number, decision, may_repeat)| Waiting {
+        let waiting = journal.pending_batches(10, usize::MAX).unwrap();
+        let expected = [
+            (2, "2", false),
+            (3, "3", false),
+            (FIRST_INGEST_NUMBER, "ingested", true),
+        ];
+        let expected = expected.map(|(number, decision, may_be_duplicate)| PendingBatch {
             number,
-            may_repeat,
-            records: said(decision),
+            may_be_duplicate,
+            records: records_for(decision),
         });
         assert_eq!(waiting, expected);
-        assert_eq!(journal.waiting(10, 0).unwrap().len(), 1);
-        let left = Left {
+        assert_eq!(journal.pending_batches(10, 0).unwrap().len(), 1);
+        let backlog = Backlog {
             open: BTreeMap::from([(4, "call 4".to_owned())]),
             waiting: 3,
         };
-        assert_eq!(journal.left(), left);
+        assert_eq!(journal.backlog(), backlog);
         assert_eq!(journal.begin("next".to_owned()).await.unwrap(), 5);
 
-        // Nothing is left of the numbers but the next one.
-        journal.end(4, said("4")).await.unwrap();
-        journal.end(5, said("5")).await.unwrap();
-        journal.recorded(vec![2, 3, 4, 5, TOLD_FROM]).await.unwrap();
+        // Once everything is recorded, compaction keeps only the next number.
+        journal.end(4, records_for("4")).await.unwrap();
+        journal.end(5, records_for("5")).await.unwrap();
+        journal
+            .recorded(vec![2, 3, 4, 5, FIRST_INGEST_NUMBER])
+            .await
+            .unwrap();
         drop(journal);
         drop(Journal::open(folder.path()).unwrap());
         let journal = Journal::open(folder.path()).unwrap();
@@ -563,7 +596,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_whose_line_is_damaged_does_not_hide() {
+    async fn the_stored_format_is_that_of_the_first_release() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(FILE);
+        let header = concat!(r#"{"begins":["gw-1",7]}"#, "\n");
+        fs::write(&path, header).unwrap();
+        let journal = Journal::open(folder.path()).unwrap();
+        let call = journal.begin("{}".to_owned()).await.unwrap();
+        journal.end(call, records_for("a")).await.unwrap();
+        journal.ingest(records_for("b")).await.unwrap();
+        journal.recorded(vec![call]).await.unwrap();
+        let expected = r#"{"begins":["gw-1",7]}
+{"began":[7,"{}"]}
+{"ended":[7,[{"subject":"a","kind":"inference","record":"{}","contents":[]}]]}
+{"told":[4611686018427387904,[{"subject":"b","kind":"inference","record":"{}","contents":[]}]]}
+{"recorded":[7]}
+"#;
+        assert_eq!(fs::read_to_string(&path).unwrap(), expected);
+    }
+
+    #[tokio::test]
+    async fn a_call_on_a_damaged_line_is_still_reported() {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path()).unwrap();
         for call in ["first", "second", "third", "last"] {
@@ -577,9 +630,12 @@ mod tests {
         fs::write(&path, &damaged).unwrap();
 
         let journal = Journal::open(folder.path()).unwrap();
-        let open: Vec<_> = journal.left().open.into_iter().collect();
+        let open: Vec<_> = journal.backlog().open.into_iter().collect();
         let expected = [(1, "first"), (2, UNKNOWN), (3, "third"), (4, UNKNOWN)];
-        assert_eq!(open, expected.map(|(call, what)| (call, what.to_owned())));
+        assert_eq!(
+            open,
+            expected.map(|(call, fields)| (call, fields.to_owned()))
+        );
         drop(journal);
 
         let again = fs::read_to_string(&path)
@@ -587,8 +643,11 @@ mod tests {
             .replace("\"third\"", "\"th\0rd");
         fs::write(&path, &again).unwrap();
         drop(Journal::open(folder.path()).unwrap());
-        for (name, said) in [("calls.damaged", damaged), ("calls.damaged-2", again)] {
-            assert_eq!(fs::read_to_string(folder.path().join(name)).unwrap(), said);
+        for (name, expected) in [("calls.damaged", damaged), ("calls.damaged-2", again)] {
+            assert_eq!(
+                fs::read_to_string(folder.path().join(name)).unwrap(),
+                expected
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Bringing what happened from the journal to the ledger, in its order, however long that takes.
+//! Moves records from the journal to the ledger, in order, retrying until they are committed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,259 +15,270 @@ use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::journal::{Journal, Said, Waiting};
+use crate::journal::{Journal, PendingBatch, PendingRecord};
 
-/// Numbers whose records go to the ledger at once.
-const AT_ONCE: usize = 256;
+/// The maximum number of journal batches to send in one round.
+const MAX_BATCHES: usize = 256;
 
-/// Bytes of the journal that are read at once.
-const BYTES_AT_ONCE: usize = 16 << 20;
+/// The maximum number of journal bytes to read in one round.
+const MAX_BYTES: usize = 16 << 20;
 
-/// What comes within this time goes to the ledger together: a group costs the nodes as much as a single record.
-const GATHER: Duration = Duration::from_millis(500);
+/// The pause that lets records accumulate. A batch costs the nodes as much as a single record.
+const BATCH_DELAY: Duration = Duration::from_millis(500);
 
-/// Pause after a failure.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a failure.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// For so long it is believed that the ledger takes records, once it took one.
-const BELIEVED: Duration = Duration::from_secs(2);
+/// The time for which the ledger counts as available after a success.
+const AVAILABLE_TTL: Duration = Duration::from_secs(2);
 
-/// For so long it is believed that it does not: callers come in crowds, and each would wait.
-const DISBELIEVED: Duration = Duration::from_millis(500);
+/// The time for which a failed probe is remembered. Otherwise every call in a burst would wait for
+/// its own probe.
+const UNAVAILABLE_TTL: Duration = Duration::from_millis(500);
 
-/// How long the ledger may take to say that it does.
-const ASKED_FOR: Duration = Duration::from_millis(800);
+/// The timeout of an availability probe.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Most that the contents of a record may have, in base64: nodes take messages of 10 MiB.
-const CONTENTS_MAX: usize = 8 << 20;
+/// The maximum size of a record's contents in base64. Nodes accept messages of up to 10 MiB.
+const MAX_CONTENT_BYTES: usize = 8 << 20;
 
-/// Answers after which another try would get the same one.
-const REFUSED_FOR_EVER: [&str; 2] = ["INVALID_FIELD", "TOO_LARGE"];
+/// Error codes for which a retry would fail in the same way.
+const PERMANENT_ERRORS: [&str; 2] = ["INVALID_FIELD", "TOO_LARGE"];
 
-/// Under which schema a record goes in that fits none: the original is its content.
-const UNFIT: &str = "candor.unfit/1";
+/// The schema of a dead letter: a record that carries a rejected record as its content.
+const DEAD_LETTER_SCHEMA: &str = "candor.unfit/1";
 
-/// Whether the ledger takes records.
+/// Drains the journal into the ledger and tracks whether the ledger is available.
 pub(crate) struct Recorder {
     client: Client,
     journal: Arc<Journal>,
-    /// When it last took one, or did not.
-    asked: Mutex<Option<(Instant, bool)>>,
-    /// It did not take the last one.
-    fails: AtomicBool,
-    repeats: Mutex<Repeats>,
+    /// The time and result of the last write or probe.
+    last_check: Mutex<Option<(Instant, bool)>>,
+    /// True if the last round failed.
+    is_failing: AtomicBool,
+    duplicates: Mutex<Repeats>,
 }
 
-/// A record on its way.
-struct OnItsWay {
-    /// Where its number stands among those that wait.
-    at: usize,
+/// A record that is about to be sent.
+struct Outgoing {
+    /// The index of its batch in the current round.
+    index: usize,
     record: NewRecord,
-    said: Said,
+    pending: PendingRecord,
 }
 
 impl Recorder {
     pub(crate) fn new(client: Client, journal: Arc<Journal>) -> Self {
         Self {
             journal,
-            asked: Mutex::new(None),
-            fails: AtomicBool::new(false),
-            repeats: Mutex::new(Repeats::new(client.clone())),
+            last_check: Mutex::new(None),
+            is_failing: AtomicBool::new(false),
+            duplicates: Mutex::new(Repeats::new(client.clone())),
             client,
         }
     }
 
-    /// Whether what happens now can be recorded. Where nothing was recorded for a while, it asks: the question leaves
-    /// an entry, which takes all that a record takes.
+    /// Checks whether the ledger accepts records. Without a recent result it probes with a cache
+    /// lookup, which writes an entry and so needs everything that a record needs.
     pub(crate) async fn is_ready(&self) -> bool {
-        if self.fails.load(Ordering::Relaxed) {
+        if self.is_failing.load(Ordering::Relaxed) {
             return false;
         }
-        let mut asked = self.asked.lock().await;
-        match *asked {
-            Some((at, true)) if at.elapsed() < BELIEVED => return true,
-            Some((at, false)) if at.elapsed() < DISBELIEVED => return false,
+        let mut last_check = self.last_check.lock().await;
+        match *last_check {
+            Some((at, true)) if at.elapsed() < AVAILABLE_TTL => return true,
+            Some((at, false)) if at.elapsed() < UNAVAILABLE_TTL => return false,
             _ => {}
         }
         let options = GetOptions {
-            timeout: Some(ASKED_FOR),
+            timeout: Some(PROBE_TIMEOUT),
             ..GetOptions::default()
         };
-        let nothing = Fingerprint(sha3_256(b"candor.gateway.is-ready"));
-        let answered = self.client.look_up(nothing, None, options).await.is_ok();
-        *asked = Some((Instant::now(), answered));
-        answered
+        let probe = Fingerprint(sha3_256(b"candor.gateway.is-ready"));
+        let is_available = self.client.look_up(probe, None, options).await.is_ok();
+        *last_check = Some((Instant::now(), is_available));
+        is_available
     }
 
-    /// Runs for ever.
+    /// Drains the journal forever.
     pub(crate) async fn run(&self) {
-        // What another process left may be in the ledger already.
-        let mut is_sure = false;
+        // Records left by an earlier process may already be in the ledger.
+        let mut is_in_sync = false;
         loop {
-            match self.step(is_sure).await {
-                Ok(true) => is_sure = true,
+            match self.send_round(is_in_sync).await {
+                Ok(true) => is_in_sync = true,
                 Ok(false) => {
                     self.journal.changed.notified().await;
                     continue;
                 }
-                Err(problem) => {
-                    if !self.fails.swap(true, Ordering::Relaxed) {
-                        tracing::warn!(%problem, "calls cannot be recorded; they wait on disk");
+                Err(error) => {
+                    if !self.is_failing.swap(true, Ordering::Relaxed) {
+                        tracing::warn!(problem = %error, "failed to record calls in the ledger; they stay in the journal");
                     }
-                    is_sure = false;
-                    tokio::time::sleep(PAUSE).await;
+                    is_in_sync = false;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
             }
-            *self.asked.lock().await = Some((Instant::now(), true));
-            if self.fails.swap(false, Ordering::Relaxed) {
-                tracing::info!("calls are recorded again");
+            *self.last_check.lock().await = Some((Instant::now(), true));
+            if self.is_failing.swap(false, Ordering::Relaxed) {
+                tracing::info!("recording has resumed");
             }
-            if self.journal.count_waiting() < AT_ONCE {
-                tokio::time::sleep(GATHER).await;
+            if self.journal.pending_count() < MAX_BATCHES {
+                tokio::time::sleep(BATCH_DELAY).await;
             }
         }
     }
 
-    /// Brings some to the ledger; `false` when there is none.
-    async fn step(&self, is_sure: bool) -> Result<bool, String> {
-        let waiting = self.journal.waiting(AT_ONCE, BYTES_AT_ONCE);
-        let waiting = waiting.map_err(|problem| problem.to_string())?;
-        if waiting.is_empty() {
+    /// Sends one round of records. Returns `false` if nothing was pending.
+    async fn send_round(&self, is_in_sync: bool) -> Result<bool, String> {
+        let batches = self.journal.pending_batches(MAX_BATCHES, MAX_BYTES);
+        let batches = batches.map_err(|error| error.to_string())?;
+        if batches.is_empty() {
             return Ok(false);
         }
-        let (known, unsure) = split(&waiting, is_sure);
+        let (certainly_new, uncertain) = split(&batches, is_in_sync);
         let mut failed = BTreeSet::new();
-        let mut problem = None;
-        for new in [known, self.without_repeats(unsure).await?] {
+        let mut error = None;
+        for new in [certainly_new, self.without_duplicates(uncertain).await?] {
             let outcomes = self.add(new).await;
-            for (at, outcome) in outcomes {
-                if let Err(refused) = outcome {
-                    failed.insert(at);
-                    problem = Some(refused);
+            for (index, outcome) in outcomes {
+                if let Err(failure) = outcome {
+                    failed.insert(index);
+                    error = Some(failure);
                 }
             }
         }
-        let numbers = waiting.iter().enumerate();
-        let recorded = numbers.filter(|(at, _)| !failed.contains(at));
-        let recorded = recorded.map(|(_, one)| one.number).collect();
-        let noted = self.journal.recorded(recorded).await;
-        noted.map_err(|problem| problem.to_string())?;
-        match problem {
+        let numbers = batches.iter().enumerate();
+        let recorded = numbers.filter(|(index, _)| !failed.contains(index));
+        let recorded = recorded.map(|(_, item)| item.number).collect();
+        let marked = self.journal.recorded(recorded).await;
+        marked.map_err(|error| error.to_string())?;
+        match error {
             None => Ok(true),
-            Some(problem) => {
-                self.repeats.lock().await.forget();
-                Err(problem)
+            Some(error) => {
+                self.duplicates.lock().await.forget();
+                Err(error)
             }
         }
     }
 
-    /// Those that were not recorded before.
-    async fn without_repeats(&self, unsure: Vec<OnItsWay>) -> Result<Vec<OnItsWay>, String> {
-        if unsure.is_empty() {
-            return Ok(unsure);
+    /// Filters out the records that are already in the ledger.
+    async fn without_duplicates(&self, uncertain: Vec<Outgoing>) -> Result<Vec<Outgoing>, String> {
+        if uncertain.is_empty() {
+            return Ok(uncertain);
         }
-        let asked: Vec<_> = unsure.iter().map(|one| one.record.clone()).collect();
-        let repeats = self.repeats.lock().await.find(&asked).await;
-        let repeats = repeats.map_err(|problem| problem.to_string())?;
-        let unsure = unsure.into_iter().zip(repeats);
-        let new = unsure.filter_map(|(one, is_repeat)| (!is_repeat).then_some(one));
+        let records: Vec<_> = uncertain.iter().map(|item| item.record.clone()).collect();
+        let duplicates = self.duplicates.lock().await.find(&records).await;
+        let duplicates = duplicates.map_err(|error| error.to_string())?;
+        let uncertain = uncertain.into_iter().zip(duplicates);
+        let new = uncertain.filter_map(|(item, is_duplicate)| (!is_duplicate).then_some(item));
         Ok(new.collect())
     }
 
-    /// Adds them; the ledger takes each, if need be as the content of another record.
-    async fn add(&self, new: Vec<OnItsWay>) -> Vec<(usize, Result<(), String>)> {
+    /// Adds the records. One that is permanently rejected is added as a dead letter instead.
+    async fn add(&self, new: Vec<Outgoing>) -> Vec<(usize, Result<(), String>)> {
         let options = ChangeOptions {
             wait_for: Some(WaitFor::Committed),
             ..ChangeOptions::default()
         };
-        let (at, records): (Vec<_>, Vec<_>) = new
+        let (origins, records): (Vec<_>, Vec<_>) = new
             .into_iter()
-            .map(|one| ((one.at, one.said), one.record))
+            .map(|item| ((item.index, item.pending), item.record))
             .unzip();
         let added = self.client.add_records(records, options).await;
         let mut outcomes = Vec::new();
-        for ((at, said), outcome) in at.into_iter().zip(added) {
+        for ((index, pending), outcome) in origins.into_iter().zip(added) {
             let outcome = match outcome {
                 Ok(_) => Ok(()),
-                Err(problem) if REFUSED_FOR_EVER.contains(&problem.code()) => {
-                    tracing::warn!(%problem, "a record is kept as the content of another one");
-                    self.add_unfit(&said, options).await
+                Err(error) if PERMANENT_ERRORS.contains(&error.code()) => {
+                    tracing::warn!(problem = %error, "a record was rejected; storing it as a dead letter");
+                    self.add_dead_letter(&pending, options).await
                 }
-                Err(problem) => Err(problem.to_string()),
+                Err(error) => Err(error.to_string()),
             };
-            outcomes.push((at, outcome));
+            outcomes.push((index, outcome));
         }
         outcomes
     }
 
-    async fn add_unfit(&self, said: &Said, options: ChangeOptions) -> Result<(), String> {
-        let record = unfit(said);
-        let text = |problem: candor_client::Error| problem.to_string();
-        let repeats = self
-            .repeats
+    async fn add_dead_letter(
+        &self,
+        pending: &PendingRecord,
+        options: ChangeOptions,
+    ) -> Result<(), String> {
+        let record = dead_letter(pending);
+        let to_message = |error: candor_client::Error| error.to_string();
+        let duplicates = self
+            .duplicates
             .lock()
             .await
             .find(std::slice::from_ref(&record))
             .await;
-        if repeats.map_err(text)?.contains(&true) {
+        if duplicates.map_err(to_message)?.contains(&true) {
             return Ok(());
         }
         let added = self.client.add_record(record, options).await;
-        added.map(drop).map_err(text)
+        added.map(drop).map_err(to_message)
     }
 }
 
-/// Records that surely are not in the ledger, and the others.
-fn split(waiting: &[Waiting], is_sure: bool) -> (Vec<OnItsWay>, Vec<OnItsWay>) {
-    let (mut known, mut unsure) = (Vec::new(), Vec::new());
-    for (at, one) in waiting.iter().enumerate() {
-        for said in &one.records {
-            let on_its_way = OnItsWay {
-                at,
-                record: record_of(said).unwrap_or_else(|_| unfit(said)),
-                said: said.clone(),
+/// Separates the records that are certainly new from those that may be duplicates.
+fn split(batches: &[PendingBatch], is_in_sync: bool) -> (Vec<Outgoing>, Vec<Outgoing>) {
+    let (mut certainly_new, mut uncertain) = (Vec::new(), Vec::new());
+    for (index, item) in batches.iter().enumerate() {
+        for pending in &item.records {
+            let outgoing = Outgoing {
+                index,
+                record: to_new_record(pending).unwrap_or_else(|_| dead_letter(pending)),
+                pending: pending.clone(),
             };
-            if is_sure && !one.may_repeat {
-                known.push(on_its_way);
+            if is_in_sync && !item.may_be_duplicate {
+                certainly_new.push(outgoing);
             } else {
-                unsure.push(on_its_way);
+                uncertain.push(outgoing);
             }
         }
     }
-    (known, unsure)
+    (certainly_new, uncertain)
 }
 
-fn record_of(said: &Said) -> Result<NewRecord, String> {
-    let subject = candor_records::subject(&said.subject)?;
-    let schema = candor_records::schema_of(&said.kind);
-    let record = NewRecord::new(subject, &said.kind, &schema, &said.record);
-    let mut record = record.map_err(|problem| problem.to_string())?;
-    let bytes: usize = said.contents.iter().map(|(_, _, value)| value.len()).sum();
-    if bytes > CONTENTS_MAX {
-        // Their digests are recorded all the same.
+fn to_new_record(pending: &PendingRecord) -> Result<NewRecord, String> {
+    let subject = candor_records::subject(&pending.subject)?;
+    let schema = candor_records::schema_of(&pending.kind);
+    let record = NewRecord::new(subject, &pending.kind, &schema, &pending.record);
+    let mut record = record.map_err(|error| error.to_string())?;
+    let bytes: usize = pending
+        .contents
+        .iter()
+        .map(|(_, _, value)| value.len())
+        .sum();
+    if bytes > MAX_CONTENT_BYTES {
+        // Drop the contents. The record still has their digests.
         record
             .record
             .insert("contents".to_owned(), "too-long".into());
         return Ok(record);
     }
-    for (role, media_type, value) in &said.contents {
+    for (role, media_type, value) in &pending.contents {
         let value = STANDARD.decode(value);
-        let value = value.map_err(|problem| problem.to_string())?;
+        let value = value.map_err(|error| error.to_string())?;
         record = record.with(role, media_type, value);
     }
     Ok(record)
 }
 
-/// What the ledger would refuse for ever, as the content of a record that it takes.
-fn unfit(said: &Said) -> NewRecord {
-    let original = json!({ "subject": said.subject, "kind": said.kind, "record": said.record });
+/// Wraps a record that the ledger would always reject as the content of one that it accepts.
+fn dead_letter(pending: &PendingRecord) -> NewRecord {
+    let original =
+        json!({ "subject": pending.subject, "kind": pending.kind, "record": pending.record });
     let original = original.to_string();
     let digest = TaggedDigest::sha3(sha3_256(original.as_bytes())).to_string();
-    let own = digest.trim_start_matches("sha3-256:").to_owned();
-    let subject = candor_records::subject(&said.subject).unwrap_or(Subject::Decision(own));
+    let fallback_id = digest.trim_start_matches("sha3-256:").to_owned();
+    let subject =
+        candor_records::subject(&pending.subject).unwrap_or(Subject::Decision(fallback_id));
     let record = json!({ "original": digest }).to_string();
-    NewRecord::new(subject, "unfit", UNFIT, &record)
-        .expect("invariant: a digest is a name")
+    NewRecord::new(subject, "unfit", DEAD_LETTER_SCHEMA, &record)
+        .expect("invariant: a record with only a digest is valid")
         .with("original", "application/json", original)
 }

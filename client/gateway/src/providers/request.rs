@@ -1,4 +1,4 @@
-//! What a request asks for, read from a copy: the caller's own bytes go on as they are.
+//! Parses a request to find its model, its tool results and whether it is cacheable.
 
 use axum::http::{HeaderMap, Method};
 use bytes::Bytes;
@@ -9,11 +9,11 @@ use serde_json::{Map, Value};
 
 use crate::config::{CacheMode, Route};
 
-/// The version of a model that nobody names.
+/// The model version used in fingerprints until the real one is known.
 const UNPINNED: &str = "unpinned";
 
-/// Members that make an answer depend on more than the request.
-const STATEFUL: [&str; 5] = [
+/// Request fields that make the response depend on state held by the provider.
+const STATEFUL_FIELDS: [&str; 5] = [
     "background",
     "conversation",
     "container",
@@ -21,8 +21,8 @@ const STATEFUL: [&str; 5] = [
     "previous_response_id",
 ];
 
-/// Tools that run at the provider's, by how their type begins.
-const TOOLS_ELSEWHERE: [&str; 7] = [
+/// Type prefixes of tools that the provider runs itself.
+const HOSTED_TOOLS: [&str; 7] = [
     "code_execution",
     "code_interpreter",
     "computer",
@@ -32,7 +32,7 @@ const TOOLS_ELSEWHERE: [&str; 7] = [
     "web_",
 ];
 
-/// The kinds of calls that are understood.
+/// The provider endpoints that the gateway can parse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Api {
     Chat,
@@ -40,45 +40,47 @@ pub(crate) enum Api {
     Embeddings,
     Messages,
     Responses,
-    /// Passed on and recorded, never cached.
+    /// Any other endpoint. Its calls are forwarded and recorded, but never cached.
     Other,
 }
 
-/// A request.
+/// The fields parsed from a request's body and headers.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ParsedRequest {
     pub(crate) api: Api,
     pub(crate) model: Option<String>,
-    pub(crate) form: Form,
-    /// What it answers: tool calls and responses that came before.
-    pub(crate) follows: Vec<Followed>,
-    /// Why its answer is not stored; `None` when it may be.
-    pub(crate) uncached: Option<&'static str>,
-    /// How old a stored answer may be, in seconds; 0 asks for a fresh one, which may be stored.
+    pub(crate) response_format: ResponseFormat,
+    /// The earlier tool calls and responses that this request refers to.
+    pub(crate) references: Vec<Reference>,
+    /// The reason why the call bypasses the cache, or `None` if it is cacheable. Callers see it in
+    /// the `x-candor-cache-reason` header.
+    pub(crate) bypass_reason: Option<&'static str>,
+    /// The maximum age of a cached response, in seconds. Zero forces a fresh response, which may
+    /// then be cached.
     pub(crate) max_age: Option<u64>,
 }
 
-/// How an answer comes.
+/// The response format that the caller requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum ResponseFormat {
     Json,
-    /// Event by event. Whether token counts are wanted is left open.
+    /// A stream, requested without `stream_options`.
     Stream,
-    /// Event by event, and the caller has said whether token counts are wanted.
-    StreamAsSaid {
-        counts: bool,
+    /// A stream, requested with `stream_options`.
+    StreamWithOptions {
+        include_usage: bool,
     },
 }
 
-/// Something that a request refers to.
+/// A reference to an earlier tool call or response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Followed {
+pub(crate) struct Reference {
     pub(crate) id: String,
-    /// Of a tool call: what came of it.
+    /// The tool's result, if the reference is to a tool call.
     pub(crate) result: Option<ToolResult>,
 }
 
-/// What came of a tool call.
+/// The result of a tool call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ToolResult {
     pub(crate) digest: TaggedDigest,
@@ -86,8 +88,8 @@ pub(crate) struct ToolResult {
 }
 
 impl Api {
-    /// By the path after the route's own part.
-    pub(crate) fn of(method: &Method, path: &str) -> Self {
+    /// Identifies the endpoint from the method and the path after the route prefix.
+    pub(crate) fn detect(method: &Method, path: &str) -> Self {
         let path = path.trim_end_matches('/');
         match path.strip_prefix("/v1").unwrap_or(path) {
             _ if method != Method::POST => Self::Other,
@@ -100,7 +102,7 @@ impl Api {
         }
     }
 
-    /// As records name it.
+    /// Returns the operation name used in records and metrics.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Chat => "chat",
@@ -113,8 +115,8 @@ impl Api {
     }
 }
 
-impl Asked {
-    pub(crate) fn read(api: Api, body: &[u8], headers: &HeaderMap, route: &Route) -> Self {
+impl ParsedRequest {
+    pub(crate) fn parse(api: Api, body: &[u8], headers: &HeaderMap, route: &Route) -> Self {
         let body: Option<Map<String, Value>> = match api {
             Api::Other => None,
             _ => serde_json::from_slice(body).ok(),
@@ -124,45 +126,53 @@ impl Asked {
             .iter()
             .filter_map(|value| Some(value.to_str().ok()?.to_ascii_lowercase()))
             .collect();
-        let says = |word: &str| controls.iter().any(|control| control.contains(word));
+        let has_directive =
+            |directive: &str| controls.iter().any(|control| control.contains(directive));
         let max_age = controls.iter().find_map(|control| {
             let (_, age) = control.split_once("max-age=")?;
             let digits = age.split(|char: char| !char.is_ascii_digit()).next()?;
             digits.parse().ok()
         });
-        let uncached = match &body {
+        let bypass_reason = match &body {
             _ if route.cache == CacheMode::Off => Some("off"),
             None => Some("not understood"),
-            _ if says("no-store") => Some("no-store"),
-            Some(body) => depends_on_more(body).or_else(|| {
-                let is_open = route.cache == CacheMode::Deterministic && !is_determined(api, body);
-                is_open.then_some("may differ each time")
+            _ if has_directive("no-store") => Some("no-store"),
+            Some(body) => external_dependency(body).or_else(|| {
+                let may_vary =
+                    route.cache == CacheMode::Deterministic && !is_deterministic(api, body);
+                may_vary.then_some("may differ each time")
             }),
         };
         let body = body.unwrap_or_default();
         Self {
             api,
             model: body.get("model").and_then(Value::as_str).map(str::to_owned),
-            form: form(&body),
-            follows: followed(&body),
-            uncached,
-            max_age: if says("no-cache") { Some(0) } else { max_age },
+            response_format: response_format(&body),
+            references: references_in(&body),
+            bypass_reason,
+            max_age: if has_directive("no-cache") {
+                Some(0)
+            } else {
+                max_age
+            },
         }
     }
 
-    /// The same request, which also asks for token counts, where it leaves that open.
-    pub(crate) fn counted(&self, body: &[u8]) -> Option<Bytes> {
-        let is_open = self.form == Form::Stream && matches!(self.api, Api::Chat | Api::Completions);
-        let end = body
+    /// Returns `body` with `stream_options.include_usage` added, if it requests a chat or text
+    /// completion stream without `stream_options`.
+    pub(crate) fn with_usage_option(&self, body: &[u8]) -> Option<Bytes> {
+        let is_applicable = self.response_format == ResponseFormat::Stream
+            && matches!(self.api, Api::Chat | Api::Completions);
+        let prefix = body
             .trim_ascii_end()
             .strip_suffix(b"}")
-            .filter(|_| is_open)?;
-        let asks: &[u8] = br#","stream_options":{"include_usage":true}}"#;
-        Some([end, asks].concat().into())
+            .filter(|_| is_applicable)?;
+        let suffix: &[u8] = br#","stream_options":{"include_usage":true}}"#;
+        Some([prefix, suffix].concat().into())
     }
 
-    /// What names its answer in the cache. Everything in the body counts that can change the answer.
-    pub(crate) fn fields(
+    /// Builds the cache key from every part of the request that can change the response.
+    pub(crate) fn cache_fields(
         &self,
         body: &[u8],
         route: &Route,
@@ -170,27 +180,32 @@ impl Asked {
         let version = route.model_version.as_deref().unwrap_or(UNPINNED);
         let hardware = candor_client::HARDWARE_UNDISCLOSED;
         let mut fields = FieldsWithParameters::of_request(body, version, hardware)?;
-        let form = match self.form {
-            Form::Json => "json",
-            Form::Stream | Form::StreamAsSaid { counts: false } => "sse",
-            Form::StreamAsSaid { counts: true } => "sse-with-usage",
+        let response_format = match self.response_format {
+            ResponseFormat::Json => "json",
+            ResponseFormat::Stream
+            | ResponseFormat::StreamWithOptions {
+                include_usage: false,
+            } => "sse",
+            ResponseFormat::StreamWithOptions {
+                include_usage: true,
+            } => "sse-with-usage",
         };
         fields.parameters = fields
             .parameters
             .with("candor_api", self.api.name())
-            .with("candor_form", form)
+            .with("candor_form", response_format)
             .with("candor_upstream", route.upstream.as_str());
         Ok(fields)
     }
 }
 
-/// Why the same request can get another answer tomorrow.
-fn depends_on_more(body: &Map<String, Value>) -> Option<&'static str> {
+/// Returns the reason, if any, why the response depends on more than the request itself.
+fn external_dependency(body: &Map<String, Value>) -> Option<&'static str> {
     let is_set = |name: &str| {
         let value = body.get(name);
         value.is_some_and(|value| !value.is_null() && value != &Value::Bool(false))
     };
-    if STATEFUL.into_iter().any(is_set) {
+    if STATEFUL_FIELDS.into_iter().any(is_set) {
         return Some("depends on what is stored elsewhere");
     }
     let tools = body.get("tools").and_then(Value::as_array);
@@ -198,57 +213,57 @@ fn depends_on_more(body: &Map<String, Value>) -> Option<&'static str> {
         .into_iter()
         .flatten()
         .filter_map(|tool| tool.get("type")?.as_str());
-    let runs_elsewhere = |tool: &str| TOOLS_ELSEWHERE.iter().any(|name| tool.starts_with(name));
+    let is_hosted = |tool: &str| HOSTED_TOOLS.iter().any(|name| tool.starts_with(name));
     let mut types = types;
-    if types.any(runs_elsewhere) || body.contains_key("web_search_options") {
+    if types.any(is_hosted) || body.contains_key("web_search_options") {
         return Some("uses tools that run elsewhere");
     }
-    let asks_for_audio = body.get("audio").is_some_and(|audio| !audio.is_null());
-    let refers = ["messages", "input"]
+    let requests_audio = body.get("audio").is_some_and(|audio| !audio.is_null());
+    let is_external = ["messages", "input"]
         .iter()
         .filter_map(|name| body.get(*name))
-        .any(refers_elsewhere);
-    (asks_for_audio || refers).then_some("refers to files or sounds")
+        .any(has_external_content);
+    (requests_audio || is_external).then_some("refers to files or sounds")
 }
 
-/// Whether something in it is named by an address or an id instead of being there.
-fn refers_elsewhere(value: &Value) -> bool {
+/// Checks whether `value` refers to content by URL or file ID instead of embedding it.
+fn has_external_content(value: &Value) -> bool {
     match value {
-        Value::Array(items) => items.iter().any(refers_elsewhere),
-        Value::Object(members) => members.iter().any(|(name, value)| {
+        Value::Array(items) => items.iter().any(has_external_content),
+        Value::Object(fields) => fields.iter().any(|(name, value)| {
             let is_id = name == "file_id" || name == "file_url";
-            let is_address = (name == "url" || name == "image_url")
+            let is_url = (name == "url" || name == "image_url")
                 && value
                     .as_str()
                     .is_some_and(|text| !text.starts_with("data:"));
-            is_id || is_address || refers_elsewhere(value)
+            is_id || is_url || has_external_content(value)
         }),
         _ => false,
     }
 }
 
-/// Whether the caller asks for the same answer each time.
-fn is_determined(api: Api, body: &Map<String, Value>) -> bool {
+/// Checks whether the caller requested a repeatable response.
+fn is_deterministic(api: Api, body: &Map<String, Value>) -> bool {
     let is_zero = |value: &Value| value.as_f64() == Some(0.0);
     let has_seed = body.get("seed").is_some_and(Value::is_number);
     api == Api::Embeddings || has_seed || body.get("temperature").is_some_and(is_zero)
 }
 
-fn form(body: &Map<String, Value>) -> Form {
-    let streams = body.get("stream") == Some(&Value::Bool(true));
+fn response_format(body: &Map<String, Value>) -> ResponseFormat {
+    let is_stream = body.get("stream") == Some(&Value::Bool(true));
     match body.get("stream_options") {
-        _ if !streams => Form::Json,
-        None => Form::Stream,
-        Some(options) => Form::StreamAsSaid {
-            counts: options.get("include_usage") == Some(&Value::Bool(true)),
+        _ if !is_stream => ResponseFormat::Json,
+        None => ResponseFormat::Stream,
+        Some(options) => ResponseFormat::StreamWithOptions {
+            include_usage: options.get("include_usage") == Some(&Value::Bool(true)),
         },
     }
 }
 
-/// The tool calls whose results it brings, and the response that it continues.
-fn followed(body: &Map<String, Value>) -> Vec<Followed> {
+/// Collects the response that the request continues and the tool calls whose results it carries.
+fn references_in(body: &Map<String, Value>) -> Vec<Reference> {
     let previous = body.get("previous_response_id").and_then(Value::as_str);
-    let previous = previous.map(|id| Followed {
+    let previous = previous.map(|id| Reference {
         id: id.to_owned(),
         result: None,
     });
@@ -262,7 +277,7 @@ fn followed(body: &Map<String, Value>) -> Vec<Followed> {
     let results = parts.filter_map(|part| {
         let [chat, response, message] = ["tool_call_id", "call_id", "tool_use_id"]
             .map(|name| part.get(name).and_then(Value::as_str));
-        // The tool call itself has such an id too; its result says something.
+        // In the Responses API the tool call has a `call_id` too. Only its result has `output`.
         let result = match response {
             Some(_) => part.get("output")?,
             None => part.get("content").unwrap_or(&Value::Null),
@@ -275,7 +290,7 @@ fn followed(body: &Map<String, Value>) -> Vec<Followed> {
             digest: TaggedDigest::sha3(sha3_256(text.as_bytes())),
             is_error: part.get("is_error") == Some(&Value::Bool(true)),
         });
-        Some(Followed { id, result })
+        Some(Reference { id, result })
     });
     previous.into_iter().chain(results).collect()
 }
@@ -285,15 +300,18 @@ mod tests {
     use super::*;
     use crate::config::Config;
 
-    fn asked(mode: CacheMode, body: &str) -> Asked {
-        let config = Config::of_upstream("http://127.0.0.1:1/v1".to_owned(), mode);
-        let route = config.routes.first().expect("invariant: it has one");
-        Asked::read(Api::Chat, body.as_bytes(), &HeaderMap::new(), route)
+    fn parse(mode: CacheMode, body: &str) -> ParsedRequest {
+        let config = Config::for_upstream("http://127.0.0.1:1/v1".to_owned(), mode);
+        let route = config
+            .routes
+            .first()
+            .expect("invariant: `for_upstream` creates one route");
+        ParsedRequest::parse(Api::Chat, body.as_bytes(), &HeaderMap::new(), route)
     }
 
     #[test]
-    fn only_what_will_be_answered_the_same_way_again_is_cached() {
-        let cached = |mode, body: &str| asked(mode, body).uncached.is_none();
+    fn only_repeatable_requests_are_cacheable() {
+        let cached = |mode, body: &str| parse(mode, body).bypass_reason.is_none();
         let (all, strict) = (CacheMode::All, CacheMode::Deterministic);
         assert!(cached(all, r#"{"model": "m", "messages": []}"#));
         assert!(!cached(strict, r#"{"model": "m", "messages": []}"#));
@@ -305,7 +323,7 @@ mod tests {
             r#"{"messages": [], "tools": [{"type": "web_search"}]}"#,
             r#"{"messages": [{"content": [{"image_url": {"url": "https://a.example/b.png"}}]}]}"#,
             r#"{"messages": [{"content": [{"type": "file", "file": {"file_id": "f"}}]}]}"#,
-            "no JSON",
+            "not JSON",
         ] {
             assert!(!cached(all, stateful), "{stateful}");
         }
@@ -316,29 +334,35 @@ mod tests {
     }
 
     #[test]
-    fn a_request_says_which_tool_calls_it_answers() {
+    fn tool_results_are_found_in_a_request() {
         let body = r#"{"messages": [{"role": "tool", "tool_call_id": "call_1", "content": "42"},
             {"role": "user", "content": [{"type": "tool_result", "tool_use_id": "toolu_2"}]}]}"#;
-        let follows = asked(CacheMode::All, body).follows;
-        let ids: Vec<_> = follows.iter().map(|one| one.id.as_str()).collect();
+        let references = parse(CacheMode::All, body).references;
+        let ids: Vec<_> = references
+            .iter()
+            .map(|reference| reference.id.as_str())
+            .collect();
         assert_eq!(ids, ["call_1", "toolu_2"]);
         let digest = TaggedDigest::sha3(sha3_256(b"42"));
-        let result = follows.first().and_then(|one| one.result.as_ref());
+        let result = references
+            .first()
+            .and_then(|reference| reference.result.as_ref());
         assert_eq!(result.map(|result| result.digest), Some(digest));
     }
 
     #[test]
-    fn streams_are_asked_for_token_counts_only_where_the_caller_leaves_that_open() {
-        let counted = |body: &str| asked(CacheMode::All, body).counted(body.as_bytes());
-        let asks = r#"{"stream":true,"n": 1.0,"stream_options":{"include_usage":true}}"#;
-        let given = counted("{\"stream\":true,\"n\": 1.0}\n");
-        assert_eq!(given.as_deref(), Some(asks.as_bytes()));
+    fn usage_is_requested_only_for_streams_without_stream_options() {
+        let with_usage_option =
+            |body: &str| parse(CacheMode::All, body).with_usage_option(body.as_bytes());
+        let expected = r#"{"stream":true,"n": 1.0,"stream_options":{"include_usage":true}}"#;
+        let amended = with_usage_option("{\"stream\":true,\"n\": 1.0}\n");
+        assert_eq!(amended.as_deref(), Some(expected.as_bytes()));
         for body in [
             r#"{"stream": false}"#,
             r#"{"stream": true, "stream_options": {"include_usage": false}}"#,
-            asks,
+            expected,
         ] {
-            assert_eq!(counted(body), None, "{body}");
+            assert_eq!(with_usage_option(body), None, "{body}");
         }
     }
 }

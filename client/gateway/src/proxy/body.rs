@@ -1,45 +1,45 @@
-//! A copy of what passes through, of bounded size, with the digest of all of it.
+//! A size-limited copy of a response body, with the digest of the complete body.
 
 use candor_ledger::digest::TaggedDigest;
 use sha3::{Digest as _, Sha3_256};
 
-/// Longest part that is kept.
-pub(crate) const KEPT_BYTES: usize = 8 << 20;
+/// The maximum number of bytes to capture.
+pub(crate) const MAX_CAPTURE_BYTES: usize = 8 << 20;
 
-/// Bytes that passed.
+/// The captured bytes of a body.
 #[derive(Clone, Default)]
-pub(crate) struct Kept {
+pub(crate) struct CapturedBody {
     bytes: Vec<u8>,
     digest: Sha3_256,
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-impl Kept {
-    pub(crate) fn of(bytes: &[u8]) -> Self {
-        let mut kept = Self::default();
-        kept.push(bytes);
-        kept
+impl CapturedBody {
+    pub(crate) fn new(bytes: &[u8]) -> Self {
+        let mut captured = Self::default();
+        captured.push(bytes);
+        captured
     }
 
-    pub(crate) fn push(&mut self, piece: &[u8]) {
-        self.digest.update(piece);
-        let room = KEPT_BYTES - self.bytes.len();
-        self.is_cut |= piece.len() > room;
-        let fits = piece.get(..room).unwrap_or(piece);
-        self.bytes.extend_from_slice(fits);
+    pub(crate) fn push(&mut self, chunk: &[u8]) {
+        self.digest.update(chunk);
+        let remaining = MAX_CAPTURE_BYTES - self.bytes.len();
+        self.is_truncated |= chunk.len() > remaining;
+        let prefix = chunk.get(..remaining).unwrap_or(chunk);
+        self.bytes.extend_from_slice(prefix);
     }
 
-    /// All of it, or its first part.
+    /// Returns the captured bytes, which may be only a prefix of the body.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// All of it; `None` when it was too long.
-    pub(crate) fn whole(&self) -> Option<&[u8]> {
-        (!self.is_cut).then_some(&self.bytes)
+    /// Returns the complete body, or `None` if it was truncated.
+    pub(crate) fn complete(&self) -> Option<&[u8]> {
+        (!self.is_truncated).then_some(&self.bytes)
     }
 
-    /// `None` when nothing passed.
+    /// Returns the digest of the complete body, or `None` if it was empty.
     pub(crate) fn digest(&self) -> Option<TaggedDigest> {
         let digest = self.digest.clone().finalize();
         (!self.bytes.is_empty()).then(|| TaggedDigest::sha3(digest.into()))

@@ -1,116 +1,121 @@
-//! The end of a call: its records on disk, its answer into the cache, its numbers into the metrics.
+//! Completes a call: journals its records, caches its response and updates the metrics.
 
-use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::api_error::Refusal;
-use crate::cache::Answer;
+use crate::api_error::{ApiError, ErrorCode};
+use crate::cache::NewResponse;
 use crate::config::Recording;
 use crate::gateway::Gateway;
-use crate::journal::Said;
-use crate::json::members;
+use crate::journal::PendingRecord;
+use crate::json::non_null_fields;
 use crate::proxy::call::{Call, Outcome};
 
 impl Gateway {
-    /// Keeps on disk how the call ended.
-    pub(crate) async fn end(&self, call: &Call, outcome: &Outcome) -> Result<(), Refusal> {
-        self.count(call, outcome);
-        self.links.remember(&outcome.answered, &call.place);
-        let mut records = self.tools(call);
-        let mut record = call.says.clone();
+    /// Writes the outcome of a call to the journal.
+    pub(crate) async fn end(&self, call: &Call, outcome: &Outcome) -> Result<(), ApiError> {
+        self.update_metrics(call, outcome);
+        self.traces.remember(&outcome.parsed, &call.trace);
+        let mut records = self.tool_records(call);
+        let mut record = call.initial_fields.clone();
         record.insert("source_seq".to_owned(), call.number.into());
-        record.extend(outcome.says(call, &self.config.prices));
-        records.push(Said {
-            subject: call.place.decision.clone(),
+        record.extend(outcome.fields(call, &self.config.prices));
+        records.push(PendingRecord {
+            subject: call.trace.decision.clone(),
             kind: "inference".to_owned(),
             record: Value::Object(record).to_string(),
             contents: contents(call, outcome),
         });
         match self.journal.end(call.number, records).await {
             Ok(()) => Ok(()),
-            Err(problem) if call.route.recording == Recording::BestEffort => {
-                tracing::error!(call = call.number, %problem, "the outcome of a call is lost");
+            Err(error) if call.route.recording == Recording::BestEffort => {
+                tracing::error!(call = call.number, problem = %error, "failed to journal the outcome of a call; the outcome is lost");
                 Ok(())
             }
-            Err(problem) => {
-                tracing::error!(call = call.number, %problem, "an answer was held back");
+            Err(error) => {
+                tracing::error!(call = call.number, problem = %error, "failed to journal the outcome of a call; withholding the response");
                 let message =
-                    "the model has answered, and its answer cannot be recorded".to_owned();
-                let (api, status) = (call.asked.api, StatusCode::BAD_GATEWAY);
-                Err(Refusal::new(api, status, "audit_not_recorded", message))
+                    "the provider responded, but the gateway cannot write to its journal, \
+                         so the response is withheld"
+                        .to_owned();
+                Err(ApiError::new(
+                    call.parsed.api,
+                    ErrorCode::NotRecorded,
+                    message,
+                ))
             }
         }
     }
 
-    /// Stores an answer that may be served again. Equal calls wait until this is done.
+    /// Caches the response if it qualifies. Identical calls wait until this returns.
     pub(crate) async fn store(&self, mut call: Call, outcome: Outcome) {
-        let Some(name) = call.name.take() else {
+        let Some(slot) = call.cache_slot.take() else {
             return;
         };
-        let is_good = outcome.http_status == Some(200) && outcome.answered.may_be_stored().is_ok();
-        let Some(value) = outcome.answer.whole().filter(|_| is_good) else {
+        let is_cacheable =
+            outcome.http_status == Some(200) && outcome.parsed.check_cacheable().is_ok();
+        let Some(value) = outcome.body.complete().filter(|_| is_cacheable) else {
             return;
         };
-        let answer = Answer {
+        let response = NewResponse {
             value,
             media_type: outcome.media_type.split(';').next().unwrap_or_default(),
-            observed: outcome.answered.model.clone(),
-            told: call.told(&outcome),
+            observed: outcome.parsed.model.clone(),
+            metadata: call.cache_metadata(&outcome),
         };
-        if let Err(problem) = self.cache.set(&call.route, name, answer).await {
-            tracing::warn!(%problem, "an answer was not stored");
+        if let Err(error) = self.cache.set(&call.route, slot, response).await {
+            tracing::warn!(problem = %error, "failed to cache a response");
         }
     }
 
-    /// The uses of tools that a request tells for the first time.
-    fn tools(&self, call: &Call) -> Vec<Said> {
-        let results = call.asked.follows.iter();
-        let told = results.filter_map(|one| {
-            let result = one.result.as_ref()?;
-            let (place, tool) = self.links.take_tool(&one.id)?;
-            let record = members(json!({
+    /// Builds a `tool` record for each tool result that appears for the first time.
+    fn tool_records(&self, call: &Call) -> Vec<PendingRecord> {
+        let results = call.parsed.references.iter();
+        let records = results.filter_map(|reference| {
+            let result = reference.result.as_ref()?;
+            let (trace, tool) = self.traces.take_tool(&reference.id)?;
+            let record = non_null_fields(json!({
                 "args_hash": tool.arguments.to_string(),
-                "call_id": one.id,
+                "call_id": reference.id,
                 "capture": "gateway",
-                // When its result was there.
-                "occurred": call.says.get("occurred"),
-                "parent_span_id": place.parent_span_id,
+                // The time at which the result reached the gateway.
+                "occurred": call.initial_fields.get("occurred"),
+                "parent_span_id": trace.parent_span_id,
                 "result_hash": result.digest.to_string(),
                 "source": self.journal.name(),
                 "source_seq": call.number,
-                "span_id": place.span_id,
+                "span_id": trace.span_id,
                 "status": result.is_error.then_some("error"),
                 "tool": tool.name,
-                "trace_id": place.trace_id,
+                "trace_id": trace.trace_id,
                 "workflow": call.route.name,
             }));
-            Some(Said {
-                subject: place.decision,
+            Some(PendingRecord {
+                subject: trace.decision,
                 kind: "tool".to_owned(),
                 record: Value::Object(record).to_string(),
                 contents: Vec::new(),
             })
         });
-        told.collect()
+        records.collect()
     }
 
-    fn count(&self, call: &Call, outcome: &Outcome) {
+    fn update_metrics(&self, call: &Call, outcome: &Outcome) {
         let (route, cache) = (&call.route.name, call.cache.as_str());
         let metrics = &self.metrics;
         let labels = [
             ("route", route.clone()),
-            ("operation", call.asked.api.name().to_owned()),
+            ("operation", call.parsed.api.name().to_owned()),
             ("cache", cache.to_owned()),
             ("status", outcome.status.to_owned()),
         ];
         metrics.calls.get_or_create(&labels).inc();
         let labels = [("route", route.clone()), ("cache", cache.to_owned())];
-        let seconds = call.began.elapsed().as_secs_f64();
-        metrics.seconds.get_or_create(&labels).observe(seconds);
+        let seconds = call.started.elapsed().as_secs_f64();
+        metrics.duration.get_or_create(&labels).observe(seconds);
         let tokens = outcome.tokens();
-        let kind = if outcome.stored.is_some() {
+        let kind = if outcome.cached.is_some() {
             "saved"
         } else {
             "bought"
@@ -127,7 +132,7 @@ impl Gateway {
     }
 }
 
-/// Request and answer, where the route keeps them.
+/// Returns the request and response as record contents, if the route stores them.
 fn contents(call: &Call, outcome: &Outcome) -> Vec<(String, String, String)> {
     if !call.route.keep_contents {
         return Vec::new();
@@ -137,6 +142,6 @@ fn contents(call: &Call, outcome: &Outcome) -> Vec<(String, String, String)> {
         (!bytes.is_empty()).then(|| (role.to_owned(), media_type.to_owned(), value))
     };
     let request = content("request", "application/json", &call.request);
-    let answer = content("answer", &outcome.media_type, outcome.answer.bytes());
-    request.into_iter().chain(answer).collect()
+    let response = content("answer", &outcome.media_type, outcome.body.bytes());
+    request.into_iter().chain(response).collect()
 }

@@ -1,118 +1,121 @@
-//! Answers that come piece by piece, and go on so.
+//! Relays streamed responses chunk by chunk.
 
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
-use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::api_error::Refusal;
+use crate::api_error::{ApiError, ErrorCode};
 use crate::events::{Events, has_id};
 use crate::gateway::Gateway;
 use crate::providers::request::Api;
-use crate::providers::response::{Answered, is_usage_alone, says_end};
-use crate::proxy::body::Kept;
+use crate::providers::response::{ParsedResponse, is_terminal_event, is_usage_only};
+use crate::proxy::body::CapturedBody;
 use crate::proxy::call::{Call, Outcome};
-use crate::proxy::upstream::returned;
+use crate::proxy::upstream::response_headers;
 
-/// Comments keep a silent stream alive: load balancers cut silent connections.
-const SILENCE: Duration = Duration::from_secs(15);
+/// The interval between keep-alive comments on an idle stream. Load balancers close idle
+/// connections.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Time for the last event of a stream that breaks off.
-const LAST_WORD: Duration = Duration::from_millis(50);
+/// The time allowed for the error event to reach the caller before the connection is aborted.
+const ERROR_FLUSH_DELAY: Duration = Duration::from_millis(50);
 
-/// Pieces of a stream that wait for a slow caller.
-const PIECES: usize = 64;
+/// The number of chunks buffered for a slow caller.
+const BUFFERED_CHUNKS: usize = 64;
 
-/// To the caller. It may have gone: the model is paid all the same, and its answer recorded.
-type ToCaller = mpsc::Sender<Result<Bytes, io::Error>>;
+/// The channel to the caller. Send errors are ignored: the provider bills the call even if the
+/// caller disconnects, so the response is still read and recorded.
+type ChunkSender = mpsc::Sender<Result<Bytes, io::Error>>;
 
-/// What has been read of a stream.
-struct Passed {
+/// The state of a response that is being relayed.
+struct Relay {
     api: Api,
-    /// `None` where the answer is no stream of events.
+    /// The event parser, or `None` if the response is not an event stream.
     events: Option<Events>,
-    /// The caller's copy.
-    answer: Kept,
-    answered: Answered,
-    /// The end, which waits until the call is recorded.
-    held: Vec<Bytes>,
-    is_counted: bool,
+    /// A copy of the bytes that the caller receives.
+    body: CapturedBody,
+    parsed: ParsedResponse,
+    /// The terminal event and anything after it, held back until the call is in the journal.
+    withheld: Vec<Bytes>,
+    added_usage_option: bool,
     has_id: bool,
 }
 
-/// Passes an answer on, of which some may have been read already.
+/// Starts relaying a response. `prefix` holds the bytes that were already read from it.
 pub(crate) fn stream(
     gateway: Arc<Gateway>,
     call: Call,
     response: reqwest::Response,
-    (media_type, read): (String, Vec<u8>),
+    (media_type, prefix): (String, Vec<u8>),
 ) -> Response {
-    let (sender, receiver) = mpsc::channel(PIECES);
-    let mut answer = (response.status(), returned(response.headers())).into_response();
-    call.mark(answer.headers_mut(), None);
-    *answer.body_mut() = Body::from_stream(ReceiverStream::new(receiver));
-    let passing =
-        async move { pass_on(&gateway, call, response, (media_type, read), sender).await };
-    tokio::spawn(passing);
-    answer
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS);
+    let mut reply = (response.status(), response_headers(response.headers())).into_response();
+    call.add_headers(reply.headers_mut(), None);
+    *reply.body_mut() = Body::from_stream(ReceiverStream::new(receiver));
+    let task =
+        async move { relay_body(&gateway, call, response, (media_type, prefix), sender).await };
+    tokio::spawn(task);
+    reply
 }
 
-/// The last pieces wait until the call is recorded; an answer that breaks off ends with an error and no last mark, so
-/// that nobody takes it for whole.
-async fn pass_on(
+/// Relays the body and records the outcome.
+///
+/// The terminal event is held back until the call is in the journal. An interrupted response ends
+/// with an error instead, so that the caller cannot mistake it for a complete one.
+async fn relay_body(
     gateway: &Gateway,
     call: Call,
     mut response: reqwest::Response,
-    (media_type, read): (String, Vec<u8>),
-    to: ToCaller,
+    (media_type, prefix): (String, Vec<u8>),
+    sender: ChunkSender,
 ) {
-    let (api, http_status) = (call.asked.api, response.status().as_u16());
-    let is_events = media_type.starts_with("text/event-stream");
-    let mut passed = Passed {
+    let (api, http_status) = (call.parsed.api, response.status().as_u16());
+    let is_event_stream = media_type.starts_with("text/event-stream");
+    let mut relay = Relay {
         api,
-        events: is_events.then(Events::default),
-        answer: Kept::default(),
-        answered: Answered::default(),
-        held: Vec::new(),
-        is_counted: call.is_counted,
+        events: is_event_stream.then(Events::default),
+        body: CapturedBody::default(),
+        parsed: ParsedResponse::default(),
+        withheld: Vec::new(),
+        added_usage_option: call.added_usage_option,
         has_id: false,
     };
-    if !read.is_empty() {
-        passed.take(read.into(), &to).await;
+    if !prefix.is_empty() {
+        relay.push(prefix.into(), &sender).await;
     }
-    let (mut first_byte, mut broke_off) = (None, None);
-    let mut heard = Instant::now();
+    let (mut first_byte, mut interruption) = (None, None);
+    let mut last_read = Instant::now();
     loop {
-        match tokio::time::timeout(SILENCE, response.chunk()).await {
-            Ok(Ok(Some(piece))) => {
-                first_byte.get_or_insert_with(|| call.began.elapsed());
-                heard = Instant::now();
-                passed.take(piece, &to).await;
+        match tokio::time::timeout(KEEP_ALIVE_INTERVAL, response.chunk()).await {
+            Ok(Ok(Some(chunk))) => {
+                first_byte.get_or_insert_with(|| call.started.elapsed());
+                last_read = Instant::now();
+                relay.push(chunk, &sender).await;
             }
             Ok(Ok(None)) => break,
-            Ok(Err(problem)) => {
-                broke_off = Some(problem.without_url().to_string());
+            Ok(Err(cause)) => {
+                interruption = Some(cause.without_url().to_string());
                 break;
             }
-            Err(_) if heard.elapsed() >= call.patience => {
-                broke_off = Some("it stopped in the middle".to_owned());
+            Err(_) if last_read.elapsed() >= call.read_timeout => {
+                interruption = Some("read timed out".to_owned());
                 break;
             }
-            Err(_) => passed.keep_alive(&to).await,
+            Err(_) => relay.keep_alive(&sender).await,
         }
     }
-    let has_ended = passed.end(&to).await;
-    let is_whole = broke_off.is_none() && (has_ended || http_status != 200);
-    let held = std::mem::take(&mut passed.held);
+    let has_ended = relay.finish(&sender).await;
+    let is_complete = interruption.is_none() && (has_ended || http_status != 200);
+    let withheld = std::mem::take(&mut relay.withheld);
     let outcome = Outcome {
         status: match http_status {
-            _ if !is_whole => "incomplete",
+            _ if !is_complete => "incomplete",
             200..300 => "ok",
             _ => "error",
         },
@@ -120,83 +123,85 @@ async fn pass_on(
         http_status: Some(http_status),
         first_byte,
         media_type,
-        answer: passed.answer,
-        answered: passed.answered,
-        stored: None,
+        body: relay.body,
+        parsed: relay.parsed,
+        cached: None,
     };
     let recorded = gateway.end(&call, &outcome).await;
-    let failed = match recorded {
-        Err(refusal) => Some(refusal),
-        Ok(()) if is_whole => None,
+    let failure = match recorded {
+        Err(api_error) => Some(api_error),
+        Ok(()) if is_complete => None,
         Ok(()) => {
-            let problem = broke_off.unwrap_or_else(|| "it ended without its last mark".to_owned());
-            let message = format!("the model's answer broke off: {problem}");
-            let status = StatusCode::BAD_GATEWAY;
-            Some(Refusal::new(api, status, "upstream_broke_off", message))
+            let cause = interruption
+                .unwrap_or_else(|| "the stream ended without a terminal event".to_owned());
+            let message = format!("the upstream response was interrupted: {cause}");
+            Some(ApiError::new(api, ErrorCode::UpstreamInterrupted, message))
         }
     };
-    if let Some(refusal) = failed {
-        if is_events {
-            let _ = to.send(Ok(refusal.to_event().into())).await;
-            // Else the connection ends before the event is on its way.
-            tokio::time::sleep(LAST_WORD).await;
+    if let Some(api_error) = failure {
+        if is_event_stream {
+            let _ = sender.send(Ok(api_error.to_event().into())).await;
+            // Otherwise the connection is aborted before the event is sent.
+            tokio::time::sleep(ERROR_FLUSH_DELAY).await;
         }
-        let _ = to.send(Err(io::Error::other(refusal.code))).await;
+        let _ = sender
+            .send(Err(io::Error::other(api_error.code.as_str())))
+            .await;
         return;
     }
-    for piece in held {
-        let _ = to.send(Ok(piece)).await;
+    for chunk in withheld {
+        let _ = sender.send(Ok(chunk)).await;
     }
-    drop(to);
+    drop(sender);
     gateway.store(call, outcome).await;
 }
 
-impl Passed {
-    /// Takes the next piece in, and sends on what is complete.
-    async fn take(&mut self, piece: Bytes, to: &ToCaller) {
+impl Relay {
+    /// Processes the next chunk and forwards the events that it completes.
+    async fn push(&mut self, chunk: Bytes, sender: &ChunkSender) {
         let Some(events) = &mut self.events else {
-            self.answer.push(&piece);
-            let _ = to.send(Ok(piece)).await;
+            self.body.push(&chunk);
+            let _ = sender.send(Ok(chunk)).await;
             return;
         };
-        for event in events.take(&piece) {
-            self.answered.take_event(self.api, &event);
-            if self.is_counted && is_usage_alone(&event) {
+        for event in events.take(&chunk) {
+            self.parsed.merge_event(self.api, &event);
+            if self.added_usage_option && is_usage_only(&event) {
                 continue;
             }
             self.has_id |= has_id(&event);
-            self.answer.push(&event);
-            if !self.held.is_empty() || says_end(self.api, &event) {
-                self.held.push(event);
+            self.body.push(&event);
+            if !self.withheld.is_empty() || is_terminal_event(self.api, &event) {
+                self.withheld.push(event);
             } else {
-                let _ = to.send(Ok(event)).await;
+                let _ = sender.send(Ok(event)).await;
             }
         }
     }
 
-    /// Sends a comment, where clients understand it.
-    async fn keep_alive(&self, to: &ToCaller) {
-        if self.events.is_some() && !self.has_id && self.held.is_empty() {
-            let _ = to.send(Ok(Bytes::from_static(b":\n\n"))).await;
+    /// Sends a keep-alive comment, unless the client could misread it.
+    async fn keep_alive(&self, sender: &ChunkSender) {
+        if self.events.is_some() && !self.has_id && self.withheld.is_empty() {
+            let _ = sender.send(Ok(Bytes::from_static(b":\n\n"))).await;
         }
     }
 
-    /// Takes the end in, and says whether the answer came to one.
-    async fn end(&mut self, to: &ToCaller) -> bool {
+    /// Processes the remaining bytes and returns whether the response ended properly.
+    async fn finish(&mut self, sender: &ChunkSender) -> bool {
         let Some(events) = self.events.take() else {
             return true;
         };
-        // Some servers end their last event with the connection.
+        // Some servers close the connection without a blank line after the last event.
         let rest = events.rest();
         if !rest.is_empty() {
-            self.answered.take_event(self.api, &rest);
-            self.answer.push(&rest);
-            if self.held.is_empty() && !says_end(self.api, &rest) {
-                let _ = to.send(Ok(rest)).await;
+            self.parsed.merge_event(self.api, &rest);
+            self.body.push(&rest);
+            if self.withheld.is_empty() && !is_terminal_event(self.api, &rest) {
+                let _ = sender.send(Ok(rest)).await;
             } else {
-                self.held.push(rest);
+                self.withheld.push(rest);
             }
         }
-        self.answered.has_ended || self.answered.has_reasons() || self.api == Api::Other
+        self.parsed.has_ended || self.parsed.has_finish_reasons() || self.api == Api::Other
     }
 }
