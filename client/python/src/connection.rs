@@ -1,4 +1,4 @@
-//! Calls of the SDK, each for blocking code and for `asyncio`.
+//! The SDK's operations, each usable from blocking code and from `asyncio`.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -20,15 +20,15 @@ use pyo3_async_runtimes::{TaskLocals, generic};
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
-use crate::errors::raised;
+use crate::errors::to_exception;
 use crate::fields::Fields;
-use crate::process::{self, PerProcess, Threads};
-use crate::results::{AuditTrail, Found, Recorded, Value};
+use crate::process::{self, PerProcess, ProcessRuntime};
+use crate::results::{AuditTrail, Recorded, SearchPage, Value};
 
-/// How often a blocking call looks whether somebody pressed Ctrl-C.
-const SIGNALS_EVERY: Duration = Duration::from_millis(50);
+/// The interval at which a blocking call checks for signals such as Ctrl-C.
+const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A cluster as one process reaches it.
+/// A connection to a cluster, with a separate SDK client for each process.
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct Connection {
     settings: Config,
@@ -37,8 +37,9 @@ pub(crate) struct Connection {
     client: PerProcess<Client>,
 }
 
-/// A record as Python gives it: subject, kind, schema, its JSON, and role, media type and bytes of contents.
-type Record = (
+/// A record as Python passes it: subject, kind, schema, fields as JSON, and the role, media type
+/// and bytes of each content.
+type RawRecord = (
     String,
     String,
     String,
@@ -48,7 +49,7 @@ type Record = (
 
 #[pymethods]
 impl Connection {
-    /// Reads the configuration; nothing is connected yet.
+    /// Reads the configuration without connecting.
     #[new]
     fn new(
         py: Python<'_>,
@@ -57,22 +58,22 @@ impl Connection {
         timeout: Option<f64>,
         is_async: bool,
     ) -> PyResult<Self> {
-        let raised = |error: Error| raised(py, &error);
+        let raise = |error: Error| to_exception(py, &error);
         let path = candor_client::find_config(config.as_deref());
-        let path = path.map_err(|error| raised(error.into()))?;
-        let mut settings = Config::read(&path).map_err(|error| raised(error.into()))?;
+        let path = path.map_err(|error| raise(error.into()))?;
+        let mut settings = Config::read(&path).map_err(|error| raise(error.into()))?;
         let connection = candor_client::Connection::read(&path);
-        let tls = connection.map_err(|error| raised(error.into()))?.tls;
+        let tls = connection.map_err(|error| raise(error.into()))?.tls;
         if let Some(endpoint) = endpoint {
             settings.endpoints.retain(|other| *other != endpoint);
             settings.endpoints.insert(0, endpoint);
         }
         if let Some(seconds) = timeout {
             let timeout = Duration::try_from_secs_f64(seconds);
-            let timeout = timeout.map_err(|problem| {
-                let problem = format!("is unusable: {problem}");
+            let timeout = timeout.map_err(|error| {
+                let problem = format!("is invalid: {error}");
                 let field = "timeout";
-                raised(FieldError { field, problem }.into())
+                raise(FieldError { field, problem }.into())
             });
             settings.timeout = Some(timeout?);
         }
@@ -82,12 +83,12 @@ impl Connection {
             is_async,
             client: PerProcess::new(),
         };
-        // What is wrong with the settings is said here, not at the first call.
+        // Report an invalid configuration now rather than at the first call.
         connection.client(py)?;
         Ok(connection)
     }
 
-    /// Whose results these are.
+    /// The tenant that this connection acts for.
     #[getter]
     fn tenant(&self) -> &str {
         &self.settings.tenant
@@ -95,7 +96,7 @@ impl Connection {
 
     fn fingerprint(&self, py: Python<'_>, fields: &Bound<'_, Fields>) -> PyResult<String> {
         let fingerprint = self.client(py)?.fingerprint(&fields.get().fields);
-        let fingerprint = fingerprint.map_err(|error| raised(py, &error.into()))?;
+        let fingerprint = fingerprint.map_err(|error| to_exception(py, &error.into()))?;
         Ok(fingerprint.to_string())
     }
 
@@ -106,8 +107,8 @@ impl Connection {
     ) -> PyResult<Bound<'py, PyAny>> {
         let fields = fields.get().fields.clone();
         self.run(py, async move |client: Client| {
-            let found = client.get(&fields, GetOptions::default()).await?;
-            Ok(match found {
+            let lookup = client.get(&fields, GetOptions::default()).await?;
+            Ok(match lookup {
                 Lookup::Miss(_) => None,
                 Lookup::Hit(verified) => Some(Value {
                     media_type: verified.about().media_type.clone(),
@@ -126,9 +127,9 @@ impl Connection {
     ) -> PyResult<Bound<'py, PyAny>> {
         let fields: FieldsWithParameters = fields.get().fields.clone();
         self.run(py, async move |client: Client| {
-            let ttl = Duration::try_from_secs_f64(ttl).map_err(|problem| FieldError {
+            let ttl = Duration::try_from_secs_f64(ttl).map_err(|error| FieldError {
                 field: "ttl",
-                problem: format!("is unusable: {problem}"),
+                problem: format!("is invalid: {error}"),
             })?;
             let attested = client.set_attested(&fields, output, ttl).await?;
             Ok(Recorded::from(attested.recorded))
@@ -145,7 +146,10 @@ impl Connection {
             let trail = client.auditlog(&subject).await?;
             let newest = trail.newest_write().map(|(_, write)| write.output_hash);
             let (Subject::Fingerprint(fingerprint), Some(output)) = (&trail.subject, newest) else {
-                return Err(field("subject", format!("`{subject}` has no result")));
+                return Err(field_error(
+                    "subject",
+                    format!("is `{subject}`, which has no cached result to revoke"),
+                ));
             };
             let options = ChangeOptions::default();
             let revoked = client
@@ -161,32 +165,32 @@ impl Connection {
         })
     }
 
-    /// One outcome for each record: what was recorded, or the exception.
+    /// Adds records. Returns a `Recorded` or an exception object for each one.
     fn add<'py>(
         &self,
         py: Python<'py>,
-        records: Vec<Record>,
+        records: Vec<RawRecord>,
         sealed: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
         let wait_for = (!sealed).then_some(WaitFor::Committed);
         self.run(py, async move |client: Client| {
-            let (mut good, mut refused) = (Vec::new(), Vec::new());
-            for said in records {
-                match record(said) {
+            let (mut valid, mut invalid) = (Vec::new(), Vec::new());
+            for raw in records {
+                match to_new_record(raw) {
                     Ok(record) => {
-                        good.push(record);
-                        refused.push(None);
+                        valid.push(record);
+                        invalid.push(None);
                     }
-                    Err(error) => refused.push(Some(error)),
+                    Err(error) => invalid.push(Some(error)),
                 }
             }
             let options = ChangeOptions {
                 wait_for,
                 ..ChangeOptions::default()
             };
-            let mut outcomes = client.add_records(good, options).await.into_iter();
-            let refused = refused.into_iter();
-            let outcomes = refused.filter_map(|refused| match refused {
+            let mut outcomes = client.add_records(valid, options).await.into_iter();
+            let invalid = invalid.into_iter();
+            let outcomes = invalid.filter_map(|invalid| match invalid {
                 Some(error) => Some(Outcome(Err(error))),
                 None => outcomes.next().map(Outcome),
             });
@@ -194,12 +198,13 @@ impl Connection {
         })
     }
 
-    /// Decision, trace, person, model, its version, actor, kind; then the page before, to go on after it.
+    /// Returns a page of search results, continuing from `after` if it is given. `filters` holds
+    /// the decision, trace ID, person, model, model version, actor and kind.
     fn find<'py>(
         &self,
         py: Python<'py>,
-        names: [Option<String>; 7],
-        after: Option<Bound<'py, Found>>,
+        filters: [Option<String>; 7],
+        after: Option<Bound<'py, SearchPage>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let next = after.map(|page| page.get().next());
         self.run(py, async move |client: Client| {
@@ -211,8 +216,8 @@ impl Connection {
                 model_version,
                 actor,
                 kind,
-            ] = names;
-            let found = match next {
+            ] = filters;
+            let results = match next {
                 Some(Some(next)) => Some(client.find_more(&next).await?),
                 Some(None) => None,
                 None => {
@@ -228,7 +233,7 @@ impl Connection {
                     Some(client.find_records(&search).await?)
                 }
             };
-            Ok(found.map(Found::from))
+            Ok(results.map(SearchPage::from))
         })
     }
 
@@ -249,12 +254,12 @@ impl Connection {
         approver: String,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
-            let subject = match about(&subject) {
+            let subject = match parse_subject(&subject) {
                 Ok(subject) => subject,
                 Err(_) => client.subject(&subject).await?,
             };
             let digest = TaggedDigest::parse(&digest)
-                .map_err(|problem| field("digest", format!("is unusable: {problem}")))?;
+                .map_err(|error| field_error("digest", format!("is invalid: {error}")))?;
             let options = ChangeOptions::default();
             let erased = client.erase(&subject, digest.bytes, &reason, &approver, options);
             Ok(Recorded::from(erased.await?))
@@ -263,27 +268,27 @@ impl Connection {
 }
 
 impl Connection {
-    /// This process's client.
+    /// Returns the client of the current process.
     fn client(&self, py: Python<'_>) -> PyResult<Client> {
         let make = || {
             let runtime = process::handle()?;
-            let _within = runtime.enter();
-            // Another source could give the same "random" bytes to two processes of one fork.
-            let around = Surroundings::real().with_random(|bytes| {
+            let _guard = runtime.enter();
+            // Read from the OS: a userspace generator would repeat its output after a fork.
+            let environment = Surroundings::real().with_random(|bytes| {
                 SysRng
                     .try_fill_bytes(bytes)
-                    .expect("invariant: the system has random bytes");
+                    .expect("invariant: the OS provides random bytes");
             });
-            let mut builder = ClientBuilder::from(self.settings.clone()).surroundings(around);
+            let mut builder = ClientBuilder::from(self.settings.clone()).surroundings(environment);
             if let Some(files) = &self.tls {
                 builder = builder.tls(files.clone());
             }
-            builder.build().map_err(|error| raised(py, &error))
+            builder.build().map_err(|error| to_exception(py, &error))
         };
         Ok(self.client.get(make)?.1.clone())
     }
 
-    /// Makes a call: waits for it, or gives what can be awaited.
+    /// Runs a call. Blocks for its result, or returns an awaitable if the connection is async.
     fn run<'py, T, F>(
         &self,
         py: Python<'py>,
@@ -296,44 +301,46 @@ impl Connection {
         let call = call(self.client(py)?);
         if self.is_async {
             let call = async move {
-                let answer = call.await;
-                answer.map_err(|error| Python::attach(|py| raised(py, &error)))
+                let result = call.await;
+                result.map_err(|error| Python::attach(|py| to_exception(py, &error)))
             };
             let locals = TaskLocals::with_running_loop(py)?.copy_context(py)?;
-            return generic::future_into_py_with_locals::<Threads, _, T>(py, locals, call);
+            return generic::future_into_py_with_locals::<ProcessRuntime, _, T>(py, locals, call);
         }
-        let answer = wait(py, call)?.map_err(|error| raised(py, &error))?;
-        answer.into_bound_py_any(py)
+        let result = wait(py, call)?.map_err(|error| to_exception(py, &error))?;
+        result.into_bound_py_any(py)
     }
 }
 
-/// Waits without Python's lock, and ends when a signal handler raises.
+/// Waits with the GIL released. Aborts the call if a signal handler raises.
 fn wait<T, F>(py: Python<'_>, call: F) -> PyResult<Result<T, Error>>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, Error>> + Send + 'static,
 {
-    let (send, mut receive) = mpsc::sync_channel(1);
+    let (sender, mut receiver) = mpsc::sync_channel(1);
     let task = process::handle()?.spawn(async move {
-        // Nobody waits any more when a signal came.
-        let _ = send.send(call.await);
+        // The receiver is gone if a signal interrupted the wait.
+        let _ = sender.send(call.await);
     });
     loop {
-        let answer;
-        (receive, answer) = py.detach(move || {
-            let answer = receive.recv_timeout(SIGNALS_EVERY);
-            (receive, answer)
+        let result;
+        (receiver, result) = py.detach(move || {
+            let result = receiver.recv_timeout(SIGNAL_POLL_INTERVAL);
+            (receiver, result)
         });
-        match answer {
-            Ok(answer) => return Ok(answer),
+        match result {
+            Ok(result) => return Ok(result),
             Err(RecvTimeoutError::Timeout) => {
-                if let Err(raised) = py.check_signals() {
+                if let Err(error) = py.check_signals() {
                     task.abort();
-                    return Err(raised);
+                    return Err(error);
                 }
             }
             Err(RecvTimeoutError::Disconnected) => {
-                return Err(PyRuntimeError::new_err("the call ended without an answer"));
+                return Err(PyRuntimeError::new_err(
+                    "the call's task stopped without a result",
+                ));
             }
         }
     }
@@ -349,30 +356,33 @@ impl<'py> IntoPyObject<'py> for Outcome {
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         match self.0 {
             Ok(recorded) => Ok(Bound::new(py, Recorded::from(recorded))?.into_any()),
-            Err(error) => Ok(raised(py, &error).into_value(py).into_bound(py).into_any()),
+            Err(error) => Ok(to_exception(py, &error)
+                .into_value(py)
+                .into_bound(py)
+                .into_any()),
         }
     }
 }
 
-fn record((subject, kind, schema, said, contents): Record) -> Result<NewRecord, Error> {
-    let subject = about(&subject)?;
-    let mut record = NewRecord::new(subject, &kind, &schema, &said)?;
+fn to_new_record((subject, kind, schema, fields, contents): RawRecord) -> Result<NewRecord, Error> {
+    let subject = parse_subject(&subject)?;
+    let mut record = NewRecord::new(subject, &kind, &schema, &fields)?;
     for (role, media_type, value) in contents {
         record = record.with(&role, &media_type, value);
     }
     Ok(record)
 }
 
-/// A decision by its id alone, or any subject.
-fn about(text: &str) -> Result<Subject, Error> {
+/// Parses a subject. A bare ID means a decision.
+fn parse_subject(text: &str) -> Result<Subject, Error> {
     let subject = if text.starts_with("fingerprint:") {
-        Subject::parse(text).map_err(|problem| problem.to_string())
+        Subject::parse(text).map_err(|error| error.to_string())
     } else {
         candor_records::subject(text)
     };
-    subject.map_err(|problem| field("subject", format!("is unusable: {problem}")))
+    subject.map_err(|error| field_error("subject", format!("is invalid: {error}")))
 }
 
-fn field(field: &'static str, problem: String) -> Error {
+fn field_error(field: &'static str, problem: String) -> Error {
     FieldError { field, problem }.into()
 }

@@ -1,11 +1,11 @@
-//! Errors of the SDK as Python's exceptions, which `candor/errors.py` defines.
+//! Converts SDK errors into the exceptions that `candor/errors.py` defines.
 
 use candor_client::{Error, Fault};
 use candor_ledger::fingerprint::FieldError;
 use pyo3::prelude::*;
 
-/// The exception for an error.
-pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
+/// Returns the Python exception for an SDK error.
+pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     let name = match error {
         Error::Config(_) | Error::Memory { .. } => "ConfigError",
         Error::Field(_) | Error::Ambiguous { .. } => "FieldError",
@@ -28,14 +28,14 @@ pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
         Error::OutcomeUnknown { request_id, .. } => Some(request_id.to_string()),
         _ => None,
     };
-    let made = py.import("candor.errors").and_then(|errors| {
+    let exception = py.import("candor.errors").and_then(|errors| {
         let arguments = (error.to_string(), error.code(), fault, request_id);
         errors.getattr(name)?.call1(arguments)
     });
-    made.map_or_else(|problem| problem, PyErr::from_value)
+    exception.map_or_else(|import_error| import_error, PyErr::from_value)
 }
 
-/// The exception for something that cannot be sent.
-pub(crate) fn refused(py: Python<'_>, error: FieldError) -> PyErr {
-    raised(py, &Error::Field(error))
+/// Returns the Python exception for an invalid argument.
+pub(crate) fn field_exception(py: Python<'_>, error: FieldError) -> PyErr {
+    to_exception(py, &Error::Field(error))
 }

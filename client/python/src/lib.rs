@@ -1,4 +1,5 @@
-//! What `import candor` runs on: the Rust SDK, so that Python gets the same verified answers.
+//! The native module of the `candor` package. It wraps the Rust SDK, so Python gets the same
+//! verification.
 
 use pyo3::prelude::*;
 
@@ -15,5 +16,5 @@ mod _candor {
     #[pymodule_export]
     use crate::fields::Fields;
     #[pymodule_export]
-    use crate::results::{AuditTrail, Found, Recorded};
+    use crate::results::{AuditTrail, Recorded, SearchPage};
 }

@@ -1,4 +1,4 @@
-//! The threads that calls run on: a set for each process, for a fork copies none of them.
+//! The Tokio runtime. Each process gets its own, because a fork does not copy threads.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,37 +13,46 @@ use pyo3_async_runtimes::generic::{self, ContextExt};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
-/// What belongs to one process. Nothing here is ever locked: a fork could leave a lock held for ever.
+/// A value that is created separately in each process. It uses no locks, because a fork could leave
+/// one held forever.
 pub(crate) struct PerProcess<T> {
-    held: ArcSwapOption<(u32, T)>,
+    current: ArcSwapOption<(u32, T)>,
 }
 
 impl<T> PerProcess<T> {
     pub(crate) const fn new() -> Self {
         Self {
-            held: ArcSwapOption::const_empty(),
+            current: ArcSwapOption::const_empty(),
         }
     }
 
-    /// This process's own, made when it is first asked for.
-    pub(crate) fn get(&self, make: impl FnOnce() -> PyResult<T>) -> PyResult<Arc<(u32, T)>> {
+    /// Returns this process's value, creating it on first use.
+    pub(crate) fn get(&self, create: impl FnOnce() -> PyResult<T>) -> PyResult<Arc<(u32, T)>> {
         let process = process::id();
-        if let Some(held) = self.held.load_full().filter(|held| held.0 == process) {
-            return Ok(held);
+        if let Some(current) = self
+            .current
+            .load_full()
+            .filter(|current| current.0 == process)
+        {
+            return Ok(current);
         }
-        let own = Arc::new((process, make()?));
-        if let Some(inherited) = self.held.swap(Some(Arc::clone(&own))) {
-            // Its threads stayed in the parent: to drop it would be to wait for them.
+        let value = Arc::new((process, create()?));
+        if let Some(inherited) = self.current.swap(Some(Arc::clone(&value))) {
+            // Its threads exist only in the parent, so dropping it would block forever.
             std::mem::forget(inherited);
         }
-        Ok(own)
+        Ok(value)
     }
 }
 
 impl<T> Drop for PerProcess<T> {
     fn drop(&mut self) {
-        // What a fork has copied may hold locks of threads that it has not copied.
-        if let Some(inherited) = self.held.swap(None).filter(|held| held.0 != process::id()) {
+        // An inherited value may hold locks that belong to the parent's threads.
+        if let Some(inherited) = self
+            .current
+            .swap(None)
+            .filter(|current| current.0 != process::id())
+        {
             std::mem::forget(inherited);
         }
     }
@@ -51,30 +60,32 @@ impl<T> Drop for PerProcess<T> {
 
 static RUNTIME: LazyLock<PerProcess<Runtime>> = LazyLock::new(PerProcess::new);
 
-/// The runtime of this process.
+/// Returns a handle to this process's runtime.
 pub(crate) fn handle() -> PyResult<Handle> {
-    let make = || {
+    let create = || {
         Builder::new_multi_thread()
             .worker_threads(2)
             .thread_name("candor")
             .enable_all()
             .build()
-            .map_err(|problem| PyRuntimeError::new_err(format!("cannot start threads: {problem}")))
+            .map_err(|error| {
+                PyRuntimeError::new_err(format!("failed to start the runtime's threads: {error}"))
+            })
     };
-    Ok(RUNTIME.get(make)?.1.handle().clone())
+    Ok(RUNTIME.get(create)?.1.handle().clone())
 }
 
-/// Ties `asyncio` to the threads of this process.
-pub(crate) struct Threads;
+/// Connects `asyncio` to this process's runtime.
+pub(crate) struct ProcessRuntime;
 
 tokio::task_local! {
     static LOCALS: TaskLocals;
 }
 
-/// Why a task ended without a result.
-pub(crate) struct Ended(JoinError);
+/// The error of a task that panicked or was cancelled.
+pub(crate) struct TaskError(JoinError);
 
-impl generic::JoinError for Ended {
+impl generic::JoinError for TaskError {
     fn is_panic(&self) -> bool {
         self.0.is_panic()
     }
@@ -84,49 +95,53 @@ impl generic::JoinError for Ended {
     }
 }
 
-/// A task that runs on them.
+/// A task on this process's runtime.
 pub(crate) struct Task(JoinHandle<()>);
 
 impl Future for Task {
-    type Output = Result<(), Ended>;
+    type Output = Result<(), TaskError>;
 
     fn poll(
         mut self: Pin<&mut Self>,
         context: &mut std::task::Context<'_>,
     ) -> std::task::Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(context).map_err(Ended)
+        Pin::new(&mut self.0).poll(context).map_err(TaskError)
     }
 }
 
-impl generic::Runtime for Threads {
-    type JoinError = Ended;
+impl generic::Runtime for ProcessRuntime {
+    type JoinError = TaskError;
     type JoinHandle = Task;
 
-    fn spawn<F>(work: F) -> Task
+    fn spawn<F>(task: F) -> Task
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        Task(handle().expect("invariant: a call made it").spawn(work))
+        Task(
+            handle()
+                .expect("invariant: the client has started the runtime")
+                .spawn(task),
+        )
     }
 
-    fn spawn_blocking<F>(work: F) -> Task
+    fn spawn_blocking<F>(task: F) -> Task
     where
         F: FnOnce() + Send + 'static,
     {
         Task(
             handle()
-                .expect("invariant: a call made it")
-                .spawn_blocking(work),
+                .expect("invariant: the client has started the runtime")
+                .spawn_blocking(task),
         )
     }
 }
 
-impl ContextExt for Threads {
-    fn scope<F, R>(locals: TaskLocals, work: F) -> Pin<Box<dyn Future<Output = R> + Send>>
+impl ContextExt for ProcessRuntime {
+    fn scope<F, R>(locals: TaskLocals, task: F) -> Pin<Box<dyn Future<Output = R> + Send>>
     where
         F: Future<Output = R> + Send + 'static,
     {
-        Box::pin(LOCALS.scope(locals, work))
+        Box::pin(LOCALS.scope(locals, task))
     }
 
     fn get_task_locals() -> Option<TaskLocals> {

@@ -1,4 +1,4 @@
-//! Verified answers as Python sees them.
+//! The Python classes for verified results.
 
 use bytes::Bytes;
 use candor_client as sdk;
@@ -6,7 +6,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-/// A verified entry of the ledger.
+/// A verified ledger entry.
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct Recorded {
     recorded: sdk::Recorded,
@@ -14,37 +14,37 @@ pub(crate) struct Recorded {
 
 #[pymethods]
 impl Recorded {
-    /// Its place in the ledger.
+    /// The entry's sequence number in the ledger.
     #[getter]
     fn seq(&self) -> u64 {
         self.recorded.seq().0
     }
 
-    /// When it was recorded, by the ledger's time.
+    /// The ledger's timestamp of the entry, in RFC 3339 format.
     #[getter]
     fn time(&self) -> String {
         self.recorded.entry.time.to_string()
     }
 
-    /// What it is about.
+    /// The entry's subject, such as `decision:loan-17`.
     #[getter]
     fn subject(&self) -> String {
         self.recorded.entry.subject.to_string()
     }
 
-    /// The entry itself.
+    /// The complete entry, as a dict.
     #[getter]
     fn entry<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         from_json(py, &self.recorded.line)
     }
 
-    /// Whether three signatures and the proof that it lies under them were checked.
+    /// True if the entry was verified to be included in a checkpoint with three valid signatures.
     #[getter]
     fn sealed(&self) -> bool {
         self.recorded.sealed.is_some()
     }
 
-    /// Entry and proof in the form that anyone can check offline.
+    /// Returns the entry with its proof, for offline verification, or `None` if it is not sealed.
     fn receipt(&self) -> Option<String> {
         let receipt = self.recorded.receipt()?;
         Some(String::from_utf8_lossy(&receipt.encode()).into_owned())
@@ -57,7 +57,7 @@ impl Recorded {
     }
 }
 
-/// The verified history of one subject, oldest first.
+/// The verified history of one subject, oldest first. `str()` gives a readable report.
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct AuditTrail {
     trail: sdk::AuditTrail,
@@ -65,23 +65,23 @@ pub(crate) struct AuditTrail {
 
 #[pymethods]
 impl AuditTrail {
-    /// The entries.
+    /// The entries, as dicts.
     #[getter]
     fn events<'py>(&self, py: Python<'py>) -> PyResult<Vec<Bound<'py, PyAny>>> {
         let events = self.trail.entries.iter();
         events.map(|event| from_json(py, &event.line)).collect()
     }
 
-    /// What the history does not prove.
+    /// A statement of what this history does not prove.
     #[getter]
     fn caveat(&self) -> String {
         self.trail.caveat()
     }
 
-    /// The sealed entries in the form that `candor-audit verify` checks offline.
+    /// Returns the sealed entries as evidence, which `candor-audit verify` checks offline.
     fn evidence(&self) -> PyResult<String> {
         let evidence = self.trail.evidence(&[]);
-        let evidence = evidence.map_err(|problem| PyValueError::new_err(problem.to_string()))?;
+        let evidence = evidence.map_err(|error| PyValueError::new_err(error.to_string()))?;
         Ok(evidence.render())
     }
 
@@ -99,36 +99,36 @@ impl AuditTrail {
     }
 }
 
-/// A page of entries that were found, the newest first.
+/// One page of search results, newest first.
 #[pyclass(frozen, module = "candor")]
-pub(crate) struct Found {
-    found: sdk::Found,
+pub(crate) struct SearchPage {
+    page: sdk::Found,
 }
 
 #[pymethods]
-impl Found {
-    /// The entries.
+impl SearchPage {
+    /// The entries on this page.
     #[getter]
     fn entries(&self) -> Vec<Recorded> {
-        let entries = self.found.entries.iter().cloned();
+        let entries = self.page.entries.iter().cloned();
         entries.map(Recorded::from).collect()
     }
 
-    /// The size of the ledger up to which the search is complete, by the node's word.
+    /// The ledger size up to which the node claims that the search is complete.
     #[getter]
     fn size(&self) -> Option<u64> {
-        let under = self.found.checkpoint.as_ref()?;
-        Some(under.size().0)
+        let checkpoint = self.page.checkpoint.as_ref()?;
+        Some(checkpoint.size().0)
     }
 
     fn __repr__(&self) -> String {
-        format!("Found({} entries)", self.found.entries.len())
+        format!("SearchPage({} entries)", self.page.entries.len())
     }
 }
 
-impl Found {
+impl SearchPage {
     pub(crate) fn next(&self) -> Option<sdk::NextPage> {
-        self.found.next.clone()
+        self.page.next.clone()
     }
 }
 
@@ -144,13 +144,13 @@ impl From<sdk::AuditTrail> for AuditTrail {
     }
 }
 
-impl From<sdk::Found> for Found {
-    fn from(found: sdk::Found) -> Self {
-        Self { found }
+impl From<sdk::Found> for SearchPage {
+    fn from(page: sdk::Found) -> Self {
+        Self { page }
     }
 }
 
-/// Bytes, or a text where they are said to be one.
+/// A stored value. Python gets a `str` if the media type is textual, and `bytes` otherwise.
 pub(crate) struct Value {
     pub(crate) media_type: String,
     pub(crate) value: Bytes,

@@ -1,4 +1,4 @@
-"""What gunicorn serves in a test: a client that is made before the workers are."""
+"""A WSGI application whose client is created before gunicorn forks its workers."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 import candor
 
 client = candor.Client()
-# The threads of this process are running when gunicorn copies it.
+# Start the client's threads, so that they are running at the fork.
 client.add("preload", {"model": "m"})
 
 

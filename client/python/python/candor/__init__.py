@@ -1,15 +1,15 @@
-"""Records of AI decisions and verified results, in a ledger that nobody can change.
+"""Client for Candor, a tamper-evident audit ledger and verified cache for AI inference.
 
     import candor
 
     client = candor.Client()
     fields = candor.request_fields(request, "2024-07-18")
-    answer = client.get_verified(fields)
-    if answer is None:
-        answer = call_llm(request)
-        client.set_attested(fields, answer, ttl=3600)
+    output = client.get_verified(fields)
+    if output is None:
+        output = call_llm(request)
+        client.set_attested(fields, output, ttl=3600)
 
-`candor dev` starts a cluster to try it on.
+`candor dev` starts a local cluster for trying this out.
 """
 
 from candor._candor import AuditTrail, Fields, Recorded

@@ -1,12 +1,17 @@
-"""The compiled part; use what `candor` exports."""
+"""Type stubs of the native module. Import these names from `candor` instead."""
 
 from pathlib import Path
 from typing import Any, final
 
 @final
 class Fields:
-    """The conditions of a computation. Two that differ in anything never share a result."""
+    """The cache key of an inference. Requests that differ in any field never share a result."""
 
+    @staticmethod
+    def from_request(body: str, model_version: str, hardware_class: str) -> Fields: ...
+    @staticmethod
+    def from_dict(values: dict[str, Any]) -> Fields: ...
+    # The former names of the two methods above.
     @staticmethod
     def of_request(body: str, model_version: str, hardware_class: str) -> Fields: ...
     @staticmethod
@@ -14,7 +19,7 @@ class Fields:
 
 @final
 class Recorded:
-    """A verified entry of the ledger."""
+    """A verified ledger entry."""
 
     @property
     def seq(self) -> int: ...
@@ -30,7 +35,7 @@ class Recorded:
 
 @final
 class AuditTrail:
-    """The verified history of one subject, oldest first. `str()` tells it to people."""
+    """The verified history of one subject, oldest first. `str()` gives a readable report."""
 
     @property
     def events(self) -> list[dict[str, Any]]: ...
@@ -40,8 +45,8 @@ class AuditTrail:
     def __len__(self) -> int: ...
 
 @final
-class Found:
-    """A page of entries that were found, the newest first."""
+class SearchPage:
+    """One page of search results, newest first."""
 
     @property
     def entries(self) -> list[Recorded]: ...
@@ -50,7 +55,7 @@ class Found:
 
 @final
 class Connection:
-    """Each call gives its answer, or an awaitable of it where `is_async`."""
+    """Each call returns its result, or an awaitable if `is_async` is true."""
 
     def __new__(
         cls, config: Path | None, endpoint: str | None, timeout: float | None, is_async: bool
@@ -67,6 +72,6 @@ class Connection:
         records: list[tuple[str, str, str, str, list[tuple[str, str, bytes]]]],
         sealed: bool,
     ) -> Any: ...
-    def find(self, names: list[str | None], after: Found | None) -> Any: ...
+    def find(self, filters: list[str | None], after: SearchPage | None) -> Any: ...
     def read(self, seq: int, role: str) -> Any: ...
     def erase(self, subject: str, digest: str, reason: str, approver: str) -> Any: ...

@@ -1,4 +1,4 @@
-"""The two clients: one waits, one is awaited."""
+"""The blocking client and the `asyncio` client."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any, cast
 
-from candor._candor import AuditTrail, Connection, Found, Recorded
+from candor._aliases import keyword_alias
+from candor._candor import AuditTrail, Connection, Recorded, SearchPage
 from candor._requests import (
     FieldsLike,
     Record,
@@ -31,87 +32,103 @@ class _Base:
         config: str | os.PathLike[str] | None = None,
         timeout: float | None = None,
     ) -> None:
-        """Reads the settings; nothing is connected until the first call.
+        """Reads the configuration. The first call opens the connection.
 
-        `config` is a `client.toml`. When not given: `$CANDOR_CONFIG`, else what `candor dev` wrote
-        into `./.candor-dev`. It names the keys that are trusted, so no server can choose them.
-        `address`, such as `candor://host:7401`, is a node to try before those of the settings.
+        Args:
+            address: A node to try before the configured ones, such as `candor://host:7401`. The
+                schemes `candors`, `grpcs` and `https` use TLS.
+            config: The path of a `client.toml`. Defaults to `$CANDOR_CONFIG`, then
+                `.candor-dev/client.toml`. This file names the trusted keys, so a server cannot
+                choose them.
+            timeout: The time limit of each call, in seconds.
+
+        Raises:
+            ConfigError: The configuration is missing or invalid.
         """
         path = None if config is None else Path(config)
-        self._made_of = (address, path, timeout)
+        self._arguments = (address, path, timeout)
         self._connection = Connection(path, to_endpoint(address), timeout, self._is_async)
 
     def __getstate__(self) -> tuple[str | None, Path | None, float | None]:
-        """Only the settings cross to another process."""
-        return self._made_of
+        """Pickles only the constructor arguments, so a copy opens its own connection."""
+        return self._arguments
 
-    def __setstate__(self, made_of: tuple[str | None, Path | None, float | None]) -> None:
-        address, config, timeout = made_of
-        self._made_of = made_of
+    def __setstate__(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
+        address, config, timeout = arguments
+        self._arguments = arguments
         self._connection = Connection(config, to_endpoint(address), timeout, self._is_async)
 
     @property
     def tenant(self) -> str:
-        """Whose results these are."""
+        """The tenant that this client acts for."""
         return self._connection.tenant
 
     def fingerprint(self, fields: FieldsLike) -> str:
-        """The name under which a computation's result is held."""
+        """Returns the fingerprint under which the result for `fields` is cached."""
         return self._connection.fingerprint(to_fields(fields))
 
 
 class Client(_Base):
-    """A connection to a cluster that believes nothing it cannot check.
+    """A client that verifies responses against the keys in its trust policy.
 
-    Threads may share it, and it works on in processes that were forked from this one.
+    It is thread-safe, can be pickled, and keeps working after a fork.
     """
 
     _is_async = False
 
     def get_verified(self, fields: FieldsLike) -> Any:
-        """The result of a computation, checked against the keys that you trust; `None` without one.
+        """Returns the verified cached result for `fields`, or `None` on a miss.
 
-        It comes back as `str` where it was set as text, else as `bytes`. Every call leaves an entry
-        in the ledger.
+        The result is a `str` if it was stored as text, and `bytes` otherwise. Every lookup is
+        recorded in the ledger.
         """
         return self._connection.get_verified(to_fields(fields))
 
     def set_attested(
         self, fields: FieldsLike, output: str | bytes, ttl: float | timedelta
     ) -> Recorded:
-        """Records a result for `ttl` seconds, and waits until it is signed."""
+        """Caches `output` for `ttl` seconds, and waits until its entry is sealed.
+
+        Raises:
+            Conflict: A different output is already cached for `fields`.
+        """
         call = self._connection.set_attested(to_fields(fields), to_bytes(output), to_seconds(ttl))
         return cast(Recorded, call)
 
     def revoke(self, fields: FieldsLike | str, reason: str) -> Recorded:
-        """Withdraws the newest result of a computation, given by its fields or its fingerprint."""
+        """Revokes the newest cached result for `fields`, or for a fingerprint string."""
         subject = fields if isinstance(fields, str) else self.fingerprint(fields)
         return cast(Recorded, self._connection.revoke(subject, reason))
 
     def auditlog(self, subject: str) -> AuditTrail:
-        """Everything that the ledger holds about a fingerprint, `decision:<id>` or a model."""
+        """Returns the verified history of a subject.
+
+        `subject` is a fingerprint, `decision:<id>` or `model:<name>/<version>`.
+        """
         return cast(AuditTrail, self._connection.auditlog(subject))
 
+    @keyword_alias("says", "fields")
     def add(
         self,
         subject: str,
-        says: Mapping[str, Any],
+        fields: Mapping[str, Any],
         *,
         kind: str = "decision",
         schema: str | None = None,
         contents: Mapping[str, str | bytes] | None = None,
     ) -> Recorded:
-        """Records something about a decision or a model; see `Record`."""
-        record = Record(subject, says, kind, schema, contents or {})
-        return _only(self.add_all([record]))
+        """Adds one record and waits until it is sealed. See `Record` for the arguments."""
+        record = Record(subject, fields, kind, schema, contents or {})
+        return _single_result(self.add_all([record]))
 
     def add_all(
         self, records: Sequence[Record], *, sealed: bool = True
     ) -> list[Recorded | CandorError]:
-        """Adds many, and gives for each what was recorded or what went wrong.
+        """Adds several records, and returns a `Recorded` or a `CandorError` for each, in order.
 
-        With `sealed=False` it does not wait for the signatures: the records are on the disks of a
-        majority.
+        The errors are returned rather than raised, so check each item. With `sealed=False`, the
+        call returns once the records are on the disks of a majority of the nodes, without waiting
+        for a signed checkpoint.
         """
         outcomes = self._connection.add(to_records(records), sealed)
         return cast("list[Recorded | CandorError]", outcomes)
@@ -127,25 +144,31 @@ class Client(_Base):
         actor: str | None = None,
         kind: str | None = None,
     ) -> Iterator[Recorded]:
-        """The entries that have all these names, the newest first."""
-        names = [decision, trace_id, person, model, model_version, actor, kind]
-        page = cast("Found | None", self._connection.find(names, None))
+        """Yields the entries that match all the given filters, newest first."""
+        filters = [decision, trace_id, person, model, model_version, actor, kind]
+        page = cast("SearchPage | None", self._connection.find(filters, None))
         while page is not None:
             yield from page.entries
-            page = cast("Found | None", self._connection.find(names, page))
+            page = cast("SearchPage | None", self._connection.find(filters, page))
 
     def read(self, seq: int, role: str) -> Any:
-        """One content of a record, as `str` or `bytes`. That you read it is recorded first."""
+        """Returns the content named `role` of the record at `seq`, as `str` or `bytes`.
+
+        The access is recorded in the ledger first.
+        """
         return self._connection.read(seq, role)
 
     def erase(self, subject: str, digest: str, *, reason: str, approver: str) -> Recorded:
-        """Has bytes go from every node: a result or a content, by its digest. Proofs stay."""
+        """Erases a cached result or a content, identified by its digest, on all nodes.
+
+        The ledger entries and their proofs stay valid.
+        """
         call = self._connection.erase(subject, digest, reason, approver)
         return cast(Recorded, call)
 
 
 class AsyncClient(_Base):
-    """`Client` for `asyncio`: each call is awaited, and can be cancelled."""
+    """The `asyncio` version of `Client`. Its calls can run concurrently and be cancelled."""
 
     _is_async = True
 
@@ -169,18 +192,19 @@ class AsyncClient(_Base):
         """See `Client.auditlog`."""
         return cast(AuditTrail, await self._connection.auditlog(subject))
 
+    @keyword_alias("says", "fields")
     async def add(
         self,
         subject: str,
-        says: Mapping[str, Any],
+        fields: Mapping[str, Any],
         *,
         kind: str = "decision",
         schema: str | None = None,
         contents: Mapping[str, str | bytes] | None = None,
     ) -> Recorded:
         """See `Client.add`."""
-        record = Record(subject, says, kind, schema, contents or {})
-        return _only(await self.add_all([record]))
+        record = Record(subject, fields, kind, schema, contents or {})
+        return _single_result(await self.add_all([record]))
 
     async def add_all(
         self, records: Sequence[Record], *, sealed: bool = True
@@ -201,12 +225,12 @@ class AsyncClient(_Base):
         kind: str | None = None,
     ) -> AsyncIterator[Recorded]:
         """See `Client.find`."""
-        names = [decision, trace_id, person, model, model_version, actor, kind]
-        page = cast("Found | None", await self._connection.find(names, None))
+        filters = [decision, trace_id, person, model, model_version, actor, kind]
+        page = cast("SearchPage | None", await self._connection.find(filters, None))
         while page is not None:
             for entry in page.entries:
                 yield entry
-            page = cast("Found | None", await self._connection.find(names, page))
+            page = cast("SearchPage | None", await self._connection.find(filters, page))
 
     async def read(self, seq: int, role: str) -> Any:
         """See `Client.read`."""
@@ -218,7 +242,7 @@ class AsyncClient(_Base):
         return cast(Recorded, await call)
 
 
-def _only(outcomes: list[Recorded | CandorError]) -> Recorded:
+def _single_result(outcomes: list[Recorded | CandorError]) -> Recorded:
     (outcome,) = outcomes
     if isinstance(outcome, CandorError):
         raise outcome

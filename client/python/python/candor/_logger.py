@@ -1,4 +1,4 @@
-"""A logger of AI decisions whose log nobody can change."""
+"""An audit logger for the decisions of one model."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import Any
 
+from candor._aliases import keyword_alias
 from candor._client import Client
 from candor._requests import Record, to_json
 from candor.errors import CandorError
@@ -17,7 +18,7 @@ from candor.errors import CandorError
 
 @dataclass
 class AuditEntry:
-    """A decision as it was recorded."""
+    """A decision that `AIAuditLogger.log_decision` recorded."""
 
     decision_id: str
     trace_id: str
@@ -34,10 +35,9 @@ class AuditEntry:
 
 
 class AIAuditLogger:
-    """Records decisions of one model.
+    """Records the decisions of one model version in the ledger.
 
-    A call returns when the decision is on the disks of a majority of the nodes, and raises a
-    `CandorError` when it is not recorded: then your program decides whether the decision may stand.
+    It uses `client`, or a new `Client()` with the default configuration.
     """
 
     def __init__(
@@ -55,6 +55,7 @@ class AIAuditLogger:
         self.environment = environment
         self.client = client or Client()
 
+    @keyword_alias("keep_input", "store_input")
     def log_decision(
         self,
         trace_id: str,
@@ -66,13 +67,17 @@ class AIAuditLogger:
         explanation_ref: str | None = None,
         *,
         person: str | None = None,
-        keep_input: bool = True,
+        store_input: bool = True,
     ) -> AuditEntry:
-        """Records one decision.
+        """Records one decision, and returns once a majority of the nodes has it on disk.
 
-        The ledger holds a digest of the input. The input itself lies beside it, encrypted, and can
-        be erased; with `keep_input=False` it is not kept at all. `person` becomes a pseudonym, by
-        which all decisions about somebody are found.
+        The ledger holds the SHA-256 digest of `input_data`. The input itself is stored as
+        encrypted, erasable content, unless `store_input` is false. `person` is recorded as a
+        pseudonym, which `Client.find` can search for.
+
+        Raises:
+            CandorError: Recording failed or was not confirmed. The caller must then choose whether
+                the decision may take effect.
         """
         data = to_json(input_data, sort_keys=True)
         entry = AuditEntry(
@@ -90,7 +95,7 @@ class AIAuditLogger:
             environment=self.environment,
         )
         occurred = datetime.fromtimestamp(entry.timestamp, timezone.utc)
-        says = {
+        fields = {
             "trace_id": trace_id,
             "model": self.model_id,
             "model_version": self.model_version,
@@ -105,8 +110,8 @@ class AIAuditLogger:
             "explanation": explanation_ref,
             "person": person,
         }
-        contents = {"input": data} if keep_input else {}
-        record = Record(entry.decision_id, says, contents=contents)
+        contents = {"input": data} if store_input else {}
+        record = Record(entry.decision_id, fields, contents=contents)
         (outcome,) = self.client.add_all([record], sealed=False)
         if isinstance(outcome, CandorError):
             raise outcome

@@ -1,13 +1,16 @@
-"""What can go wrong, by who has to act on it."""
+"""The exceptions that the package raises."""
 
 from __future__ import annotations
 
 
 class CandorError(Exception):
-    """A call gave no verified answer.
+    """The base class of all Candor exceptions.
 
-    ``code`` is stable, for programs. ``fault`` says who has to act: ``caller``, ``endpoint`` (the
-    operator of one node), ``log`` (the operator of the cluster) or ``world`` (networks, deadlines).
+    Attributes:
+        code: A stable, machine-readable error code.
+        fault: The party that has to act: `caller`, `endpoint` (the operator of one node), `log`
+            (the operator of the cluster) or `world` (network failures and timeouts).
+        request_id: The ID of the request, if its outcome is unknown.
     """
 
     def __init__(
@@ -19,41 +22,41 @@ class CandorError(Exception):
         self.request_id = request_id
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Crosses to other processes whole."""
+        """Preserves the attributes when the exception is pickled."""
         return type(self), (str(self), self.code, self.fault, self.request_id)
 
 
 class ConfigError(CandorError):
-    """The settings cannot be used."""
+    """The configuration or the client's saved checkpoint is missing or invalid."""
 
 
 class FieldError(CandorError, ValueError):
-    """A value cannot be used as it is; nothing was sent."""
+    """An argument is invalid. Nothing was changed."""
 
 
 class Conflict(CandorError):
-    """Another output is held under the same conditions; nothing was overwritten."""
+    """A different output is already cached for the same fields. It was not overwritten."""
 
 
 class Refused(CandorError):
-    """The state of the result forbids it; the refusal is an entry of the ledger."""
+    """The subject's state does not allow the operation. The refusal is recorded in the ledger."""
 
 
 class Rejected(CandorError):
-    """A node refused the request before it became an entry."""
+    """A node rejected the request. Nothing was recorded."""
 
 
 class Unavailable(CandorError, ConnectionError):
-    """No node could answer in time."""
+    """No node completed the request in time."""
 
 
 class OutcomeUnknown(Unavailable):
-    """The call may have taken effect: ``request_id`` names it."""
+    """The call may or may not have taken effect. `request_id` identifies it."""
 
 
 class Unproven(CandorError):
-    """A node did not prove its answer; nothing of it was returned."""
+    """A response failed verification or was stale, so it was discarded."""
 
 
 class Misbehaviour(CandorError):
-    """The log contradicts itself. Its signed statements were written to a file as proof."""
+    """The cluster signed contradictory statements. They were saved to a file as evidence."""
