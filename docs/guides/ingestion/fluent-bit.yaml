@@ -1,14 +1,14 @@
-# Fluent Bit: each JSON line of a program's log becomes a record. A line that is sent twice is recorded once.
+# Fluent Bit configuration: each JSON line of a log file becomes a record. Duplicates are recorded once.
 service:
   flush: 1
-  # What waits here survives a restart.
+  # Buffer on disk, so that unsent lines survive a restart.
   storage.path: /var/lib/fluent-bit
 pipeline:
   inputs:
     - name: tail
       path: /var/log/app/decisions.jsonl
       read_from_head: true
-      # Where it stopped reading.
+      # Remembers the read offset across restarts.
       db: /var/lib/fluent-bit/decisions.db
       storage.type: filesystem
   outputs:
@@ -18,5 +18,5 @@ pipeline:
       port: 7480
       uri: /v1/ingest/records
       format: json_lines
-      # By default it tries once more, and then drops the data.
+      # By default Fluent Bit retries once and then drops the data.
       retry_limit: no_limits
