@@ -39,10 +39,10 @@ impl LedgerDir {
     /// Fails if neither has an `entries` directory, or if it cannot be listed.
     pub(crate) fn open(dir: &Path) -> Result<Self, ReadError> {
         let nested = dir.join("ledger");
-        let found = [dir.to_path_buf(), nested]
+        let root = [dir.to_path_buf(), nested]
             .into_iter()
             .find(|root| root.join("entries").is_dir());
-        let Some(root) = found else {
+        let Some(root) = root else {
             let message =
                 "not a ledger directory: it contains neither `entries` nor `ledger/entries`";
             return Err(ReadError::new(dir, message));
@@ -144,7 +144,7 @@ fn parse_padded(name: &str, digits: usize) -> Option<u64> {
 }
 
 /// The result of reading one line of an entry file.
-pub(crate) enum Line {
+pub(crate) enum LineStatus {
     /// The end of the file.
     End,
     /// An entry, without its LF.
@@ -156,33 +156,33 @@ pub(crate) enum Line {
 }
 
 /// A line reader for an entry file. It holds one line in memory.
-pub(crate) struct Lines {
+pub(crate) struct LineReader {
     file: BufReader<File>,
     /// The offset just after the LF of the last line read.
     pub(crate) end: u64,
 }
 
-impl Lines {
+impl LineReader {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let file = BufReader::with_capacity(1 << 16, File::open(path)?);
         Ok(Self { file, end: 0 })
     }
 
     /// Reads the next line into `line`.
-    pub(crate) fn read(&mut self, line: &mut Vec<u8>) -> io::Result<Line> {
+    pub(crate) fn read(&mut self, line: &mut Vec<u8>) -> io::Result<LineStatus> {
         line.clear();
         let limit = u64::try_from(ENTRY_LEN_MAX).expect("invariant: 65,535") + 1;
         let len = self.file.by_ref().take(limit).read_until(b'\n', line)?;
         self.end += u64::try_from(len).expect("invariant: a line is short");
         Ok(match line.pop() {
-            None => Line::End,
-            Some(b'\n') => Line::Entry,
+            None => LineStatus::End,
+            Some(b'\n') => LineStatus::Entry,
             Some(last) => {
                 line.push(last);
                 if line.len() > ENTRY_LEN_MAX {
-                    Line::TooLong
+                    LineStatus::TooLong
                 } else {
-                    Line::Torn
+                    LineStatus::Torn
                 }
             }
         })
@@ -222,7 +222,7 @@ pub(crate) enum Difference {
 impl DerivedFile {
     pub(crate) fn open(folder: &LedgerDir, name: String) -> (Self, Option<Difference>) {
         let opened = File::open(folder.path(&name));
-        let (file, message) = match opened {
+        let (file, difference) = match opened {
             Ok(file) => (Some(BufReader::with_capacity(1 << 15, file)), None),
             Err(error) => (None, Some(Difference::Unreadable(error))),
         };
@@ -230,9 +230,9 @@ impl DerivedFile {
             name,
             file,
             items: 0,
-            differs: message.is_some(),
+            differs: difference.is_some(),
         };
-        (derived, message)
+        (derived, difference)
     }
 
     /// Compares the next item. Only the first difference is reported.

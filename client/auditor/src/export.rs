@@ -19,7 +19,7 @@ use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 
 use crate::CommandResult;
 use crate::args::{ExportArgs, Output, Requirement};
-use crate::directory::{Line, Lines};
+use crate::directory::{LineReader, LineStatus};
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
 use crate::report;
@@ -95,7 +95,7 @@ fn read_original(
 fn read_lines(path: &Path, check: &mut ExportCheck<'_>) -> Result<(), ReadError> {
     let read_error = |error: io::Error| ReadError::new(path, error);
     let progress = Progress::new(fs::metadata(path).map_err(read_error)?.len());
-    let mut lines = Lines::open(path).map_err(read_error)?;
+    let mut lines = LineReader::open(path).map_err(read_error)?;
     let (mut line, mut is_first) = (Vec::new(), true);
     loop {
         let read = lines.read(&mut line).map_err(read_error)?;
@@ -109,11 +109,11 @@ fn read_lines(path: &Path, check: &mut ExportCheck<'_>) -> Result<(), ReadError>
             .as_ref()
             .map_or(&*line, |text| text.trim_end().as_bytes());
         let more = match read {
-            Line::Entry | Line::Torn if entry.is_empty() => true,
-            Line::Entry => check.push_line(entry),
-            Line::Torn if entry.ends_with(b"}") => check.push_line(entry),
-            Line::End => false,
-            Line::Torn | Line::TooLong => {
+            LineStatus::Entry | LineStatus::Torn if entry.is_empty() => true,
+            LineStatus::Entry => check.push_line(entry),
+            LineStatus::Torn if entry.ends_with(b"}") => check.push_line(entry),
+            LineStatus::End => false,
+            LineStatus::Torn | LineStatus::TooLong => {
                 let message =
                     "the last line is truncated, or a line exceeds the maximum entry size";
                 let (fault, code) = (Fault::Tampered, "entry-malformed");

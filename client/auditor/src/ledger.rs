@@ -86,8 +86,8 @@ const URL_SCHEMES: [&str; 4] = ["http://", "https://", "grpc://", "grpcs://"];
 fn audit_source(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> AuditResult {
     let source = args.dir.to_string_lossy();
     if URL_SCHEMES.iter().any(|scheme| source.starts_with(scheme)) {
-        let problem = "cannot read from a URL: this program was built without the `online` feature";
-        return Err(ReadError::new(&args.dir, problem));
+        let message = "cannot read from a URL: this program was built without the `online` feature";
+        return Err(ReadError::new(&args.dir, message));
     }
     audit_directory(args, replay, records)
 }
@@ -113,8 +113,8 @@ fn audit_source(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) ->
         Some(path) => Some(read::text(path, TOKEN_LEN_MAX)?.trim().to_owned()),
     };
     if over_grpc && args.hashes_only {
-        let problem = "`--hashes-only` requires the node's HTTP port: http://host:port";
-        return Err(ReadError::new(&args.dir, problem));
+        let message = "`--hashes-only` requires the node's HTTP port: http://host:port";
+        return Err(ReadError::new(&args.dir, message));
     }
     if over_grpc {
         let node = grpc::Node::new(&source, token.as_deref(), tls)?;
@@ -177,9 +177,9 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
             let size = self.replay.size();
             if *first != size.0 {
                 let (expected, found) = (entry_file(size.0), entry_file(*first));
-                let problem =
+                let message =
                     format!("expected a file that starts at entry {size}, but found {found}");
-                self.stop("entries-missing", problem, |finding| {
+                self.stop("entries-missing", message, |finding| {
                     finding.but(expected, found)
                 });
             }
@@ -195,9 +195,9 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
 
     /// Verifies one entry file and its offsets.
     fn read_file(&mut self, first: u64) -> io::Result<()> {
-        let (mut offsets, problem) = DerivedFile::open(self.folder, offsets_file(first));
-        if let Some(problem) = problem {
-            self.report_difference(&offsets.name, &problem, |_| Seq(first));
+        let (mut offsets, difference) = DerivedFile::open(self.folder, offsets_file(first));
+        if let Some(difference) = difference {
+            self.report_difference(&offsets.name, &difference, |_| Seq(first));
         }
         let mut end = 0;
         loop {
@@ -217,8 +217,8 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                     return Ok(());
                 }
                 Next::End(End::Torn | End::TooLong) => {
-                    let problem = "the line is truncated or exceeds the maximum entry size";
-                    self.stop("entry-malformed", problem, |finding| finding);
+                    let message = "the line is truncated or exceeds the maximum entry size";
+                    self.stop("entry-malformed", message, |finding| finding);
                     return Ok(());
                 }
                 Next::Entries(chunk) => {
@@ -229,8 +229,8 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                 }
             }
         }
-        if let Some((name, problem)) = offsets.end() {
-            self.report_difference(&name, &problem, |index| Seq(first + index));
+        if let Some((name, difference)) = offsets.end() {
+            self.report_difference(&name, &difference, |index| Seq(first + index));
         }
         Ok(())
     }
@@ -238,8 +238,8 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
     /// Reports that a file contains more entries than it should.
     fn report_overfull_file(&mut self, first: u64) {
         let file = entry_file(first);
-        let problem = format!("the entry is stored in {file}, which should end before it");
-        self.stop("entry-out-of-order", problem, |finding| finding);
+        let message = format!("the entry is stored in {file}, which should end before it");
+        self.stop("entry-out-of-order", message, |finding| finding);
     }
 
     /// Replays a chunk that starts at byte `start` of a file, and returns the offset of its end.
@@ -308,8 +308,8 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
 
     fn read_checkpoints_beyond(&mut self) {
         if !self.folder.has_checkpoints() {
-            let (problem, place) = ("the directory does not exist", "checkpoints");
-            let finding = Finding::new(Fault::NotUnderstood, "not-readable", place, problem);
+            let (message, place) = ("the directory does not exist", "checkpoints");
+            let finding = Finding::new(Fault::NotUnderstood, "not-readable", place, message);
             self.replay.report(finding);
         }
         if self.replay.stopped().is_some() {
@@ -377,8 +377,8 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
     }
 
     fn report_unreadable(&mut self, name: &str, error: &dyn std::error::Error) {
-        let problem = shown(&error.to_string()).to_string();
-        let finding = Finding::new(Fault::NotUnderstood, "not-readable", name, problem);
+        let message = shown(&error.to_string()).to_string();
+        let finding = Finding::new(Fault::NotUnderstood, "not-readable", name, message);
         self.replay.report(finding);
     }
 
@@ -386,11 +386,11 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
     fn stop(
         &mut self,
         code: &'static str,
-        problem: impl Into<String>,
+        message: impl Into<String>,
         decorate: impl FnOnce(Finding) -> Finding,
     ) {
         let seq = Seq(self.replay.size().0);
-        let finding = Finding::at(Fault::Tampered, code, seq, problem);
+        let finding = Finding::at(Fault::Tampered, code, seq, message);
         self.replay.report(decorate(finding));
         self.replay.stop();
     }

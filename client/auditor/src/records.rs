@@ -160,7 +160,7 @@ impl Records {
         let events = self.model_events.entry(events).or_default();
         match follows(events.iter().map(String::as_str), &step) {
             Ok(()) => self.valid += 1,
-            Err(problem) => self.invalid.push(seq, problem),
+            Err(error) => self.invalid.push(seq, error),
         }
         events.retain(|earlier| *earlier != step);
         events.push(step);
