@@ -1,14 +1,14 @@
-"""Every saved search and single cases, among three million records: the console beside DuckDB.
+"""Compares the console with DuckDB on every saved query and on case lookups, at 3M records.
 
-Start `candor dev`, name its `client.toml` in `$CANDOR_CONFIG`, and give it made-up records. The
-nodes take a few thousand a second:
+Start `candor dev`, set `$CANDOR_CONFIG` to its `client.toml`, and import synthetic records. The
+nodes ingest a few thousand per second:
 
     python client/console/benches/queries.py > records.jsonl
     candor record import records.jsonl
 
-Then ask. The console first copies the ledger into the folder, unless it is there:
+Then run the benchmark. The console first replicates the ledger into the directory:
 
-    python client/console/benches/queries.py target/release/candor-console FOLDER
+    python client/console/benches/queries.py target/release/candor-console DIR
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from pathlib import Path
 import duckdb
 
 CASES = 1_000_000
-# Of the first case.
+# The person in the first case.
 PERSON = f"p-{random.Random(7).randrange(100_000)}"
 ROUNDS = 3
-LOOKED_AT = 50
-# Rows on a page.
-SHOWN = 1_000
+CASE_LOOKUPS = 50
+# The number of rows that a page fetches.
+PAGE_ROWS = 1_000
 
 KINDS = {
     "calls": "inference",
@@ -45,52 +45,52 @@ KINDS = {
 }
 
 
-def make() -> None:
-    """Prints a call, a decision and what followed, for each case."""
-    chance = random.Random(7)
+def generate_records() -> None:
+    """Prints a call, a decision and an outcome or review for each case."""
+    rng = random.Random(7)
     for at in range(CASES):
         model = {"model": f"model-{at % 5}", "model_version": str(at // 200_000)}
-        about = {
+        common = {
             "decision": f"d-{at}",
-            "person": f"p-{chance.randrange(100_000)}",
+            "person": f"p-{rng.randrange(100_000)}",
             **model,
         }
         call = {
             "kind": "inference",
-            "latency_ms": 50 + chance.randrange(3_000),
-            "status": "error" if chance.random() < 0.005 else "ok",
+            "latency_ms": 50 + rng.randrange(3_000),
+            "status": "error" if rng.random() < 0.005 else "ok",
             "source": "gw-1",
             "source_seq": at + 1,
-            "tokens_input": chance.randrange(900),
-            "tokens_output": chance.randrange(400),
+            "tokens_input": rng.randrange(900),
+            "tokens_output": rng.randrange(400),
         }
         decision = {
             "kind": "decision",
             "category": f"c{at % 7}",
-            "prediction": "approved" if chance.random() < 0.7 else "declined",
-            "confidence": chance.randrange(1_000) / 1_000,
+            "prediction": "approved" if rng.random() < 0.7 else "declined",
+            "confidence": rng.randrange(1_000) / 1_000,
             "review_required": at % 10 == 0,
         }
         after = {"kind": "outcome", "decision": f"d-{at}", "action": "notified"}
         if at % 10 == 0:
-            action = "override" if chance.random() < 0.1 else "confirm"
+            action = "override" if rng.random() < 0.1 else "confirm"
             after |= {"kind": "review", "reviewer": f"u-{at % 13}", "action": action}
-        for record in (about | call, about | decision, after):
+        for record in (common | call, common | decision, after):
             print(json.dumps(record))
 
 
-def taken(call: Callable[[], object], rounds: int = ROUNDS) -> float:
-    """The median of a call's milliseconds."""
+def median_ms(call: Callable[[], object], rounds: int = ROUNDS) -> float:
+    """Returns the median duration of a call, in milliseconds."""
     times = []
     for _ in range(rounds):
-        began = time.monotonic()
+        started = time.monotonic()
         call()
-        times.append((time.monotonic() - began) * 1_000)
+        times.append((time.monotonic() - started) * 1_000)
     return sorted(times)[rounds // 2]
 
 
-def pages(console: list[str]) -> Callable[[str], bytes]:
-    """Serves the pages until this program ends; how somebody who has signed in opens one."""
+def start_console(console: list[str]) -> Callable[[str], bytes]:
+    """Starts the web console, signs in, and returns a function that fetches a page."""
     served = [*console, "serve", "--listen", "127.0.0.1:0", "--link"]
     serving = subprocess.Popen(served, stderr=subprocess.PIPE, text=True)
     atexit.register(serving.terminate)
@@ -98,15 +98,15 @@ def pages(console: list[str]) -> Callable[[str], bytes]:
     while not link:
         line = serving.stderr.readline()
         if not line:
-            sys.exit("the console has ended")
-        link = re.search(r"(http://[^/]*)/sign-in\?code=\w+", line)
+            sys.exit("the console exited")
+        link = re.query(r"(http://[^/]*)/sign-in\?code=\w+", line)
     browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
     browser.open(link[0]).read()
     return lambda path: browser.open(link[1] + path).read()
 
 
-def ask(program: str, folder: Path) -> None:
-    """Prints the medians."""
+def benchmark(program: str, folder: Path) -> None:
+    """Prints the median latencies."""
     console = [program, "--folder", str(folder)]
     subprocess.run([*console, "follow", "--once"], check=True)
     duck = duckdb.connect()
@@ -117,7 +117,7 @@ def ask(program: str, folder: Path) -> None:
     facts = "SELECT COUNT(*), MIN(time)::VARCHAR, MAX(time)::VARCHAR FROM entries WHERE kind <> ''"
     records, since, until = duck.execute(facts).fetchone()
     person = "SELECT person FROM entries WHERE decision = 'd-0' AND person IS NOT NULL"
-    given = {
+    all_params = {
         "case": "d-1234",
         "person": duck.execute(person).fetchone()[0],
         "model": "model-2",
@@ -127,45 +127,47 @@ def ask(program: str, folder: Path) -> None:
         "input": "2.5",
         "output": "10",
     }
-    open_page = pages(console)
+    open_page = start_console(console)
 
     def rows(sql: str, values: dict[str, str]) -> list[tuple]:
-        return duck.execute(sql, values or None).fetchmany(SHOWN)
+        return duck.execute(sql, values or None).fetchmany(PAGE_ROWS)
 
     print(f"{records} records, milliseconds\n")
-    print("| question | console | DuckDB |\n| --- | --- | --- |")
-    for search in sorted((Path(__file__).parent.parent / "queries").glob("*.sql")):
-        sql = search.read_text()
-        values = {name: given[name] for name in re.findall(r"^-- (\w+): ", sql, re.MULTILINE)}
-        named = values | ({"person": PERSON} if "person" in values else {})
-        path = f"/questions/{search.stem}?{urllib.parse.urlencode(named)}"
-        ours = taken(lambda path=path: open_page(path))
-        theirs = taken(lambda sql=sql, values=values: rows(sql, values))
-        print(f"| {search.stem} | {ours:.0f} | {theirs:.0f} |", flush=True)
-    cases = iter(random.Random(1).sample(range(CASES // 2), 2 * LOOKED_AT))
+    print("| query | console | DuckDB |\n| --- | --- | --- |")
+    for query in sorted((Path(__file__).parent.parent / "queries").glob("*.sql")):
+        sql = query.read_text()
+        values = {name: all_params[name] for name in re.findall(r"^-- (\w+): ", sql, re.MULTILINE)}
+        params = values | ({"person": PERSON} if "person" in values else {})
+        path = f"/queries/{query.stem}?{urllib.parse.urlencode(params)}"
+        console_ms = median_ms(lambda path=path: open_page(path))
+        duckdb_ms = median_ms(lambda sql=sql, values=values: rows(sql, values))
+        print(f"| {query.stem} | {console_ms:.0f} | {duckdb_ms:.0f} |", flush=True)
+    cases = iter(random.Random(1).sample(range(CASES // 2), 2 * CASE_LOOKUPS))
 
-    def look() -> None:
+    def open_case() -> None:
         case = f"d-{next(cases)}"
         page = open_page(f"/case?id={case}")
-        # What was decided, which no page says of a case that is not there.
+        # The page of a missing case has no prediction.
         if b"approved" not in page and b"declined" not in page:
-            sys.exit(f"the page of {case} does not say what was decided")
+            sys.exit(f"the page of {case} does not show the prediction")
 
-    def find() -> None:
+    def select_case() -> None:
         case = f"d-{next(cases)}"
         found = duck.execute("SELECT * FROM entries WHERE decision = ?", [case])
         if len(found.fetchall()) != 3:
             sys.exit(f"{case} is not in the files")
 
-    ours, theirs = taken(look, LOOKED_AT), taken(find, LOOKED_AT)
-    print(f"| one case: its page with proofs; its rows | {ours:.0f} | {theirs:.0f} |")
+    console_ms, duckdb_ms = median_ms(open_case, CASE_LOOKUPS), median_ms(select_case, CASE_LOOKUPS)
+    print(
+        f"| one case (console: verified page; DuckDB: rows) | {console_ms:.0f} | {duckdb_ms:.0f} |"
+    )
 
 
 if __name__ == "__main__":
     match sys.argv[1:]:
         case []:
-            make()
+            generate_records()
         case [program, folder]:
-            ask(program, Path(folder))
+            benchmark(program, Path(folder))
         case _:
             sys.exit(__doc__)

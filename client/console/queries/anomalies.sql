@@ -1,4 +1,4 @@
--- The newest decisions and calls that were unsure, slow or failed
+-- Recent decisions and calls with low confidence, high latency or errors
 SELECT time, kind, decision, model, confidence, latency_ms, status, error_type
 FROM entries
 WHERE kind IN ('decision', 'inference') AND (confidence < 0.6 OR latency_ms > 10000 OR status <> 'ok')

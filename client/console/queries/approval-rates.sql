@@ -1,4 +1,4 @@
--- How often each version of a model decides what, by category; groups of fewer than 20 decisions are left out
+-- Distribution of predictions by model version and category (groups of at least 20 decisions)
 SELECT model, model_version, category, prediction, decisions, ROUND(decisions * 1.0 / of_all, 3) AS share
 FROM (
   SELECT model, model_version, category, prediction, COUNT(*) AS decisions,

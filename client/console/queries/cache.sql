@@ -1,4 +1,4 @@
--- Calls, tokens and money by model, bought and saved
+-- Calls, cache hits, tokens, cost and savings by model
 SELECT model, COUNT(*) AS calls, COUNT(served_from) AS from_the_cache, SUM(tokens_input) AS tokens_in,
   SUM(tokens_output) AS tokens_out, ROUND(SUM(cost), 6) AS cost, ROUND(SUM(cost_saved), 6) AS saved
 FROM calls GROUP BY model ORDER BY calls DESC

@@ -1,9 +1,9 @@
 -- Find a case
--- case: its id; may be left out
--- person: the name of the person concerned, as it was recorded; may be left out
--- model: the name of the model; may be left out
--- since: from this day or time on; may be left out
--- until: up to this day or time; may be left out
+-- case: the decision ID (optional)
+-- person: the person's name as recorded (optional)
+-- model: the model's name (optional)
+-- since: the earliest date or time (optional)
+-- until: the latest date or time (optional)
 SELECT time, decision, kind, model, model_version, prediction, action
 FROM entries
 WHERE decision IS NOT NULL AND kind IS NOT NULL

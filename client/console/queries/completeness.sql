@@ -1,17 +1,17 @@
--- Whether the calls of each gateway are all there: its numbers go from 1 on without a gap. The last ten minutes do not count.
+-- Gaps in each gateway's call sequence numbers (excluding the last ten minutes)
 SELECT n.source AS gateway, COUNT(DISTINCT n.source_seq) AS recorded, MAX(s.newest) AS newest,
   MAX(s.newest) - MAX(s.before) AS numbered,
   MAX(s.newest) - MAX(s.before) - COUNT(DISTINCT n.source_seq) AS missing,
   COUNT(DISTINCT CASE WHEN n.error_type = 'gateway-stopped' THEN n.source_seq END) AS without_outcome
 FROM (
   SELECT source, MAX(source_seq) AS newest,
-    -- Where the beginning was removed, some numbers of that time come soon after it.
+    -- If the replica was pruned, skip the numbers near its start: calls can be recorded out of order.
     CASE WHEN (SELECT first_entry FROM copy) = 0 THEN 0 ELSE COALESCE(
       MAX(CASE WHEN seq < (SELECT first_entry FROM copy) + 10000 THEN source_seq END), MIN(source_seq) - 1
     ) END AS before
   FROM entries
   WHERE source_seq IS NOT NULL AND time <= (SELECT sealed FROM copy) - INTERVAL '10 minutes'
   GROUP BY source
-) AS s -- one row before many: the join keeps the first
+) AS s -- the smaller side first: the join holds it in memory
 JOIN entries AS n ON n.source = s.source AND n.source_seq > s.before AND n.source_seq <= s.newest
 GROUP BY n.source ORDER BY n.source

@@ -1,4 +1,4 @@
--- Cases on hold: neither this console nor `candor erase` erases their texts
+-- Cases under a legal hold
 SELECT time AS since, decision, approver, reason_code AS reason
 FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY subject ORDER BY seq DESC) AS place FROM holds) AS h
 WHERE place = 1 AND action = 'set'

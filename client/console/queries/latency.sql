@@ -1,4 +1,4 @@
--- How long the models take, in milliseconds
+-- Latency by model in milliseconds (p50, p95 and p99)
 SELECT model, COUNT(*) AS calls, ROUND(percentile_cont(0.5) WITHIN GROUP (ORDER BY latency_ms), 1) AS half,
   ROUND(percentile_cont(0.95) WITHIN GROUP (ORDER BY latency_ms), 1) AS "95 of 100",
   ROUND(percentile_cont(0.99) WITHIN GROUP (ORDER BY latency_ms), 1) AS "99 of 100"

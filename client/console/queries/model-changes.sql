@@ -1,2 +1,2 @@
--- What happened to the models, the newest first
+-- Model lifecycle events, newest first
 SELECT time, model, model_version, event, actor FROM lifecycle ORDER BY seq DESC

@@ -1,8 +1,8 @@
--- What a version of a model decided
+-- Decisions made by a model version
 -- model: the model's name
--- version: its version
--- since: from this day or time on; may be left out
--- until: up to this day or time; may be left out
+-- version: the model's version
+-- since: the earliest date or time (optional)
+-- until: the latest date or time (optional)
 SELECT time, decision, prediction, confidence, risk, review_required
 FROM decisions
 WHERE model = $model AND model_version = $version

@@ -1,4 +1,4 @@
--- Decisions that people changed, stopped or took back
+-- Decisions that reviewers overrode, reversed, stopped or did not use
 SELECT time, decision, model, model_version, before, action, after, reviewer
 FROM (
   SELECT r.time, r.decision, d.model, d.model_version, d.prediction AS before, r.action, r.prediction AS after, r.reviewer,

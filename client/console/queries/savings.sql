@@ -1,7 +1,7 @@
--- What the cache saved, at your own prices
--- input: the price of a million tokens of input
--- output: the price of a million tokens of output
--- model: the name of the model; may be left out
+-- Cache savings at your own token prices
+-- input: the price per million input tokens
+-- output: the price per million output tokens
+-- model: the model's name (optional)
 SELECT model, calls, from_the_cache, ROUND(100.0 * from_the_cache / calls, 1) AS percent,
   ROUND((bought_in * CAST($input AS DOUBLE) + bought_out * CAST($output AS DOUBLE)) / 1000000, 2) AS paid,
   ROUND((saved_in * CAST($input AS DOUBLE) + saved_out * CAST($output AS DOUBLE)) / 1000000, 2) AS saved

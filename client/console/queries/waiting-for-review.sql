@@ -1,4 +1,4 @@
--- Decisions that a person must look at and nobody has, the oldest first
+-- Decisions awaiting human review, oldest first
 SELECT d.time, d.decision, d.model, d.model_version, d.prediction, d.confidence, d.risk
 FROM decisions AS d
 LEFT JOIN (SELECT decision, MAX(seq) AS last FROM reviews GROUP BY decision) AS r ON r.decision = d.decision

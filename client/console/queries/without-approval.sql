@@ -1,4 +1,4 @@
--- Versions of models that decided without an approval at the time
+-- Model versions that made decisions while not approved
 SELECT d.model, d.model_version, COUNT(*) AS decisions, MIN(d.time) AS first
 FROM decisions AS d
 LEFT JOIN (

@@ -1,2 +1,2 @@
--- The newest decisions that name no policy
+-- Decisions without a policy, newest first
 SELECT time, decision, model, model_version, prediction FROM decisions WHERE policy IS NULL ORDER BY seq DESC

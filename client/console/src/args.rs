@@ -1,146 +1,174 @@
-//! What people can ask of the program.
+//! Command-line arguments and help texts.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::reports::Question;
+use crate::reports::ReportArgs;
 use crate::sql::output::Format;
 
-/// Answer questions about the records of a ledger, in SQL and on pages, from a verified copy.
+/// Query the records in a Candor ledger with SQL, dashboards and reports.
 ///
-/// Each command first brings the copy up to date: Parquet files, which other programs can read too. Every entry in it
-/// was proved to lie in the ledger, and nothing here can change an entry.
+/// The console keeps a local replica of the ledger as Parquet files, which other programs can also
+/// read. Commands update the replica before they use it. Every entry is verified against a signed
+/// checkpoint before it is stored, and the console cannot modify ledger entries.
 #[derive(Parser)]
 #[command(version)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// The `client.toml` of the cluster; found as `candor` finds it. Its token needs the right `audit`.
+    /// The cluster's `client.toml`, located as `candor` does by default. Its token needs the
+    /// `audit` right.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) config: Option<PathBuf>,
-    /// Where the copy lies.
+    /// The directory that holds the replica and `retention.toml`.
     #[arg(
         long,
-        value_name = "FOLDER",
+        value_name = "DIR",
         default_value = "candor-console",
         global = true
     )]
     pub(crate) folder: PathBuf,
-    /// Entries of each file in a new folder.
+    /// The number of entries per Parquet file. Applies only to a new replica.
     #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u64).range(64..), global = true)]
     pub(crate) entries: u64,
-    /// Keep the copy in a bucket too, such as `s3://bucket/prefix`; `AWS_ACCESS_KEY_ID` and so on say the rest. An
-    /// empty folder is filled from there.
-    #[arg(long, value_name = "ADDRESS", global = true)]
+    /// An S3 location for the replica, such as `s3://bucket/prefix`. `follow` and `serve` upload to
+    /// it, and a new replica is restored from it. Credentials come from `AWS_ACCESS_KEY_ID` and the
+    /// other standard variables.
+    #[arg(long, value_name = "URL", global = true)]
     pub(crate) bucket: Option<String>,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Bring the copy up to date, and go on with what comes.
+    /// Update the replica and keep following the ledger.
     Follow {
-        /// End when all that is sealed by now is there.
+        /// Exit once the replica has caught up with the latest checkpoint.
         #[arg(long)]
         once: bool,
     },
-    /// Check the whole copy against the ledger's signed checkpoint, and whether its entries keep the ledger's rules.
+    /// Verify the replica against the ledger's signed checkpoint and the ledger's rules.
     Check,
-    /// Answer a question in SQL.
+    /// Run a read-only SQL query.
     ///
-    /// The table `entries` has all; `agents`, `calls`, `decisions`, `holds`, `lifecycle`, `outcomes`, `reviews` and
-    /// `tools` have the records of a kind. `DESCRIBE entries` names the columns.
+    /// The `entries` table has all ledger entries. The views `agents`, `calls`, `decisions`,
+    /// `holds`, `lifecycle`, `outcomes`, `reviews` and `tools` each have the records of one kind.
+    /// `DESCRIBE entries` lists the columns.
     Sql {
-        /// The question.
-        // It may begin with a comment.
+        /// The SQL statement.
+        // A statement may begin with a `--` comment.
         #[arg(allow_hyphen_values = true)]
-        question: String,
+        sql: String,
         #[command(flatten)]
-        asked: Asked,
+        args: QueryArgs,
     },
-    /// Answer a question that many ask; without a name, list them.
-    Ask {
-        /// Which.
+    /// Run a saved query, or list the saved queries if no name is given.
+    #[command(alias = "ask")]
+    Query {
+        /// The name of the saved query.
         name: Option<String>,
         #[command(flatten)]
-        asked: Asked,
+        args: QueryArgs,
     },
-    /// Write a report about a case, a person or a period: one page with what laws ask, and the evidence of each case.
+    /// Write an HTML compliance report on a case, a person or a period, with embedded evidence.
     Report {
         #[command(flatten)]
-        question: Question,
-        /// Where to write it.
+        args: ReportArgs,
+        /// The output file.
         #[arg(long, value_name = "FILE", default_value = "report.html")]
         out: PathBuf,
     },
-    /// How long texts such as prompts are kept: what is due, and erasing it.
+    /// Apply retention rules to record contents, such as prompts and responses.
     #[command(subcommand)]
-    Retention(Retention),
-    /// Show pages for people who look into cases, until it is stopped.
+    Retention(RetentionCommand),
+    /// Serve the web console.
     ///
-    /// Whoever opens them signs in with a token of the cluster, and may there what the token may.
+    /// Users sign in with a cluster token and act with that token's rights.
     Serve {
-        /// Where it listens: on this machine alone. For others, put a web server with TLS before it.
+        /// The address to listen on. It must be a loopback address; for remote access, use a
+        /// reverse proxy with TLS.
         #[arg(long, default_value = "127.0.0.1:7490")]
         listen: SocketAddr,
-        /// Print an address that signs in with the token of `client.toml`.
+        /// Print a link that signs in with the token from `client.toml`.
         #[arg(long)]
         link: bool,
-        /// Let people sign in with their organisation's account, by OIDC. The file has `issuer`,
-        /// `client_id`, `client_secret_file`, `address` (where people open the pages) and `tokens`, a folder with a
-        /// token of the cluster for each person, such as `anna@example.com.token`. Where another claim than `email`
-        /// names people, the file says so by `claim`.
+        /// Enable single sign-on with OIDC, configured by this TOML file. Its keys are `issuer`,
+        /// `client_id`, `client_secret_file` (optional), `address` (the console's public URL),
+        /// `tokens` (a directory with one cluster token per user, such as `anna@example.com.token`)
+        /// and `claim` (the claim that identifies a user; default `email`).
         #[arg(long, value_name = "FILE")]
         oidc: Option<PathBuf>,
     },
 }
 
 #[derive(Subcommand)]
-pub(crate) enum Retention {
-    /// Print a file with rules to begin with, for `retention.toml` in the console's folder.
+pub(crate) enum RetentionCommand {
+    /// Print an example `retention.toml`, to save in the console's directory.
     Example,
-    /// List how long laws want records to be kept.
+    /// List the built-in retention periods and the regulations they come from.
     Presets,
-    /// List the records whose texts are due, with the rule that won.
+    /// List the records whose contents are due for erasure, each with the rule that applies.
     Due {
-        /// What is due up to this day. Default: by now.
-        #[arg(long, value_name = "DAY")]
+        /// Include everything that is due by the end of this day. Default: now.
+        #[arg(long, value_name = "DATE")]
         until: Option<String>,
-        /// How the answer is written.
+        /// The output format.
         #[arg(long, value_enum, default_value_t = Format::Table)]
         format: Format,
     },
-    /// Erase from every node what is due and not on hold. It cannot be taken back.
+    /// Erase the contents that are due and not under a legal hold, on all nodes. This cannot be
+    /// undone.
     Erase {
-        /// Who approved it, as one word. It stands in the ledger for ever.
+        /// The approver's name, as one word. It is recorded permanently in the ledger.
         #[arg(long)]
         approver: String,
     },
 }
 
 #[derive(Args)]
-pub(crate) struct Asked {
-    /// A value for `$name` in the question, such as `--with model=credit-risk`; repeatable. Only `ask` knows people by name.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
-    pub(crate) with: Vec<(String, String)>,
-    /// How the answer is written.
+pub(crate) struct QueryArgs {
+    /// Set the query parameter `$NAME`, as in `--param model=credit-risk` (repeatable). Only saved
+    /// queries convert a `person` parameter to its pseudonym.
+    #[arg(long = "param", alias = "with", value_name = "NAME=VALUE", value_parser = parse_param)]
+    pub(crate) params: Vec<(String, String)>,
+    /// The output format.
     #[arg(long, value_enum, default_value_t = Format::Table)]
     pub(crate) format: Format,
-    /// Also take the entries of other tenants, as far as the token may read them, and the ledger's own.
+    /// Include the log's own entries, and those of other tenants that the token may read.
     #[arg(long)]
     pub(crate) all_tenants: bool,
-    /// Most memory that the answer may take, in MiB.
+    /// The query's memory limit, in MiB.
     #[arg(long, default_value_t = 1_024)]
     pub(crate) memory: usize,
-    /// Longest time for it, in seconds.
+    /// The query's timeout, in seconds.
     #[arg(long, default_value_t = 60)]
     pub(crate) timeout: u64,
 }
 
-fn pair(text: &str) -> Result<(String, String), String> {
+fn parse_param(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("want `name=value`".to_owned()),
+        _ => Err("expected `name=value`".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Arguments;
+
+    #[test]
+    fn the_cli_reference_is_up_to_date() {
+        let options = clap_markdown::MarkdownOptions::new()
+            .title("`candor-console` command reference".to_owned())
+            .show_footer(false);
+        let help = clap_markdown::help_markdown_custom::<Arguments>(&options);
+        let (title, body) = help.split_once('\n').expect("invariant: a title line");
+        let page = format!(
+            "{title}\n\n<!-- Generated by client/console/src/args.rs. To update: UPDATE_EXPECT=1 \
+             cargo test --workspace reference -->\n{}\n",
+            body.trim_end()
+        );
+        expect_test::expect_file!["../../../docs/reference/cli-console.md"].assert_eq(&page);
     }
 }

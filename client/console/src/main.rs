@@ -1,8 +1,10 @@
-//! `candor-console`: questions about the records of a ledger, answered from a verified copy.
+//! `candor-console`: SQL queries, dashboards and reports over a verified replica of a ledger.
 //!
-//! The way of an entry: `copy` reads it from the nodes, proved, `rows` makes it a row, `store` keeps it in a segment and
-//! `bucket` sends that away, `query` answers questions about all of them, and `output`, `report` or `pages` show the
-//! answers.
+//! - [`replica`] fetches and verifies entries, and stores them in Parquet segments.
+//! - [`bucket`] uploads the segments to S3 and restores them.
+//! - [`sql`] runs queries over the replica.
+//! - [`retention`] finds and erases record contents that have expired.
+//! - [`reports`] and [`web`] present query results as HTML.
 #![forbid(unsafe_code)]
 
 use std::net::SocketAddr;
@@ -25,53 +27,55 @@ mod retention;
 mod sql;
 mod web;
 
-use args::{Arguments, Asked, Command, Retention};
+use args::{Arguments, Command, QueryArgs, RetentionCommand};
 use bucket::Bucket;
-use replica::{Checked, Copy, LOOK_EVERY};
+use replica::{CheckResult, POLL_INTERVAL, Replica};
 use retention::Rules;
 use sql::output::{self, Format};
 use sql::{Engine, Limits, saved};
-use web::{Ground, Provider};
+use web::{Provider, ServerOptions};
 
-/// With the C library's, questions about millions of records take up to a third longer.
+/// With the system allocator, queries over millions of records take up to a third longer.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// What a report may take of the machine.
+/// The resource limits for reports and retention queries.
 const REPORT_LIMITS: Limits = Limits {
     memory_bytes: 2 << 30,
     time: Duration::from_mins(10),
 };
 
-/// Rows that a terminal shows.
-const SHOWN_MAX: usize = 1_000;
+/// The maximum number of rows in table output.
+const TABLE_ROWS_MAX: usize = 1_000;
 
 #[tokio::main]
 async fn main() -> ExitCode {
     match run(Arguments::parse()).await {
         Ok(()) => ExitCode::SUCCESS,
-        // Whoever reads the answer has enough of it.
-        Err(problem) if is_broken_pipe(&problem) => ExitCode::SUCCESS,
-        Err(problem) => {
-            eprintln!("candor-console: {problem:#}");
+        // A reader that stops early, such as `head`, is not an error.
+        Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("candor-console: {error:#}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn is_broken_pipe(problem: &anyhow::Error) -> bool {
-    let problem = problem.downcast_ref::<std::io::Error>();
-    problem.is_some_and(|problem| problem.kind() == std::io::ErrorKind::BrokenPipe)
+fn is_broken_pipe(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref::<std::io::Error>();
+    error.is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
 async fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let printed = match &arguments.command {
-        Command::Ask { name: None, .. } => Some(saved::list()),
-        Command::Retention(Retention::Example) => Some(retention::EXAMPLE.trim_end().to_owned()),
-        Command::Retention(Retention::Presets) => Some(retention::presets()),
+    let static_output = match &arguments.command {
+        Command::Query { name: None, .. } => Some(saved::list()),
+        Command::Retention(RetentionCommand::Example) => {
+            Some(retention::EXAMPLE.trim_end().to_owned())
+        }
+        Command::Retention(RetentionCommand::Presets) => Some(retention::presets()),
         _ => None,
     };
-    if let Some(text) = printed {
+    if let Some(text) = static_output {
         println!("{text}");
         return Ok(());
     }
@@ -80,168 +84,177 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     let folder = &arguments.folder;
     let bucket = arguments.bucket.as_deref().map(Bucket::open).transpose()?;
     if let Some(bucket) = &bucket {
-        bucket.fill(folder, &client, arguments.entries).await?;
+        bucket.restore(folder, &client, arguments.entries).await?;
     }
-    let copy = Copy::open(client, folder, arguments.entries)?;
+    let replica = Replica::open(client, folder, arguments.entries)?;
     match arguments.command {
-        Command::Follow { once: true } => follow_once(&copy, bucket.as_ref()).await,
+        Command::Follow { once: true } => follow_once(&replica, bucket.as_ref()).await,
         Command::Follow { once: false } => tokio::select! {
-            () = follow(&copy, bucket.as_ref()) => Ok(()),
-            // What is written is whole at any moment.
-            asked = tokio::signal::ctrl_c() => Ok(asked?),
+            () = follow(&replica, bucket.as_ref()) => Ok(()),
+            // Files are written atomically, so stopping at any point is safe.
+            signal = tokio::signal::ctrl_c() => Ok(signal?),
         },
         Command::Check => {
-            copy.refresh().await?;
-            println!("{}", check(&copy).await?);
+            replica.refresh().await?;
+            println!("{}", check(&replica).await?);
             Ok(())
         }
-        Command::Report { question, out } => {
-            copy.refresh().await?;
+        Command::Report { args, out } => {
+            replica.refresh().await?;
             let engine = Engine::new(REPORT_LIMITS)?;
-            let report = question
-                .report(&copy.client, &engine, &copy.seen()?)
+            let report = args
+                .report(&replica.client, &engine, &replica.snapshot()?)
                 .await?;
             std::fs::write(&out, report)
                 .with_context(|| format!("cannot write `{}`", out.display()))?;
             eprintln!("wrote `{}`: open it in a browser", out.display());
             Ok(())
         }
-        Command::Retention(command) => retain(&copy, folder, command).await,
-        Command::Sql { question, asked } => answer(&copy, &question, asked).await,
-        Command::Ask { name, asked } => {
-            let search = saved::find(&name.unwrap_or_default())?;
-            let with = search.fill(&copy.client, &asked.with)?;
-            answer(&copy, search.sql, Asked { with, ..asked }).await
+        Command::Retention(command) => run_retention(&replica, folder, command).await,
+        Command::Sql { sql, args } => run_query(&replica, &sql, args).await,
+        Command::Query { name, args } => {
+            let saved_query = saved::find(&name.unwrap_or_default())?;
+            let params = saved_query.bind(&replica.client, &args.params)?;
+            run_query(&replica, saved_query.sql, QueryArgs { params, ..args }).await
         }
         Command::Serve { listen, link, oidc } => {
             let provider = oidc.as_deref().map(Provider::read).transpose()?;
             let (folder, listener) = (folder.clone(), listener(listen).await?);
-            let ground = Ground {
-                copy,
+            let options = ServerOptions {
+                replica,
                 folder,
                 config,
                 bucket,
                 provider,
             };
-            web::serve(ground, listener, link).await
+            web::serve(options, listener, link).await
         }
     }
 }
 
-async fn follow_once(copy: &Copy, bucket: Option<&Bucket>) -> anyhow::Result<()> {
-    copy.refresh().await?;
+async fn follow_once(replica: &Replica, bucket: Option<&Bucket>) -> anyhow::Result<()> {
+    replica.refresh().await?;
     match bucket {
-        Some(bucket) => bucket.send(copy).await,
+        Some(bucket) => bucket.upload(replica).await,
         None => Ok(()),
     }
 }
 
-/// Goes on for ever with what is sealed, also after the ledger could not be reached.
-async fn follow(copy: &Copy, bucket: Option<&Bucket>) {
-    let mut is_told = false;
+/// Follows the ledger forever, retrying after errors. Only the first of consecutive errors is
+/// printed.
+async fn follow(replica: &Replica, bucket: Option<&Bucket>) {
+    let mut is_reported = false;
     loop {
-        match follow_once(copy, bucket).await {
-            Ok(()) => is_told = false,
-            Err(problem) if !is_told => {
-                eprintln!("the copy does not grow; it is tried again: {problem:#}");
-                is_told = true;
+        match follow_once(replica, bucket).await {
+            Ok(()) => is_reported = false,
+            Err(error) if !is_reported => {
+                eprintln!("cannot update the replica, retrying: {error:#}");
+                is_reported = true;
             }
             Err(_) => {}
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What was found, if all is as it should be.
-async fn check(copy: &Copy) -> anyhow::Result<String> {
-    let mut found = Vec::new();
-    for checked in [copy.check().await?, copy.audit().await?] {
+/// Verifies the replica and returns a summary, or an error that describes the failure.
+async fn check(replica: &Replica) -> anyhow::Result<String> {
+    let mut summary = Vec::new();
+    for checked in [replica.check().await?, replica.audit().await?] {
         match checked {
-            Checked::Same(same) => found.push(same),
-            Checked::Differs(problem) => bail!(problem),
+            CheckResult::Valid(message) => summary.push(message),
+            CheckResult::Invalid(error) => bail!(error),
         }
     }
-    let found = found.join("; ");
-    if let Some(blamed) = copy.client.blamed().first() {
-        let endpoint = blamed.endpoint.as_deref().unwrap_or("one of them");
+    let summary = summary.join("; ");
+    if let Some(blamed) = replica.client.blamed().first() {
+        let endpoint = blamed.endpoint.as_deref().unwrap_or("unknown endpoint");
         bail!(
-            "{found}; but a node does not prove what it says, {endpoint}: {}",
+            "{summary}; however, a node returned a response that failed verification \
+                 ({endpoint}): {}",
             blamed.last
         );
     }
-    Ok(found)
+    Ok(summary)
 }
 
-async fn retain(copy: &Copy, folder: &Path, command: Retention) -> anyhow::Result<()> {
+async fn run_retention(
+    replica: &Replica,
+    folder: &Path,
+    command: RetentionCommand,
+) -> anyhow::Result<()> {
     let rules = Rules::read(folder)?;
     if rules.is_empty() {
         let file = folder.join(retention::FILE);
         bail!(
-            "there are no rules: write them to `{}`; `retention example` prints some",
+            "no retention rules: create `{}` (`candor-console retention example` prints a \
+                 template)",
             file.display()
         );
     }
-    copy.refresh().await?;
-    let seen = copy.seen()?;
-    let tenant = Some(copy.client.tenant());
+    replica.refresh().await?;
+    let snapshot = replica.snapshot()?;
+    let tenant = Some(replica.client.tenant());
     let tables = Engine::new(REPORT_LIMITS)?
-        .tables(&seen, tenant, None)
+        .tables(&snapshot, tenant, None)
         .await?;
     match command {
-        Retention::Due { until, format } => {
+        RetentionCommand::Due { until, format } => {
             let until = until.map(|day| Micros::parse_typed_end(&day)).transpose()?;
             let due = rules
                 .due(&tables, until.unwrap_or_else(replica::now), None)
                 .await?;
             output::write(&due, format)?;
-            eprintln!("{}", seen.as_of());
+            eprintln!("{}", snapshot.as_of());
         }
-        Retention::Erase { approver } => {
-            let done = rules.erase(&tables, &copy.client, &approver).await?;
+        RetentionCommand::Erase { approver } => {
+            let outcome = rules.erase(&tables, &replica.client, &approver).await?;
             println!(
-                "erased the texts of {} records; {} are on hold",
-                done.records, done.held
+                "records erased: {}; skipped because of a legal hold: {}",
+                outcome.records, outcome.held
             );
-            if let Some(until) = rules.cut(copy, &tables, &approver).await? {
-                println!("removed the first {until} entries from this copy; the ledger keeps them");
+            if let Some(until) = rules.prune_replica(replica, &tables, &approver).await? {
+                println!(
+                    "removed the first {until} entries from this replica; they remain in the ledger"
+                );
             }
-            if done.failed > 0 {
+            if outcome.failed > 0 {
                 bail!(
-                    "the texts of {} records are not erased: run it again",
-                    done.failed
+                    "failed to erase the contents of {} records: run the command again",
+                    outcome.failed
                 );
             }
         }
-        Retention::Example | Retention::Presets => {}
+        RetentionCommand::Example | RetentionCommand::Presets => {}
     }
     Ok(())
 }
 
-async fn answer(copy: &Copy, sql: &str, asked: Asked) -> anyhow::Result<()> {
-    copy.refresh().await?;
+async fn run_query(replica: &Replica, sql: &str, args: QueryArgs) -> anyhow::Result<()> {
+    replica.refresh().await?;
     let limits = Limits {
-        memory_bytes: asked.memory << 20,
-        time: Duration::from_secs(asked.timeout),
+        memory_bytes: args.memory << 20,
+        time: Duration::from_secs(args.timeout),
     };
-    let seen = copy.seen()?;
-    let tenant = (!asked.all_tenants).then(|| copy.client.tenant());
-    let tables = Engine::new(limits)?.tables(&seen, tenant, None).await?;
-    let most = matches!(asked.format, Format::Table).then_some(SHOWN_MAX);
-    let batches = tables.ask(sql, asked.with, most).await?;
-    output::write(&batches, asked.format)?;
+    let snapshot = replica.snapshot()?;
+    let tenant = (!args.all_tenants).then(|| replica.client.tenant());
+    let tables = Engine::new(limits)?.tables(&snapshot, tenant, None).await?;
+    let max_rows = matches!(args.format, Format::Table).then_some(TABLE_ROWS_MAX);
+    let batches = tables.query(sql, args.params, max_rows).await?;
+    output::write(&batches, args.format)?;
     let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
-    if most == Some(rows) {
-        eprintln!("these are the first {rows}; `--format csv` gives all");
+    if max_rows == Some(rows) {
+        eprintln!("showing the first {rows} rows; use `--format csv` to get all");
     }
-    eprintln!("{}", seen.as_of());
+    eprintln!("{}", snapshot.as_of());
     Ok(())
 }
 
 async fn listener(listen: SocketAddr) -> anyhow::Result<TcpListener> {
     anyhow::ensure!(
         listen.ip().is_loopback(),
-        "it listens on this machine alone: put a web server with TLS before it, and choose an address such as \
-         127.0.0.1:7490"
+        "cannot listen on {listen}: use a loopback address such as 127.0.0.1:7490, behind a \
+             reverse proxy with TLS"
     );
     let listener = TcpListener::bind(listen).await;
     listener.with_context(|| format!("cannot listen on {listen}"))

@@ -1,8 +1,8 @@
-"""The pages in a real browser, and the files under them in the hands of other programs.
+"""Tests the web console in a real browser, and the replica with DuckDB and MinIO.
 
-Start `candor dev`, and name its `client.toml` in `$CANDOR_CONFIG`; `$CANDOR` and `$CANDOR_CONSOLE`
-name the programs, `$AXE` the file `axe.min.js` of the package `axe-core`, `$CHROMIUM` the browser,
-`$MINIO` the S3 server, and `$PROVIDER` a folder with the npm package `oidc-provider`.
+Start `candor dev` and set `$CANDOR_CONFIG` to its `client.toml`. `$CANDOR` and `$CANDOR_CONSOLE`
+are the programs, `$AXE` is `axe.min.js` from `axe-core`, `$CHROMIUM` is the browser, `$MINIO` is
+the S3 server, and `$PROVIDER` is a directory with the npm package `oidc-provider`.
 """
 
 from __future__ import annotations
@@ -34,20 +34,20 @@ from playwright.sync_api import BrowserContext, Page, sync_playwright
 
 CANDOR = os.environ.get("CANDOR", "candor")
 CONSOLE = os.environ.get("CANDOR_CONSOLE", "candor-console")
-WITHIN_S = 600
+TIMEOUT_S = 600
 """Generous: the machine may build and test other things at the same time."""
 
 PAGES = [
     "/",
     "/cases?model=credit-risk",
     "/case?id=CASE&contents=1",
-    "/sheets/reviews",
-    "/sheets/calls",
-    "/sheets/cache",
-    "/sheets/models",
-    "/questions",
-    "/questions/model-decisions?model=credit-risk&version=VERSION",
-    "/questions/savings?input=2.5&output=10",
+    "/dashboards/reviews",
+    "/dashboards/calls",
+    "/dashboards/cache",
+    "/dashboards/models",
+    "/queries",
+    "/queries/model-decisions?model=credit-risk&version=VERSION",
+    "/queries/savings?input=2.5&output=10",
     "/reports",
     "/retention",
     "/sql?sql=SELECT+*+FROM+decisions+LIMIT+5",
@@ -55,21 +55,21 @@ PAGES = [
     "/drill?until=2200-01-01",
 ]
 
-NASTY = ["<script>document.title='obeyed'</script>", "=HYPERLINK(1)", "';DROP", "a&b%2F?c#d"]
+HOSTILE = ["<script>document.title='obeyed'</script>", "=HYPERLINK(1)", "';DROP", "a&b%2F?c#d"]
 
 EXPLANATION = "Too little income. \u202egpj.exe <b onclick=alert(1)>"
-"""With a character that turns the text around."""
+"""Contains a right-to-left override character."""
 
 
 def run(program: str, *arguments: str, code: int = 0) -> str:
-    """A command that must end with this code."""
+    """Runs a command, checks its exit status, and returns its output."""
     done = subprocess.run([program, *arguments], capture_output=True, text=True, check=False)
     assert done.returncode == code, (arguments, done.returncode, done.stdout, done.stderr)
     return done.stdout + done.stderr
 
 
 def add(records: list[dict[str, Any]]) -> None:
-    """Records them, and waits until they are sealed."""
+    """Imports the records and waits until they are sealed."""
     with tempfile.NamedTemporaryFile("w", suffix=".jsonl") as file:
         file.writelines(json.dumps(record) + "\n" for record in records)
         file.flush()
@@ -77,13 +77,13 @@ def add(records: list[dict[str, Any]]) -> None:
 
 
 def serve(folder: Path, *options: str) -> tuple[subprocess.Popen[bytes], str, str]:
-    """Starts a console; with its address, and the way to sign in."""
+    """Starts a console, and returns the process, its URL and its sign-in path."""
     log = folder.with_suffix(".log")
     command = [CONSOLE, "--folder", str(folder), "--entries", "64", *options]
     with log.open("w") as stderr:
         served = [*command, "serve", "--listen", "127.0.0.1:0", "--link"]
         console = subprocess.Popen(served, stderr=stderr)
-    until = time.monotonic() + WITHIN_S
+    until = time.monotonic() + TIMEOUT_S
     while not (found := re.search(r"(http://[^/]*)(/sign-in\?code=\w+)\n", log.read_text())):
         assert time.monotonic() < until and console.poll() is None, log.read_text()
         time.sleep(0.1)
@@ -91,14 +91,14 @@ def serve(folder: Path, *options: str) -> tuple[subprocess.Popen[bytes], str, st
 
 
 def free_port() -> int:
-    """One that nobody listens on."""
+    """Returns an unused port."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         return free.getsockname()[1]
 
 
 def wait_for(port: int) -> None:
-    """Returns when something listens there."""
-    until = time.monotonic() + WITHIN_S
+    """Waits until the port accepts connections."""
+    until = time.monotonic() + TIMEOUT_S
     while time.monotonic() < until:
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1):
             return
@@ -106,44 +106,44 @@ def wait_for(port: int) -> None:
     raise TimeoutError(port)
 
 
-class Liar(socketserver.ThreadingTCPServer):
-    """Passes on what a node says, but that everybody was approved."""
+class TamperingProxy(socketserver.ThreadingTCPServer):
+    """A proxy for a node that rewrites "declined" to "approved"."""
 
     daemon_threads = True
 
     def __init__(self, node: int) -> None:
-        """Stands before the node of this port."""
-        super().__init__(("127.0.0.1", 0), Passing)
+        """Starts a proxy for the node on this port."""
+        super().__init__(("127.0.0.1", 0), ProxyHandler)
         self.node = node
         self.port = self.server_address[1]
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_: object) -> None:
-        """Listens no more."""
+        """Stops the proxy."""
         self.shutdown()
         self.server_close()
 
 
-class Passing(socketserver.BaseRequestHandler):
-    """One connection through the liar."""
+class ProxyHandler(socketserver.BaseRequestHandler):
+    """One connection through the proxy."""
 
     def handle(self) -> None:
-        """Passes on both ways."""
+        """Forwards both directions."""
         with socket.create_connection(("127.0.0.1", self.server.node)) as node:
-            threading.Thread(target=self.carry, args=(self.request, node), daemon=True).start()
-            self.carry(node, self.request)
+            threading.Thread(target=self.forward, args=(self.request, node), daemon=True).start()
+            self.forward(node, self.request)
 
     @staticmethod
-    def carry(source: socket.socket, target: socket.socket) -> None:
-        """Until one of them ends."""
+    def forward(source: socket.socket, target: socket.socket) -> None:
+        """Forwards data until either side closes."""
         with contextlib.suppress(OSError):
-            while said := source.recv(1 << 16):
-                target.sendall(said.replace(b'"declined"', b'"approved"'))
+            while data := source.recv(1 << 16):
+                target.sendall(data.replace(b'"declined"', b'"approved"'))
             target.shutdown(socket.SHUT_WR)
 
 
 class Pages(unittest.TestCase):
-    """All share one console."""
+    """Tests that share one console."""
 
     folder: Path
 
@@ -167,10 +167,10 @@ class Pages(unittest.TestCase):
                     {"decision": f"{cls.case}-{at}", **model, "category": f"c{at % 3}"}
                     for at in range(90)
                 ),
-                *({"decision": text, "prediction": text, **model} for text in NASTY),
+                *({"decision": text, "prediction": text, **model} for text in HOSTILE),
             ]
         )
-        console, cls.url, link = serve(cls.folder / "copy")
+        console, cls.url, link = serve(cls.folder / "replica")
         cls.addClassCleanup(console.wait)
         cls.addClassCleanup(console.send_signal, signal.SIGINT)
         cls.playwright = sync_playwright().start()
@@ -183,18 +183,18 @@ class Pages(unittest.TestCase):
 
     @classmethod
     def context(cls) -> BrowserContext:
-        """A browser of its own, with time enough."""
+        """Returns an isolated browser context with a generous timeout."""
         context = cls.browser.new_context()
-        context.set_default_timeout(WITHIN_S * 1000)
+        context.set_default_timeout(TIMEOUT_S * 1000)
         return context
 
     def page(self) -> Page:
-        """A new one of who is signed in."""
+        """Returns a new page in the signed-in session."""
         page = self.signed_in.new_page()
         self.addCleanup(page.close)
         return page
 
-    def test_every_page_is_accessible_and_fits_whatever_shows_it(self) -> None:
+    def test_every_page_is_accessible_and_fits_every_viewport(self) -> None:
         axe = Path(os.environ["AXE"]).read_text()
         page = self.page()
         shots = os.environ.get("SHOTS")
@@ -209,30 +209,30 @@ class Pages(unittest.TestCase):
                         page.set_viewport_size(size)
                         media = "print" if form == "print" else "screen"
                         page.emulate_media(media=media, color_scheme=scheme)
-                        answer = page.goto(self.url + address)
-                        assert answer
-                        self.assertEqual(answer.status, 200)
+                        response = page.goto(self.url + address)
+                        assert response
+                        self.assertEqual(response.status, 200)
                         self.assertNotIn("obeyed", page.title())
                         if (form, scheme) in {
                             ("wide", "light"),
                             ("wide", "dark"),
                             ("phone", "light"),
                         }:
-                            # The pages allow no scripts: it comes in as a debugger does.
+                            # The pages block scripts, so inject axe through the debugger.
                             page.evaluate(axe + "; 0")
                             found = page.evaluate("axe.run()")["violations"]
-                            told = [
+                            output = [
                                 (one["id"], [node["html"] for node in one["nodes"]])
                                 for one in found
                             ]
-                            self.assertEqual(told, [])
+                            self.assertEqual(output, [])
                         overflow = "document.documentElement.scrollWidth - innerWidth"
                         self.assertLessEqual(page.evaluate(overflow), 0)
                         if shots:
                             name = re.sub(r"\W+", "-", path.split("?")[0]) + f"-{form}-{scheme}.png"
                             page.screenshot(path=f"{shots}/{name}", full_page=True)
 
-    def test_the_keyboard_is_enough_to_find_a_case_and_decide_otherwise(self) -> None:
+    def test_a_case_can_be_found_and_overridden_by_keyboard(self) -> None:
         page = self.page()
         page.goto(self.url)
 
@@ -245,7 +245,7 @@ class Pages(unittest.TestCase):
                 is_table = "document.activeElement.role === 'region'"
                 if text in page.evaluate(focused) and not page.evaluate(is_table):
                     return
-            self.fail(f"the keyboard never comes to `{text}`")
+            self.fail(f"the keyboard cannot reach `{text}`")
 
         tab_to("Find a case")
         page.keyboard.press("Enter")
@@ -257,85 +257,134 @@ class Pages(unittest.TestCase):
         tab_to(self.case)
         page.keyboard.press("Enter")
         page.wait_for_url("**/case?id=**")
-        tab_to("Your name")
+        tab_to("Reviewer")
         page.keyboard.type("u-4")
-        tab_to("What you do")
-        page.keyboard.type("decide otherwise")
-        tab_to("The decision instead")
+        tab_to("Action")
+        page.keyboard.type("Override")
+        tab_to("New decision")
         page.keyboard.type("approved")
-        tab_to("Why")
+        tab_to("Reason")
         page.keyboard.type("Her income was proved by letter.")
-        tab_to("Record it")
+        tab_to("Record review")
         page.keyboard.press("Enter")
         page.get_by_text("u-4 decided otherwise: approved").wait_for()
-        told = run(CANDOR, "record", "show", self.case, "--contents")
-        self.assertIn("u-4 decided otherwise: approved", told)
-        self.assertIn("Her income was proved by letter.", told)
+        output = run(CANDOR, "record", "show", self.case, "--contents")
+        self.assertIn("u-4 decided otherwise: approved", output)
+        self.assertIn("Her income was proved by letter.", output)
 
-    def test_who_may_not_read_the_records_does_not_come_in(self) -> None:
+    def test_former_routes_serve_the_same_pages(self) -> None:
+        page = self.page()
+        decisions = f"model-decisions?model=credit-risk&version={self.version}"
+        for former, current in (
+            ("/questions", "/queries"),
+            (f"/questions/{decisions}", f"/queries/{decisions}"),
+            (f"/questions/{decisions}&format=csv", f"/queries/{decisions}&format=csv"),
+            ("/sheets/cache", "/dashboards/cache"),
+        ):
+            with self.subTest(former):
+                responses = [page.request.get(self.url + path) for path in (former, current)]
+                self.assertEqual([response.status for response in responses], [200, 200])
+                self.assertEqual(responses[0].url, self.url + former)
+                # The footer cites the latest checkpoint, which may change between the requests.
+                self.assertEqual(*(response.text().split("<footer>")[0] for response in responses))
+
+    def test_former_flags_and_law_file_keys_still_work(self) -> None:
+        console = [CONSOLE, "--folder", str(self.folder / "replica")]
+        self.assertIn(self.case, run(*console, "ask", "person", "--with", "person=anna"))
+        sql = "-- A user's own query\nSELECT decision FROM decisions, copy WHERE decision = $id"
+        self.assertIn(self.case, run(*console, "sql", sql, "--with", f"id={self.case}"))
+        law, out = self.folder / "law.toml", self.folder / "law.html"
+        law.write_text(
+            "name = 'Internal'\nsource = 'Handbook'\nversion = '1'\n[[duty]]\nat = 'Rule 7'\n"
+            "asks = 'Count things.'\nsql = 'SELECT 42 AS found, 0 AS lacking'\n"
+            "found = '{} things'\n"
+        )
+        run(*console, "report", "--case", self.case, "--law", str(law), "--out", str(out))
+        for text in ("Rule 7", "Count things.", "42 things"):
+            self.assertIn(text, out.read_text())
+
+    def test_a_token_without_read_access_cannot_sign_in(self) -> None:
         tokens = Path(os.environ["CANDOR_CONFIG"]).parent / "tokens"
-        given = {"other": "audit", "acme": "write"}
-        for tenant, rights in given.items():
+        rights_by_tenant = {"other": "audit", "acme": "write"}
+        for tenant, rights in rights_by_tenant.items():
             out = self.folder / f"{tenant}.token"
-            named = ["--tenant", tenant, "--actor", f"test-{uuid.uuid4().hex}", "--rights", rights]
-            run(CANDOR, "keys", "token", "--file", str(tokens), *named, "--out", str(out))
+            options = [
+                "--tenant",
+                tenant,
+                "--actor",
+                f"test-{uuid.uuid4().hex}",
+                "--rights",
+                rights,
+            ]
+            run(CANDOR, "keys", "token", "--file", str(tokens), *options, "--out", str(out))
         context = self.context()
         self.addCleanup(context.close)
         page = context.new_page()
-        until = time.monotonic() + WITHIN_S
-        for tenant, problem in (("other", "may not read"), ("acme", "PERMISSION_DENIED|lacks")):
-            said = ""
-            # Nodes take up a new token within seconds.
-            while not re.search(problem, said) and time.monotonic() < until:
-                page.goto(f"{self.url}/sheets/calls")
+        until = time.monotonic() + TIMEOUT_S
+        for tenant, error in (("other", "may not read"), ("acme", "PERMISSION_DENIED|lacks")):
+            data = ""
+            # Nodes load a new token within seconds.
+            while not re.search(error, data) and time.monotonic() < until:
+                page.goto(f"{self.url}/dashboards/calls")
                 self.assertTrue(page.url.endswith("/sign-in"))
                 page.get_by_label("Your token").fill((self.folder / f"{tenant}.token").read_text())
                 page.get_by_role("button", name="Sign in").click()
-                said = page.locator("main").inner_text()
+                data = page.locator("main").inner_text()
                 time.sleep(0.2)
-            self.assertRegex(said, problem)
+            self.assertRegex(data, error)
 
-    def test_texts_of_users_are_texts_on_pages_and_in_spreadsheets(self) -> None:
+    def test_user_input_is_escaped_in_pages_and_csv(self) -> None:
         page = self.page()
-        page.goto(f"{self.url}/questions/model-decisions?model=credit-risk&version={self.version}")
+        page.goto(f"{self.url}/queries/model-decisions?model=credit-risk&version={self.version}")
         shown = page.locator("main").inner_text()
         self.assertIn("=HYPERLINK(1)", shown)
-        for text in NASTY:
+        for text in HOSTILE:
             with self.subTest(text):
                 page.goto(f"{self.url}/cases?model=credit-risk")
                 page.get_by_role("link", name=text, exact=True).first.click()
                 page.wait_for_url("**/case?id=**")
-                self.assertIn(f"The story of {text}", page.locator("h1").inner_text())
+                self.assertIn(f"Case {text}", page.locator("h1").inner_text())
         page.goto(f"{self.url}/case?id={self.case}&contents=1")
         story = page.locator("article").inner_text()
         self.assertIn("gpj.exe <b onclick=alert(1)>", story)
         self.assertNotIn("\u202e", story)
-        asked = (
-            "ask",
+        arguments = (
+            "query",
             "model-decisions",
-            "--with",
+            "--param",
             "model=credit-risk",
-            "--with",
+            "--param",
             f"version={self.version}",
         )
-        copy = ("--folder", str(self.folder / "copy"))
+        replica = ("--folder", str(self.folder / "replica"))
         done = subprocess.run(
-            [CONSOLE, *copy, *asked, "--format", "csv"], capture_output=True, text=True, check=True
+            [CONSOLE, *replica, *arguments, "--format", "csv"],
+            capture_output=True,
+            text=True,
+            check=True,
         )
         cells = [row["prediction"] for row in csv.DictReader(done.stdout.splitlines())]
         self.assertIn("'=HYPERLINK(1)", cells)
         self.assertIn("';DROP", cells)
 
-    def test_a_report_about_a_person_brings_evidence_that_an_outsider_checks(self) -> None:
+    def test_a_report_on_a_person_embeds_evidence_that_an_outsider_can_verify(self) -> None:
         out, evidence = self.folder / "anna.html", self.folder / "evidence"
-        asked = ["--person", "anna", "--contents", "--out", str(out), "--evidence", str(evidence)]
-        run(CONSOLE, "--folder", str(self.folder / "copy"), "report", *asked)
+        arguments = [
+            "--person",
+            "anna",
+            "--contents",
+            "--out",
+            str(out),
+            "--evidence",
+            str(evidence),
+        ]
+        run(CONSOLE, "--folder", str(self.folder / "replica"), "report", *arguments)
         page = self.page()
         page.goto(out.as_uri())
-        told = page.locator("main").inner_text()
+        output = page.locator("main").inner_text()
         for text in (self.case, "declined", "Article 12(1)", "Not evidenced", "gpj.exe <b"):
-            self.assertIn(text, told)
-        # An empty folder, the auditor, the policy and one file from the page.
+            self.assertIn(text, output)
+        # An outsider has only the auditor, the policy and one file from the page.
         empty = self.folder / "outsider"
         empty.mkdir()
         shutil.copy(Path(os.environ["CANDOR_CONFIG"]).parent / "policy", empty)
@@ -348,138 +397,153 @@ class Pages(unittest.TestCase):
         self.assertIn(
             (empty / "case.json").read_text(), [f.read_text() for f in evidence.iterdir()]
         )
-        # Texts of users are texts there too.
+        # User input is escaped in reports too.
         run(
             CONSOLE,
             "--folder",
-            str(self.folder / "copy"),
+            str(self.folder / "replica"),
             "report",
             "--case",
-            NASTY[0],
-            *asked[3:5],
+            HOSTILE[0],
+            *arguments[3:5],
         )
         page.goto(out.as_uri())
-        self.assertNotIn("obeyed", page.title().replace(NASTY[0], ""))
-        self.assertIn(f"Report: case {NASTY[0]}", page.locator("h1").inner_text())
-        # The pages make the same.
+        self.assertNotIn("obeyed", page.title().replace(HOSTILE[0], ""))
+        self.assertIn(f"Report: case {HOSTILE[0]}", page.locator("h1").inner_text())
+        # The web console generates the same report.
         page.goto(f"{self.url}/reports")
-        page.get_by_label("About a person").fill("anna")
+        page.get_by_label("Person").fill("anna")
         with page.expect_download() as download:
-            page.get_by_role("button", name="Make the report").click()
+            page.get_by_role("button", name="Generate report").click()
         self.assertIn(self.case, Path(download.value.path()).read_text())
 
-    def test_texts_go_when_their_time_is_over_unless_the_case_is_on_hold(self) -> None:
+    def test_expired_contents_are_erased_unless_the_case_is_on_hold(self) -> None:
         config = Path(os.environ["CANDOR_CONFIG"])
-        # A tenant of its own: its texts alone are due.
+        # Use a separate tenant, so that only this test's contents are due.
         tenant, case = f"t-{uuid.uuid4().hex}", f"short-{uuid.uuid4().hex}"
         own, token = self.folder / "tenant.toml", self.folder / "tenant.token"
-        named = ["--tenant", tenant, "--actor", "service", "--rights", "audit,read,write"]
+        options = ["--tenant", tenant, "--actor", "service", "--rights", "audit,read,write"]
         tokens = str(config.parent / "tokens")
-        run(CANDOR, "keys", "token", "--file", tokens, *named, "--out", str(token))
+        run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
         text = config.read_text().replace('"acme"', f'"{tenant}"')
         text = re.sub("token_file.*", f'token_file = "{token}"', text)
         text = re.sub("(checkpoint_file|misbehaviour_dir).*", "", text)
         own.write_text(text.replace('"policy"', f'"{config.parent}/policy"'))
-        named_config = mock.patch.dict(os.environ, CANDOR_CONFIG=str(own))
-        named_config.start()
-        self.addCleanup(named_config.stop)
+        patched_config = mock.patch.dict(os.environ, CANDOR_CONFIG=str(own))
+        patched_config.start()
+        self.addCleanup(patched_config.stop)
 
-        copy = self.folder / "kept"
-        console = [CONSOLE, "--folder", str(copy), "--entries", "64"]
-        self.assertIn("no rules", run(*console, "retention", "due", code=1))
-        (copy / "retention.toml").write_text(
+        replica = self.folder / "kept"
+        console = [CONSOLE, "--folder", str(replica), "--entries", "64"]
+        self.assertIn("no retention rules", run(*console, "retention", "due", code=1))
+        # `copy_days` is the former name of `replica_days`.
+        (replica / "retention.toml").write_text(
             "\ufeffcopy_days = 0\r\n[[rule]]\npreset = 'hipaa'\nwhere = \"category = 'other'\"\n"
             "[[rule]]\nname = 'short'\ndays = 0\nwhere = \"category = 'short'\"\n"
             "[[rule]]\nname = 'gone'\ndays = 9\nat_most = true\nwhere = \"prediction = 'no'\"\n"
         )
-        said = {"model": "m", "category": "short", "explanation": "Nobody needs to know."}
-        until = time.monotonic() + WITHIN_S
-        # Nodes take up a new token within seconds.
-        while not self.added([{"decision": f"{case}-{at}", **said} for at in range(3)]):
+        data = {"model": "m", "category": "short", "explanation": "Nobody needs to know."}
+        until = time.monotonic() + TIMEOUT_S
+        # Nodes load a new token within seconds.
+        while not self.added([{"decision": f"{case}-{at}", **data} for at in range(3)]):
             self.assertLess(time.monotonic(), until)
             time.sleep(0.2)
-        add([{"decision": f"{case}-3", **said, "prediction": "no"}])
+        add([{"decision": f"{case}-3", **data, "prediction": "no"}])
         due = run(*console, "retention", "due", "--format", "csv")
         self.assertEqual(due.count(f",short,{case}"), 3, due)
-        hold = ["--kind", "hold", "--say", "approver=legal", "--say"]
+        hold = ["--kind", "hold", "--field", "approver=legal", "--field"]
         run(CANDOR, "record", "add", f"{case}-1", *hold, "action=set")
         erase = [*console, "retention", "erase", "--approver", "dpo"]
-        told = run(*erase)
-        self.assertIn("erased the texts of 2 records; 1 are on hold", told)
-        self.assertRegex(told, r"removed the first \d+ entries from this copy")
+        output = run(*erase)
+        self.assertIn("records erased: 2; skipped because of a legal hold: 1", output)
+        self.assertRegex(output, r"removed the first \d+ entries from this replica")
         for at, expected in ((0, "as dpo approved, because: retention:short"), (1, "Nobody needs")):
             self.assertIn(expected, run(CANDOR, "record", "show", f"{case}-{at}", "--contents"))
-        self.assertRegex(run(*console, "check"), r"without the first \d+")
+        self.assertRegex(run(*console, "check"), r"excluding the first \d+")
         run(CANDOR, "record", "add", f"{case}-1", *hold, "action=lift")
-        self.assertIn("erased the texts of 1 records", run(*erase))
+        self.assertIn("records erased: 1;", run(*erase))
         self.assertIn("approver: dpo", run(CANDOR, "record", "show", "retention"))
 
     @staticmethod
     def added(records: list[dict[str, Any]]) -> bool:
-        """Whether the cluster took them."""
+        """Imports the records, and returns whether the cluster accepted them."""
         try:
             add(records)
         except AssertionError:
             return False
         return True
 
-    def test_a_case_is_put_on_hold_if_there_is_one(self) -> None:
+    def test_a_hold_can_be_set_only_on_an_existing_case(self) -> None:
         page = self.page()
-        for case, found in (("mistyped", "That is not possible"), (self.case, "Cases on hold")):
+        for case, found in (("mistyped", "The request failed"), (self.case, "Cases under a legal")):
             page.goto(f"{self.url}/retention")
-            page.get_by_label("The case").fill(case)
-            page.get_by_label("Who approved it").fill("legal")
-            page.get_by_role("button", name="Record it").click()
+            page.get_by_label("Case (decision ID)").fill(case)
+            page.get_by_label("Approver").fill("legal")
+            page.get_by_role("button", name="Submit").click()
             page.get_by_role("heading", name=found).wait_for()
-        until = time.monotonic() + WITHIN_S
+        until = time.monotonic() + TIMEOUT_S
         while not page.get_by_role("link", name=self.case).count():
             self.assertLess(time.monotonic(), until)
             time.sleep(0.2)
             page.reload()
 
-    def test_a_node_that_lies_is_named_and_no_figure_is_wrong(self) -> None:
+    def test_a_dishonest_node_is_reported_and_results_stay_correct(self) -> None:
         config = Path(os.environ["CANDOR_CONFIG"])
         text = config.read_text()
         honest = re.findall(r"http://127\.0\.0\.1:(\d+)", text)
-        with Liar(int(honest[0])) as liar:
-            for at, endpoints in enumerate(([liar.port], [liar.port, honest[1]])):
-                named = ", ".join(f'"http://127.0.0.1:{port}"' for port in endpoints)
-                text = re.sub("endpoints = .*", f"endpoints = [{named}]", text)
+        with TamperingProxy(int(honest[0])) as proxy:
+            for at, endpoints in enumerate(([proxy.port], [proxy.port, honest[1]])):
+                options = ", ".join(f'"http://127.0.0.1:{port}"' for port in endpoints)
+                text = re.sub("endpoints = .*", f"endpoints = [{options}]", text)
                 text = re.sub("checkpoint_file.*", "", text)
-                own = config.with_name(f"liar-{at}.toml")
+                own = config.with_name(f"tampered-{at}.toml")
                 own.write_text(text)
                 self.addCleanup(own.unlink)
-            asked = ["--folder", str(self.folder / "lied"), "--config"]
-            told = run(CONSOLE, *asked, str(config.with_name("liar-0.toml")), "check", code=1)
-            self.assertIn(f"127.0.0.1:{liar.port}", told)
-            told = run(CONSOLE, *asked, str(config.with_name("liar-1.toml")), "check", code=1)
-            self.assertIn("a node does not prove what it says", told)
+            arguments = ["--folder", str(self.folder / "tampered"), "--config"]
+            output = run(
+                CONSOLE, *arguments, str(config.with_name("tampered-0.toml")), "check", code=1
+            )
+            self.assertIn(f"127.0.0.1:{proxy.port}", output)
+            output = run(
+                CONSOLE, *arguments, str(config.with_name("tampered-1.toml")), "check", code=1
+            )
+            self.assertIn("a node returned a response that failed verification", output)
             counted = "SELECT prediction, COUNT(*) FROM decisions GROUP BY prediction ORDER BY 1"
-            ours = ["--folder", str(self.folder / "copy"), "sql", counted, "--format", "csv"]
-            lied = [*asked, str(config.with_name("liar-1.toml")), "sql", counted, "--format", "csv"]
-            rows = [run(CONSOLE, *one).split("as of")[0] for one in (ours, lied)]
+            ours = ["--folder", str(self.folder / "replica"), "sql", counted, "--format", "csv"]
+            tampered = [
+                *arguments,
+                str(config.with_name("tampered-1.toml")),
+                "sql",
+                counted,
+                "--format",
+                "csv",
+            ]
+            rows = [run(CONSOLE, *one).split("as of")[0] for one in (ours, tampered)]
             self.assertEqual(*rows)
-            both = str(config.with_name("liar-1.toml"))
+            both = str(config.with_name("tampered-1.toml"))
             console, url, link = serve(self.folder / "seen", "--config", both)
             self.addCleanup(console.wait)
             self.addCleanup(console.send_signal, signal.SIGINT)
             page = self.context().new_page()
             self.addCleanup(page.context.close)
             page.goto(url + link)
-            self.assertIn("A node does not prove what it says", page.locator("main").inner_text())
+            self.assertIn(
+                "A node returned a response that failed verification",
+                page.locator("main").inner_text(),
+            )
             victim = next((self.folder / "seen/segments").glob("*.parquet"))
             before = victim.read_bytes()
             victim.write_bytes(before[:900] + bytes([before[900] ^ 1]) + before[901:])
             page.goto(url)
-            told = page.locator("main").inner_text()
-            self.assertIn(f"{victim.name}` is damaged", told)
-            self.assertIn("Nothing is counted until that is mended", told)
+            output = page.locator("main").inner_text()
+            self.assertIn(f"{victim.name}` is corrupt", output)
+            self.assertIn("Statistics are unavailable until this is repaired", output)
 
-    def test_people_sign_in_with_their_organisations_account(self) -> None:
+    def test_users_sign_in_with_oidc(self) -> None:
         config = Path(os.environ["CANDOR_CONFIG"])
         people = self.folder / "people"
         people.mkdir()
-        named = [
+        options = [
             "--tenant",
             "acme",
             "--actor",
@@ -494,7 +558,7 @@ class Pages(unittest.TestCase):
             "token",
             "--file",
             str(config.parent / "tokens"),
-            *named,
+            *options,
             "--out",
             str(token),
         )
@@ -513,7 +577,7 @@ class Pages(unittest.TestCase):
             f"issuer = 'http://127.0.0.1:{provider}'\nclient_id = 'candor'\n"
             f"client_secret_file = 'secret'\naddress = '{address}'\ntokens = 'people'\n"
         )
-        command = [CONSOLE, "--folder", str(self.folder / "copy"), "serve"]
+        command = [CONSOLE, "--folder", str(self.folder / "replica"), "serve"]
         pages = subprocess.Popen(
             [
                 *command,
@@ -541,12 +605,12 @@ class Pages(unittest.TestCase):
             page.get_by_role("button", name="Continue").click()
 
         sign_in("anna@example.com")
-        page.get_by_role("heading", name="Is the record in order?").wait_for()
+        page.get_by_role("heading", name="Audit trail status").wait_for()
         context.clear_cookies()
         sign_in("berta@example.com")
-        page.get_by_text("has given no token to berta@example.com").wait_for()
+        page.get_by_text("no cluster token has been issued to berta@example.com").wait_for()
 
-    def test_a_bucket_keeps_the_copy_and_lets_nobody_change_it(self) -> None:
+    def test_a_locked_bucket_stores_and_restores_the_replica(self) -> None:
         if "minio" in os.environ.get("CANDOR_CI_WAIVE", "").split(","):
             self.skipTest("waived: minio")
         minio = os.environ["MINIO"]
@@ -563,37 +627,37 @@ class Pages(unittest.TestCase):
         self.addCleanup(served.wait)
         self.addCleanup(served.kill)
         wait_for(port)
-        place = {
+        environment = {
             "AWS_ACCESS_KEY_ID": "candor",
             "AWS_SECRET_ACCESS_KEY": secret,
             "AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}",
             "AWS_REGION": "us-east-1",
             "AWS_ALLOW_HTTP": "true",
         }
-        named = mock.patch.dict(os.environ, place)
-        named.start()
-        self.addCleanup(named.stop)
+        options = mock.patch.dict(os.environ, environment)
+        options.start()
+        self.addCleanup(options.stop)
         bucket = boto3.resource("s3").create_bucket(
             Bucket="copies", ObjectLockEnabledForBucket=True
         )
-        kept = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
+        lock_rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
         boto3.client("s3").put_object_lock_configuration(
             Bucket="copies",
-            ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": kept},
+            ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": lock_rule},
         )
         follow = ["--entries", "64", "--bucket", "s3://copies/console", "follow", "--once"]
         first, second = self.folder / "sent", self.folder / "fetched"
         run(CONSOLE, "--folder", str(first), *follow)
         summary = next(iter(bucket.objects.filter(Prefix="console/v2/summaries/")))
-        said = json.loads(summary.get()["Body"].read())
-        self.assertGreater(said["records"]["decision"], 90)
+        data = json.loads(summary.get()["Body"].read())
+        self.assertGreater(data["records"]["decision"], 90)
         version = next(iter(bucket.object_versions.filter(Prefix=summary.key)))
         with self.assertRaisesRegex(ClientError, "WORM|retention|lock|AccessDenied"):
             version.delete()
         run(CONSOLE, "--folder", str(second), *follow)
         for file in (first / "segments").iterdir():
             self.assertEqual(file.read_bytes(), (second / "segments" / file.name).read_bytes())
-        # Whoever can write there is not believed.
+        # The contents of the bucket are not trusted.
         for kind in ("parquet", "sha256"):
             other = (first / "segments" / f"000000000064.{kind}").read_bytes()
             bucket.put_object(
@@ -602,35 +666,35 @@ class Pages(unittest.TestCase):
                 ChecksumAlgorithm="SHA256",
             )
         for _ in range(2):
-            told = run(CONSOLE, "--folder", str(self.folder / "third"), *follow, code=1)
-            self.assertIn("what the bucket has is not used", told)
+            output = run(CONSOLE, "--folder", str(self.folder / "third"), *follow, code=1)
+            self.assertIn("does not match the ledger and was not used", output)
 
-    def test_other_programs_read_the_same_answers_from_the_files(self) -> None:
-        copy = ("--folder", str(self.folder / "copy"))
+    def test_duckdb_gets_the_same_results_from_the_segments(self) -> None:
+        replica = ("--folder", str(self.folder / "replica"))
         sql = (
             "SELECT model, kind, COUNT(*) AS n, MAX(confidence) AS most "
             "FROM entries WHERE seq < {} GROUP BY model, kind"
         )
-        files = self.folder / "copy/segments/*.parquet"
+        files = self.folder / "replica/segments/*.parquet"
         duck = duckdb.connect()
         duck.execute(f"CREATE VIEW entries AS SELECT * FROM '{files}'")
         end = duck.execute("SELECT MAX(seq) + 1 FROM entries").fetchone()
         assert end
-        question = sql.format(end[0])
+        query = sql.format(end[0])
         own = subprocess.run(
-            [CONSOLE, *copy, "sql", question, "--all-tenants", "--format", "json"],
+            [CONSOLE, *replica, "sql", query, "--all-tenants", "--format", "json"],
             capture_output=True,
             text=True,
             check=True,
         )
         rows = [json.loads(line) for line in own.stdout.splitlines()]
         ours = {tuple(row.get(name) for name in ("model", "kind", "n", "most")) for row in rows}
-        self.assertEqual(ours, set(duck.execute(question).fetchall()))
+        self.assertEqual(ours, set(duck.execute(query).fetchall()))
 
-    def test_a_copy_killed_while_it_follows_is_the_same_and_a_changed_byte_is_named(self) -> None:
-        whole, killed = self.folder / "whole", self.folder / "killed"
+    def test_replication_survives_kills_and_modified_segments_are_detected(self) -> None:
+        reference, killed = self.folder / "whole", self.folder / "killed"
         follow = ("--entries", "64", "follow", "--once")
-        run(CONSOLE, "--folder", str(whole), *follow)
+        run(CONSOLE, "--folder", str(reference), *follow)
         for at in range(50):
             process = subprocess.Popen(
                 [CONSOLE, "--folder", str(killed), *follow], stderr=subprocess.DEVNULL
@@ -639,44 +703,46 @@ class Pages(unittest.TestCase):
             process.kill()
             process.wait()
         run(CONSOLE, "--folder", str(killed), *follow)
-        names = sorted(file.name for file in (whole / "segments").iterdir())
+        names = sorted(file.name for file in (reference / "segments").iterdir())
         self.assertGreater(len(names), 10)
         for name in names:
-            ours, theirs = (folder / "segments" / name for folder in (killed, whole))
+            ours, theirs = (folder / "segments" / name for folder in (killed, reference))
             self.assertEqual(ours.read_bytes(), theirs.read_bytes(), name)
 
-        # One byte of a file.
-        victim = whole / "segments" / "000000000064.parquet"
+        # Flip one bit of a segment.
+        victim = reference / "segments" / "000000000064.parquet"
         before = victim.read_bytes()
         victim.write_bytes(before[:900] + bytes([before[900] ^ 1]) + before[901:])
-        for asked in (["check"], ["sql", "SELECT COUNT(*) FROM entries"]):
-            told = run(CONSOLE, "--folder", str(whole), *asked, code=1)
-            self.assertIn("000000000064.parquet` is damaged", told)
+        for arguments in (["check"], ["sql", "SELECT COUNT(*) FROM entries"]):
+            output = run(CONSOLE, "--folder", str(reference), *arguments, code=1)
+            self.assertIn("000000000064.parquet` is corrupt", output)
         victim.write_bytes(before)
-        self.assertIn("are those of the ledger", run(CONSOLE, "--folder", str(whole), "check"))
+        self.assertIn(
+            "stored entries match the ledger", run(CONSOLE, "--folder", str(reference), "check")
+        )
 
-        # Somebody who writes the digest too: other entries, one left out, a changed column, and a
-        # changed entry.
+        # Also rewrite the digest: swapped entries, an omitted entry, a modified column, and a
+        # modified entry.
         other = self.folder / "other.parquet"
         shutil.copy(victim.with_name("000000000128.parquet"), other)
         line = """replace(line, '"actor":"service-a"', '"actor":"service-b"') AS line"""
         changes = {
-            f"SELECT * FROM '{other}'": "do not say what its entries say",
-            f"SELECT * FROM '{victim}' WHERE seq <> 70": "do not say what its entries say",
-            f"SELECT * FROM '{victim}' WHERE seq <> 127": "not what the ledger has",
-            f"SELECT * REPLACE ('x' AS actor) FROM '{victim}'": "do not say what its entries say",
+            f"SELECT * FROM '{other}'": "do not match its entries",
+            f"SELECT * FROM '{victim}' WHERE seq <> 70": "do not match its entries",
+            f"SELECT * FROM '{victim}' WHERE seq <> 127": "do not match the ledger",
+            f"SELECT * REPLACE ('x' AS actor) FROM '{victim}'": "do not match its entries",
             f"SELECT * REPLACE ({line}, replace(actor, 'service-a', 'service-b') AS actor) "
-            f"FROM '{victim}'": "not what the ledger has",
+            f"FROM '{victim}'": "do not match the ledger",
         }
-        for change, problem in changes.items():
+        for change, error in changes.items():
             with self.subTest(change):
                 changed = self.folder / "changed.parquet"
                 duckdb.sql(f"COPY ({change}) TO '{changed}' (FORMAT parquet)")
                 shutil.copy(changed, victim)
                 digest = hashlib.sha256(changed.read_bytes()).hexdigest()
                 victim.with_suffix(".sha256").write_text(digest)
-                told = run(CONSOLE, "--folder", str(whole), "check", code=1)
-                self.assertIn(problem, told)
+                output = run(CONSOLE, "--folder", str(reference), "check", code=1)
+                self.assertIn(error, output)
             victim.write_bytes(before)
 
 

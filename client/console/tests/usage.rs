@@ -1,9 +1,9 @@
-//! What the program says to whoever asks it wrongly, or asks what to ask.
+//! Tests of the command line that need no cluster.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::process::Command;
 
-/// What it says, and whether it succeeds.
+/// Runs the console, and returns whether it succeeded and what it printed.
 fn console(arguments: &str) -> (bool, String) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(
@@ -17,25 +17,37 @@ fn console(arguments: &str) -> (bool, String) {
         .env_remove("CANDOR_CONFIG")
         .output()
         .unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8(said).unwrap())
+    let printed = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8(printed).unwrap())
 }
 
 #[test]
-fn it_lists_the_questions_and_names_the_cause_of_a_failure() {
-    let (is_good, list) = console("ask");
-    assert!(is_good, "{list}");
-    for known in ["overrides", "--with person=...", "their name"] {
-        assert!(list.contains(known), "{known}: {list}");
+fn saved_queries_are_listed_and_errors_name_their_cause() {
+    let (succeeded, list) = console("query");
+    assert!(succeeded, "{list}");
+    for expected in ["overrides", "--param person=...", "name as recorded"] {
+        assert!(list.contains(expected), "{expected}: {list}");
     }
-    for (wrong, cause) in [
-        ("ask --with person", "name=value"),
+    for (arguments, cause) in [
+        ("query --param person", "name=value"),
         ("check", "candor dev"),
         ("check --config gone.toml", "gone.toml"),
         ("check --config client.toml", "policy"),
         ("follow --entries 1", "64"),
     ] {
-        let (is_good, said) = console(wrong);
-        assert!(!is_good && said.contains(cause), "{wrong}: {said}");
+        let (succeeded, output) = console(arguments);
+        assert!(
+            !succeeded && output.contains(cause),
+            "{arguments}: {output}"
+        );
     }
+}
+
+#[test]
+fn the_former_subcommand_and_flag_still_work_but_are_hidden() {
+    assert_eq!(console("ask --with person=anna"), console("query"));
+    let (succeeded, output) = console("sql SELECT --with person");
+    assert!(!succeeded && output.contains("name=value"), "{output}");
+    assert!(!console("--help").1.contains("  ask"));
+    assert!(!console("query --help").1.contains("--with"));
 }

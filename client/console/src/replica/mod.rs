@@ -1,4 +1,4 @@
-//! The copy of the ledger: what is sealed is read from the nodes, proved, and kept.
+//! A verified local replica of the ledger's sealed entries.
 
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
@@ -24,157 +24,168 @@ pub(crate) mod store;
 use crate::replica::rows::{Row, first_of, schema, table};
 use crate::replica::store::Store;
 
-/// How often it is asked what is new.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The interval at which the ledger is polled for new entries.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The lowest priority of a thread.
-const PATIENT: i32 = 19;
+/// The nice value of the lowest thread priority.
+const LOWEST_PRIORITY: i32 = 19;
 
-/// Segments on disk, and in memory the entries after them.
-pub(crate) struct Copy {
+/// Segments on disk, followed by the most recent entries in memory.
+pub(crate) struct Replica {
     pub(crate) client: Client,
     store: Store,
-    newest: Mutex<Newest>,
-    /// Held by the one who reads from the nodes, while others ask what there is.
+    tail: Mutex<Tail>,
+    /// Serializes refreshes without blocking readers.
     refreshing: tokio::sync::Mutex<()>,
 }
 
-/// The entries that no segment has yet.
+/// The entries that do not fill a segment yet.
 #[derive(Clone)]
-struct Newest {
+struct Tail {
     first: Seq,
     batches: Vec<RecordBatch>,
-    under: Option<Arc<VerifiedCheckpoint>>,
+    checkpoint: Option<Arc<VerifiedCheckpoint>>,
 }
 
-/// What the copy holds at one moment.
-pub(crate) struct Seen {
-    /// The first entry: not 0 where older ones were removed.
+/// A consistent view of the replica at one checkpoint.
+pub(crate) struct Snapshot {
+    /// The first entry. It is not 0 if older entries were pruned.
     pub(crate) first: Seq,
-    /// The files, each with as many entries.
+    /// The paths of the segments, which all have the same number of entries.
     pub(crate) segments: Vec<String>,
-    pub(crate) newest: Vec<RecordBatch>,
-    pub(crate) under: Arc<VerifiedCheckpoint>,
+    pub(crate) tail: Vec<RecordBatch>,
+    pub(crate) checkpoint: Arc<VerifiedCheckpoint>,
 }
 
-/// What came out when the copy was held against the ledger.
+/// The result of verifying the replica, with a description.
 #[derive(Clone)]
-pub(crate) enum Checked {
-    Same(String),
-    Differs(String),
+pub(crate) enum CheckResult {
+    Valid(String),
+    Invalid(String),
 }
 
-impl Copy {
+impl Replica {
     pub(crate) fn open(client: Client, folder: &Path, entries: u64) -> anyhow::Result<Self> {
         let store = Store::open(folder, &ledger(&client), entries)?;
         Ok(Self {
-            newest: Mutex::new(Newest::at(store.end())),
+            tail: Mutex::new(Tail::at(store.end())),
             client,
             store,
             refreshing: tokio::sync::Mutex::default(),
         })
     }
 
-    /// Takes all that is sealed by now. Killed at any moment, it goes on where the segments end.
+    /// Fetches all entries up to the latest checkpoint. If interrupted, it resumes after the last
+    /// segment.
     pub(crate) async fn refresh(&self) -> anyhow::Result<()> {
-        let _only = self.refreshing.lock().await;
-        let under = self.client.checkpoint(None).await?;
-        let mut newest = locked(&self.newest).clone();
-        // Somebody may have deleted a damaged file, or another program written more.
+        let _guard = self.refreshing.lock().await;
+        let checkpoint = self.client.checkpoint(None).await?;
+        let mut tail = lock_tail(&self.tail).clone();
+        // A corrupt segment may have been deleted, or another process may have added segments.
         let end = self.store.end();
-        if end != newest.first {
-            newest = Newest::at(end);
+        if end != tail.first {
+            tail = Tail::at(end);
         }
-        while under.size().covers(newest.next()) {
-            let (first, next) = (newest.first, newest.next());
+        while checkpoint.size().covers(tail.next()) {
+            let (first, next) = (tail.first, tail.next());
             let end = first.0 + self.store.entries - 1;
-            let last = under.size().last().map_or(end, |last| last.0.min(end));
-            let rows = read(&self.client, next, Seq(last), &under).await?;
-            newest.batches.push(table(next, &rows)?);
+            let last = checkpoint.size().last().map_or(end, |last| last.0.min(end));
+            let rows = fetch_rows(&self.client, next, Seq(last), &checkpoint).await?;
+            tail.batches.push(table(next, &rows)?);
             if last == end {
-                let whole = concat_batches(&schema(), &newest.batches)?;
-                self.store.add(first, &whole)?;
-                newest = Newest::at(self.store.end());
-                eprintln!("{} of {} entries", end + 1, under.size());
+                let segment = concat_batches(&schema(), &tail.batches)?;
+                self.store.add(first, &segment)?;
+                tail = Tail::at(self.store.end());
+                eprintln!("replicated {} of {} entries", end + 1, checkpoint.size());
             }
         }
-        newest.under = Some(under);
-        // All at once: no figure rests on more than the checkpoint that it names.
-        *locked(&self.newest) = newest;
+        tail.checkpoint = Some(checkpoint);
+        // Publish atomically, so that no result includes entries beyond the checkpoint it cites.
+        *lock_tail(&self.tail) = tail;
         Ok(())
     }
 
-    /// What there is since the last refresh. Each file is checked first: no figure comes from a damaged one.
-    pub(crate) fn seen(&self) -> anyhow::Result<Seen> {
-        let (end, newest, under) = {
-            let newest = locked(&self.newest);
-            let under = newest.under.clone().context("nothing was read yet")?;
-            (newest.first, newest.batches.clone(), under)
+    /// Returns the state as of the last refresh. Segment digests are checked first, so that no
+    /// result comes from a corrupt file.
+    pub(crate) fn snapshot(&self) -> anyhow::Result<Snapshot> {
+        let (end, tail, checkpoint) = {
+            let tail = lock_tail(&self.tail);
+            let checkpoint = tail
+                .checkpoint
+                .clone()
+                .context("the replica has not been refreshed yet")?;
+            (tail.first, tail.batches.clone(), checkpoint)
         };
-        // It reads whole files.
+        // This may read entire files.
         block_in_place(|| self.store.check_digests(end))?;
-        Ok(Seen {
+        Ok(Snapshot {
             first: self.store.start(),
             segments: self.store.files(end),
-            newest,
-            under,
+            tail,
+            checkpoint,
         })
     }
 
-    /// Whether the segments are what the ledger's signed checkpoint commits to.
+    /// Verifies that the segments match the ledger's signed checkpoint.
     ///
     /// # Errors
-    /// When the ledger cannot be asked.
-    pub(crate) async fn check(&self) -> anyhow::Result<Checked> {
-        let (end, under) = {
-            let newest = locked(&self.newest);
-            let under = newest.under.clone().context("nothing was read yet")?;
-            (newest.first, under)
+    /// Fails if the cluster is unreachable.
+    pub(crate) async fn check(&self) -> anyhow::Result<CheckResult> {
+        let (end, checkpoint) = {
+            let tail = lock_tail(&self.tail);
+            let checkpoint = tail
+                .checkpoint
+                .clone()
+                .context("the replica has not been refreshed yet")?;
+            (tail.first, checkpoint)
         };
         let tree = loop {
             let start = self.store.start();
-            let tree = patiently(|| {
-                self.store.read_again(end)?;
+            let tree = at_low_priority(|| {
+                self.store.recheck_digests(end)?;
                 self.store.tree(end)
             });
             match tree {
                 Ok(tree) => break tree,
-                // Another program has removed old files meanwhile.
+                // Another process pruned old segments in the meantime.
                 Err(_) if self.store.start() != start => {}
-                Err(damage) => return Ok(Checked::Differs(format!("{damage:#}"))),
+                Err(corruption) => return Ok(CheckResult::Invalid(format!("{corruption:#}"))),
             }
         };
-        let is_same = if end.0 == under.size().0 {
-            tree.root() == under.checkpoint().root
+        let matches_ledger = if end.0 == checkpoint.size().0 {
+            tree.root() == checkpoint.checkpoint().root
         } else {
-            // The nodes prove each page by the tree before it.
-            let mut range = self.client.range(end, end, Arc::clone(&under))?;
+            // The proof of a range includes the verified frontier of the tree before it.
+            let mut range = self.client.range(end, end, Arc::clone(&checkpoint))?;
             range.page().await?;
             range.frontier() == tree.nodes()
         };
-        Ok(if is_same {
-            let as_of = as_of(&under, self.store.start());
-            Checked::Same(format!(
-                "the {end} entries in files are those of the ledger, {as_of}"
+        Ok(if matches_ledger {
+            let as_of = as_of(&checkpoint, self.store.start());
+            CheckResult::Valid(format!(
+                "the {end} stored entries match the ledger, {as_of}"
             ))
         } else {
             let folder = self.store.folder().display();
-            Checked::Differs(format!(
-                "the files in `{folder}` are not what the ledger has: delete them, and they are fetched again"
+            CheckResult::Invalid(format!(
+                "the files in `{folder}` do not match the ledger: delete them to fetch them again"
             ))
         })
     }
 
-    /// Whether the entries in files keep the ledger's rules, as an auditor checks it: their chain, lifecycles, times and
-    /// signatures. It takes seconds for each million.
+    /// Audits the stored entries against the ledger's rules: hash chain, lifecycles, timestamps and
+    /// signatures. This takes seconds per million entries.
     ///
     /// # Errors
-    /// When the ledger cannot be asked.
-    pub(crate) async fn audit(&self) -> anyhow::Result<Checked> {
-        let (end, under) = {
-            let newest = locked(&self.newest);
-            let under = newest.under.clone().context("nothing was read yet")?;
-            (newest.first, under)
+    /// Fails if the cluster is unreachable.
+    pub(crate) async fn audit(&self) -> anyhow::Result<CheckResult> {
+        let (end, checkpoint) = {
+            let tail = lock_tail(&self.tail);
+            let checkpoint = tail
+                .checkpoint
+                .clone()
+                .context("the replica has not been refreshed yet")?;
+            (tail.first, checkpoint)
         };
         let (client, removed) = (&self.client, self.store.removed());
         let Some(last) = end
@@ -182,119 +193,131 @@ impl Copy {
             .checked_sub(1)
             .filter(|last| *last >= removed.size().0)
         else {
-            return Ok(Checked::Same("no file has entries yet".to_owned()));
+            return Ok(CheckResult::Valid(
+                "no stored entries to audit yet".to_owned(),
+            ));
         };
-        let genesis = client.receipt_under(Seq(0), &under).await?;
+        let genesis = client.receipt_under(Seq(0), &checkpoint).await?;
         let genesis = genesis.receipt().context("the first entry is not sealed")?;
-        let mut range = client.range(Seq(last), Seq(last), Arc::clone(&under))?;
+        let mut range = client.range(Seq(last), Seq(last), Arc::clone(&checkpoint))?;
         while range.page().await?.is_some() {}
         let path = range.path().to_vec();
         let policy = client.present_policy();
-        let report = patiently(|| {
-            let mut hides = false;
+        let report = at_low_priority(|| {
+            let mut has_hidden = false;
             self.store.each(end, |row| {
-                hides = matches!(row, Row::Hidden(_));
-                !hides
+                has_hidden = matches!(row, Row::Hidden(_));
+                !has_hidden
             })?;
             let export = Export {
                 origin: client.origin().to_owned(),
-                tenant: if hides {
+                tenant: if has_hidden {
                     client.tenant().to_owned()
                 } else {
                     String::new()
                 },
                 from: Seq(removed.size().0),
                 to: Seq(last),
-                size: under.size(),
+                size: checkpoint.size(),
                 frontier: removed.nodes().to_vec(),
                 path,
                 files: BTreeMap::new(),
             };
             let mut check = ExportCheck::new(export, &policy);
-            check.push_file(CHECKPOINT_FILE, under.note().encode().as_bytes());
+            check.push_file(CHECKPOINT_FILE, checkpoint.note().encode().as_bytes());
             check.push_file(GENESIS_FILE, &genesis.encode());
             self.store.each(end, |row| match row {
-                Row::Shown(_, line) => check.push_line(line.as_bytes()),
+                Row::Disclosed(_, line) => check.push_line(line.as_bytes()),
                 Row::Hidden(leaf) => check.push_line(hidden_line(*leaf).as_bytes()),
             })?;
             anyhow::Ok(check.finish(&ExportQuestion::default()))
         })?;
         Ok(match report.findings.first() {
-            None => Checked::Same("they keep the ledger's rules".to_owned()),
-            Some(found) => Checked::Differs(format!("the ledger breaks its own rules: {found}")),
+            None => CheckResult::Valid("they follow the ledger's rules".to_owned()),
+            Some(finding) => {
+                CheckResult::Invalid(format!("the ledger violates its rules: {finding}"))
+            }
         })
     }
 
-    /// Whose copy it is.
+    /// Returns the identity of the replicated ledger: its origin and tenant.
     pub(crate) fn ledger(&self) -> String {
         ledger(&self.client)
     }
 
-    /// The first entry that is in no file, as far as was looked.
+    /// Returns the first entry that is not in a segment, as of the last refresh.
     pub(crate) fn end(&self) -> Seq {
-        locked(&self.newest).first
+        lock_tail(&self.tail).first
     }
 
-    /// Whether a client's tenant has an entry. Until then nobody can tell who may read its first one.
-    pub(crate) fn has_any_of(&self, client: &Client) -> bool {
-        let newest = locked(&self.newest).first_shown(client.tenant());
-        newest.is_some() || matches!(self.store.first_shown(client.tenant()), Ok(Some(_)))
+    /// Returns whether the client's tenant has any entry. Until it does, read access cannot be
+    /// tested.
+    pub(crate) fn has_entries_of(&self, client: &Client) -> bool {
+        let tail = lock_tail(&self.tail).first_entry_of(client.tenant());
+        tail.is_some() || matches!(self.store.first_entry_of(client.tenant()), Ok(Some(_)))
     }
 
-    /// Where the last file ends that has nothing from `seq` on.
-    pub(crate) fn whole_files_before(&self, seq: Seq) -> Option<Seq> {
-        self.store.whole_before(seq)
+    /// Returns the end of the last segment that has only entries before `seq`.
+    pub(crate) fn segment_end_before(&self, seq: Seq) -> Option<Seq> {
+        self.store.segment_end_before(seq)
     }
 
-    /// Removes the files with the entries before `until`.
+    /// Removes the segments with the entries before `until`.
     pub(crate) fn remove(&self, until: Seq) -> anyhow::Result<()> {
         block_in_place(|| self.store.remove(until))
     }
 
-    /// Whether a client may read what this copy shows: entries of its tenant.
-    pub(crate) async fn is_open_to(&self, client: &Client) -> anyhow::Result<bool> {
-        let (own, under) = {
-            let newest = locked(&self.newest);
-            (newest.first_shown(client.tenant()), newest.under.clone())
+    /// Returns whether the client may read this replica's data, by fetching one entry of its
+    /// tenant.
+    pub(crate) async fn is_readable_by(&self, client: &Client) -> anyhow::Result<bool> {
+        let (recent, checkpoint) = {
+            let tail = lock_tail(&self.tail);
+            (
+                tail.first_entry_of(client.tenant()),
+                tail.checkpoint.clone(),
+            )
         };
-        let under = under.context("nothing was read yet")?;
-        let seq = match own {
+        let checkpoint = checkpoint.context("the replica has not been refreshed yet")?;
+        let seq = match recent {
             Some(seq) => seq,
-            None => self.store.first_shown(client.tenant())?.unwrap_or_default(),
+            None => self
+                .store
+                .first_entry_of(client.tenant())?
+                .unwrap_or_default(),
         };
-        let mut range = client.range(seq, seq, under)?;
+        let mut range = client.range(seq, seq, checkpoint)?;
         let page = range.page().await?.unwrap_or_default();
         Ok(matches!(page.first(), Some(RangeItem::Entry(_))))
     }
 }
 
-impl Newest {
+impl Tail {
     fn at(first: Seq) -> Self {
         Self {
             first,
             batches: Vec::new(),
-            under: None,
+            checkpoint: None,
         }
     }
 
-    /// An entry of a tenant, if there is one.
-    fn first_shown(&self, tenant: &str) -> Option<Seq> {
+    /// Returns the tenant's first entry, if any.
+    fn first_entry_of(&self, tenant: &str) -> Option<Seq> {
         self.batches
             .iter()
             .find_map(|batch| first_of(batch, tenant))
     }
 
-    /// The next entry to read.
+    /// Returns the next entry to fetch.
     fn next(&self) -> Seq {
         let rows: usize = self.batches.iter().map(RecordBatch::num_rows).sum();
         Seq(self.first.0 + u64::try_from(rows).unwrap_or(u64::MAX))
     }
 }
 
-impl Seen {
-    /// What figures rest on.
+impl Snapshot {
+    /// Describes the checkpoint that query results are based on.
     pub(crate) fn as_of(&self) -> String {
-        as_of(&self.under, self.first)
+        as_of(&self.checkpoint, self.first)
     }
 }
 
@@ -302,24 +325,24 @@ fn ledger(client: &Client) -> String {
     format!("{} of {}", client.origin(), client.tenant())
 }
 
-fn locked(newest: &Mutex<Newest>) -> MutexGuard<'_, Newest> {
-    newest.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_tail(tail: &Mutex<Tail>) -> MutexGuard<'_, Tail> {
+    tail.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Does long work in turns in which nobody waits for an answer.
-fn patiently<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    let patient = || {
-        // Without it the work takes its share from answers.
-        let _ = setpriority_process(None, PATIENT);
+/// Runs long, blocking work on a thread of the lowest priority.
+fn at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let run = || {
+        // At normal priority, the work would slow down queries.
+        let _ = setpriority_process(None, LOWEST_PRIORITY);
         work()
     };
     block_in_place(|| {
-        let done = thread::scope(|scope| scope.spawn(patient).join());
-        done.unwrap_or_else(|panic| resume_unwind(panic))
+        let result = thread::scope(|scope| scope.spawn(run).join());
+        result.unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
 
-/// The time of this machine.
+/// Returns the local time.
 pub(crate) fn now() -> Micros {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -327,29 +350,29 @@ pub(crate) fn now() -> Micros {
     Micros(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// A time to read, to the second.
-pub(crate) fn in_words(time: Micros) -> String {
+/// Formats a time for display, to the second.
+pub(crate) fn format_time(time: Micros) -> String {
     let text = time.to_string().replace('T', " ");
     format!("{} UTC", text.get(..19).unwrap_or(&text))
 }
 
-/// What figures rest on: all entries of a checkpoint from `first` on.
-pub(crate) fn as_of(under: &VerifiedCheckpoint, first: Seq) -> String {
-    let (size, sealed) = (under.size(), in_words(under.sealed()));
+/// Describes a checkpoint, noting if the entries before `first` were pruned.
+pub(crate) fn as_of(checkpoint: &VerifiedCheckpoint, first: Seq) -> String {
+    let (size, sealed) = (checkpoint.size(), format_time(checkpoint.sealed()));
     let removed = match first {
         Seq(0) => String::new(),
-        first => format!(", without the first {first}, which were removed here"),
+        first => format!(", excluding the first {first}, which were pruned from this replica"),
     };
     format!("as of the checkpoint of {size} entries, sealed {sealed}{removed}")
 }
 
-async fn read(
+async fn fetch_rows(
     client: &Client,
     first: Seq,
     last: Seq,
-    under: &Arc<VerifiedCheckpoint>,
+    checkpoint: &Arc<VerifiedCheckpoint>,
 ) -> anyhow::Result<Vec<Row>> {
-    let mut range = client.range(first, last, Arc::clone(under))?;
+    let mut range = client.range(first, last, Arc::clone(checkpoint))?;
     let mut rows = Vec::new();
     while let Some(page) = range.page().await? {
         for item in &page {

@@ -1,4 +1,4 @@
-//! Entries as the rows of a table: a column for each member that questions are asked about.
+//! Converts ledger entries to Arrow rows, with a column for each commonly queried field.
 
 use std::sync::{Arc, LazyLock};
 
@@ -15,101 +15,273 @@ use datafusion::arrow::array::{
 };
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit, UInt64Type};
 
-/// What a column holds, and where a record says it.
+/// A column's type, and the dotted path of its field in a record.
 #[derive(Clone, Copy)]
 enum Column {
-    Fraction(&'static str),
+    Float(&'static str),
     Text(&'static str),
     Time(&'static str),
-    Truth(&'static str),
-    Whole(&'static str),
+    Boolean(&'static str),
+    Integer(&'static str),
 }
 
-/// Members of records, by the names of their columns.
-const MEMBERS: [(&str, Column); 41] = [
-    ("action", Column::Text("action")),
-    ("agent", Column::Text("agent")),
-    ("approver", Column::Text("approver")),
-    ("category", Column::Text("category")),
-    ("confidence", Column::Fraction("confidence")),
-    ("consequence", Column::Text("consequence")),
-    ("cost", Column::Fraction("cost")),
-    ("cost_saved", Column::Fraction("cost_saved")),
-    ("environment", Column::Text("environment")),
-    ("error_type", Column::Text("error_type")),
-    ("event", Column::Text("event")),
-    ("first_chunk_ms", Column::Fraction("first_chunk_ms")),
-    ("latency_ms", Column::Fraction("latency_ms")),
-    ("model", Column::Text("model")),
-    ("model_version", Column::Text("model_version")),
-    ("occurred", Column::Time("occurred")),
-    ("operation", Column::Text("operation")),
-    ("overridden", Column::Truth("override")),
-    ("parent_span_id", Column::Text("parent_span_id")),
-    ("person", Column::Text("person")),
-    ("policy", Column::Text("policy")),
-    ("prediction", Column::Text("prediction")),
-    ("provider", Column::Text("provider")),
-    ("purpose", Column::Text("purpose")),
-    ("reason_code", Column::Text("reason_code")),
-    ("review_required", Column::Truth("review_required")),
-    ("reviewed", Column::Truth("reviewed")),
-    ("reviewer", Column::Text("reviewer")),
-    ("risk", Column::Text("risk")),
-    ("served_from", Column::Text("served_from")),
-    ("source", Column::Text("source")),
-    ("source_seq", Column::Whole("source_seq")),
-    ("span_id", Column::Text("span_id")),
-    ("status", Column::Text("status")),
-    ("tokens_input", Column::Whole("tokens.input")),
-    ("tokens_output", Column::Whole("tokens.output")),
-    ("tokens_saved", Column::Whole("tokens_saved.output")),
-    ("tokens_saved_input", Column::Whole("tokens_saved.input")),
-    ("tool", Column::Text("tool")),
-    ("trace_id", Column::Text("trace_id")),
-    ("workflow", Column::Text("workflow")),
+/// The columns taken from a record's fields: name, source and description.
+const FIELD_COLUMNS: [(&str, Column, &str); 41] = [
+    (
+        "action",
+        Column::Text("action"),
+        "The action of a review (`confirm`, `use`, `not_use`, `override`, `reverse`, `stop`), a hold (`set`, `lift`) or an outcome.",
+    ),
+    ("agent", Column::Text("agent"), "The agent's name or ID."),
+    (
+        "approver",
+        Column::Text("approver"),
+        "The approver of a hold, a removal or an erasure.",
+    ),
+    (
+        "category",
+        Column::Text("category"),
+        "The decision's category.",
+    ),
+    (
+        "confidence",
+        Column::Float("confidence"),
+        "The model's confidence, from 0 to 1.",
+    ),
+    (
+        "consequence",
+        Column::Text("consequence"),
+        "The decision's impact: `informational`, `material` or `significant`.",
+    ),
+    ("cost", Column::Float("cost"), "The cost of the call."),
+    (
+        "cost_saved",
+        Column::Float("cost_saved"),
+        "The cost that a cache hit avoided.",
+    ),
+    (
+        "environment",
+        Column::Text("environment"),
+        "The deployment environment.",
+    ),
+    (
+        "error_type",
+        Column::Text("error_type"),
+        "The class of error, if the call failed.",
+    ),
+    (
+        "event",
+        Column::Text("event"),
+        "The model lifecycle event, such as `deployment_approved`.",
+    ),
+    (
+        "first_chunk_ms",
+        Column::Float("first_chunk_ms"),
+        "The time to the first streamed chunk, in milliseconds.",
+    ),
+    (
+        "latency_ms",
+        Column::Float("latency_ms"),
+        "The duration, in milliseconds.",
+    ),
+    (
+        "model",
+        Column::Text("model"),
+        "The model's name, from the record or from a model subject.",
+    ),
+    (
+        "model_version",
+        Column::Text("model_version"),
+        "The model's version, from the record or from a model subject.",
+    ),
+    (
+        "occurred",
+        Column::Time("occurred"),
+        "The time of the event according to the caller.",
+    ),
+    (
+        "operation",
+        Column::Text("operation"),
+        "The type of call, such as `chat`.",
+    ),
+    (
+        "overridden",
+        Column::Boolean("override"),
+        "Whether the decision was overridden.",
+    ),
+    (
+        "parent_span_id",
+        Column::Text("parent_span_id"),
+        "The ID of the parent span in the trace.",
+    ),
+    (
+        "person",
+        Column::Text("person"),
+        "The pseudonym of the person concerned.",
+    ),
+    (
+        "policy",
+        Column::Text("policy"),
+        "The ID of the policy that applied.",
+    ),
+    (
+        "prediction",
+        Column::Text("prediction"),
+        "The result of a decision, or its replacement in a review.",
+    ),
+    (
+        "provider",
+        Column::Text("provider"),
+        "The provider that served the call.",
+    ),
+    (
+        "purpose",
+        Column::Text("purpose"),
+        "The purpose stated by the caller.",
+    ),
+    (
+        "reason_code",
+        Column::Text("reason_code"),
+        "The reason for a hold, a review or an erasure.",
+    ),
+    (
+        "review_required",
+        Column::Boolean("review_required"),
+        "Whether the decision requires human review.",
+    ),
+    (
+        "reviewed",
+        Column::Boolean("reviewed"),
+        "Whether the decision had been reviewed when it was recorded.",
+    ),
+    ("reviewer", Column::Text("reviewer"), "The reviewer's name."),
+    (
+        "risk",
+        Column::Text("risk"),
+        "The risk level: `low`, `medium`, `high` or `critical`.",
+    ),
+    (
+        "served_from",
+        Column::Text("served_from"),
+        "The origin of the response: `fresh`, `exact` or `semantic`. The gateway sets it only for cache hits.",
+    ),
+    (
+        "source",
+        Column::Text("source"),
+        "The gateway or other system that sent the record.",
+    ),
+    (
+        "source_seq",
+        Column::Integer("source_seq"),
+        "The call's sequence number at its gateway, from 1.",
+    ),
+    (
+        "span_id",
+        Column::Text("span_id"),
+        "The ID of the span in the trace.",
+    ),
+    (
+        "status",
+        Column::Text("status"),
+        "The result: `ok`, `error`, `timeout`, `incomplete` or `refused`.",
+    ),
+    (
+        "tokens_input",
+        Column::Integer("tokens.input"),
+        "The number of input tokens.",
+    ),
+    (
+        "tokens_output",
+        Column::Integer("tokens.output"),
+        "The number of output tokens.",
+    ),
+    (
+        "tokens_saved",
+        Column::Integer("tokens_saved.output"),
+        "The output tokens that a cache hit avoided.",
+    ),
+    (
+        "tokens_saved_input",
+        Column::Integer("tokens_saved.input"),
+        "The input tokens that a cache hit avoided.",
+    ),
+    ("tool", Column::Text("tool"), "The tool's name."),
+    ("trace_id", Column::Text("trace_id"), "The ID of the trace."),
+    (
+        "workflow",
+        Column::Text("workflow"),
+        "The workflow. The gateway records the name of the route.",
+    ),
 ];
 
 static SCHEMA: LazyLock<SchemaRef> = LazyLock::new(|| {
-    let time = || DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
-    let own = [
-        ("seq", DataType::UInt64),
-        ("time", time()),
-        ("op", DataType::Utf8),
-        ("tenant", DataType::Utf8),
-        ("actor", DataType::Utf8),
-        ("subject", DataType::Utf8),
-        ("decision", DataType::Utf8),
-        ("kind", DataType::Utf8),
-        ("line", DataType::Utf8),
-        ("hidden", DataType::Utf8),
-        ("content", DataType::Utf8),
-    ];
-    let members = MEMBERS.iter().map(|(name, column)| {
-        let kind = match column {
-            Column::Fraction(_) => DataType::Float64,
-            Column::Text(_) => DataType::Utf8,
-            Column::Time(_) => time(),
-            Column::Truth(_) => DataType::Boolean,
-            Column::Whole(_) => DataType::UInt64,
-        };
-        (*name, kind)
-    });
-    let fields = own.into_iter().chain(members);
-    let fields: Vec<Field> = fields
-        .map(|(name, kind)| Field::new(name, kind, name != "seq"))
-        .collect();
-    Arc::new(Schema::new(fields))
+    let fields = columns().map(|(name, data_type, _)| Field::new(name, data_type, name != "seq"));
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 });
 
-/// The columns of each table.
+/// Returns the name, type and description of every column, in schema order.
+pub(crate) fn columns() -> impl Iterator<Item = (&'static str, DataType, &'static str)> {
+    let time = || DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
+    let text = |name, description| (name, DataType::Utf8, description);
+    let entry_columns = [
+        (
+            "seq",
+            DataType::UInt64,
+            "The entry's sequence number, from 0.",
+        ),
+        (
+            "time",
+            time(),
+            "The time at which the ledger recorded the entry.",
+        ),
+        text(
+            "op",
+            "The operation, such as `record.add` or `cache.write`.",
+        ),
+        text("tenant", "The tenant. Empty for the log's own entries."),
+        text("actor", "The authenticated caller."),
+        text("subject", "The subject, such as `decision:loan-17`."),
+        text(
+            "decision",
+            "The decision ID that the entry or cached result belongs to.",
+        ),
+        text(
+            "kind",
+            "The record's kind. Null if the entry is not a record.",
+        ),
+        text("line", "The complete entry, as canonical JSON."),
+        text(
+            "hidden",
+            "The leaf hash of an entry that the token may not read. Such a row has only this column and `seq`.",
+        ),
+        text(
+            "content",
+            "The digest that identifies a record's contents, or the digest that an erasure removed.",
+        ),
+    ];
+    let field_columns = FIELD_COLUMNS
+        .into_iter()
+        .map(move |(name, column, description)| {
+            let data_type = match column {
+                Column::Float(_) => DataType::Float64,
+                Column::Text(_) => DataType::Utf8,
+                Column::Time(_) => time(),
+                Column::Boolean(_) => DataType::Boolean,
+                Column::Integer(_) => DataType::UInt64,
+            };
+            (name, data_type, description)
+        });
+    entry_columns.into_iter().chain(field_columns)
+}
+
+/// Returns the schema that all tables share.
 pub(crate) fn schema() -> SchemaRef {
     Arc::clone(&SCHEMA)
 }
 
-/// An entry that this principal may read, with its bytes, or the hash of one that it may not.
+/// An entry with its canonical line, or only the leaf hash if the token may not read the entry.
 pub(crate) enum Row {
-    Shown(Box<Entry>, String),
+    Disclosed(Box<Entry>, String),
     Hidden(NodeHash),
 }
 
@@ -118,33 +290,36 @@ impl Row {
         Ok(match item {
             RangeItem::Hidden(hash) => Self::Hidden(*hash),
             RangeItem::Entry(line) => {
-                let text = std::str::from_utf8(line).context("an entry is text")?;
-                Self::shown(text.to_owned())?
+                let text = std::str::from_utf8(line).context("an entry is not valid UTF-8")?;
+                Self::disclosed(text.to_owned())?
             }
         })
     }
 
-    pub(crate) fn shown(line: String) -> anyhow::Result<Self> {
-        Ok(Self::Shown(Box::new(Entry::parse(line.as_bytes())?), line))
+    pub(crate) fn disclosed(line: String) -> anyhow::Result<Self> {
+        Ok(Self::Disclosed(
+            Box::new(Entry::parse(line.as_bytes())?),
+            line,
+        ))
     }
 
-    /// In the ledger's tree.
+    /// Returns the entry's leaf hash in the ledger's Merkle tree.
     pub(crate) fn leaf(&self) -> NodeHash {
         match self {
-            Self::Shown(_, line) => leaf_hash(line.as_bytes()),
+            Self::Disclosed(_, line) => leaf_hash(line.as_bytes()),
             Self::Hidden(hash) => *hash,
         }
     }
 
     fn entry(&self) -> Option<&Entry> {
         match self {
-            Self::Shown(entry, _) => Some(entry),
+            Self::Disclosed(entry, _) => Some(entry),
             Self::Hidden(_) => None,
         }
     }
 
-    /// What the entry says of it outside a record: one about a model need not name it again.
-    fn named(&self, path: &str) -> Option<String> {
+    /// Returns a column's value from outside the record: from a model subject, or from an erasure.
+    fn implied_field(&self, path: &str) -> Option<String> {
         let entry = self.entry()?;
         match (&entry.subject, &entry.body, path) {
             (Subject::Model(model), _, "model") => Some(model.name.clone()),
@@ -155,7 +330,7 @@ impl Row {
         }
     }
 
-    fn member(&self, path: &str) -> Option<&Value> {
+    fn field(&self, path: &str) -> Option<&Value> {
         let Body::RecordAdd(record) = &self.entry()?.body else {
             return None;
         };
@@ -167,67 +342,70 @@ impl Row {
     }
 }
 
-/// The first row of a tenant.
+/// Returns the tenant's first entry in a batch.
 pub(crate) fn first_of(batch: &RecordBatch, tenant: &str) -> Option<Seq> {
     let tenants = batch.column_by_name("tenant")?.as_string_opt::<i32>()?;
     let seqs = batch
         .column_by_name("seq")?
         .as_primitive_opt::<UInt64Type>()?;
-    let at = tenants.iter().position(|own| own == Some(tenant))?;
-    Some(Seq(seqs.value(at)))
+    let index = tenants.iter().position(|name| name == Some(tenant))?;
+    Some(Seq(seqs.value(index)))
 }
 
-/// The rows from an entry on, as a table.
+/// Builds a batch from consecutive rows that start at entry `first`.
 pub(crate) fn table(first: Seq, rows: &[Row]) -> anyhow::Result<RecordBatch> {
     let text = |of: &dyn Fn(&Row) -> Option<String>| -> ArrayRef {
         Arc::new(rows.iter().map(of).collect::<StringArray>())
     };
-    let shown = |of: &dyn Fn(&Entry) -> Option<String>| text(&|row: &Row| row.entry().and_then(of));
+    let disclosed =
+        |of: &dyn Fn(&Entry) -> Option<String>| text(&|row: &Row| row.entry().and_then(of));
     let seqs = (first.0..).take(rows.len());
     let mut columns: Vec<ArrayRef> = vec![
         Arc::new(UInt64Array::from_iter_values(seqs)),
         times(rows.iter().map(|row| row.entry().map(|entry| entry.time))),
-        shown(&|entry| Some(entry.body.op().as_str().to_owned())),
-        shown(&|entry| Some(entry.tenant.clone())),
-        shown(&|entry| Some(entry.actor.clone())),
-        shown(&|entry| Some(entry.subject.to_string())),
-        shown(&decision),
-        shown(&|entry| match &entry.body {
+        disclosed(&|entry| Some(entry.body.op().as_str().to_owned())),
+        disclosed(&|entry| Some(entry.tenant.clone())),
+        disclosed(&|entry| Some(entry.actor.clone())),
+        disclosed(&|entry| Some(entry.subject.to_string())),
+        disclosed(&decision),
+        disclosed(&|entry| match &entry.body {
             Body::RecordAdd(record) => Some(record.kind.clone()),
             _ => None,
         }),
         text(&|row| match row {
-            Row::Shown(_, line) => Some(line.clone()),
+            Row::Disclosed(_, line) => Some(line.clone()),
             Row::Hidden(_) => None,
         }),
         text(&|row| match row {
-            Row::Shown(..) => None,
+            Row::Disclosed(..) => None,
             Row::Hidden(hash) => Some(hex::encode(hash.0)),
         }),
-        shown(&content),
+        disclosed(&content),
     ];
-    for (_, column) in MEMBERS {
+    for (_, column, _) in FIELD_COLUMNS {
         columns.push(match column {
-            Column::Text(path) => {
-                text(&|row| row.member(path).and_then(words).or_else(|| row.named(path)))
-            }
-            Column::Fraction(path) => {
-                let read = |row: &Row| words(row.member(path)?)?.parse().ok();
+            Column::Text(path) => text(&|row| {
+                row.field(path)
+                    .and_then(as_text)
+                    .or_else(|| row.implied_field(path))
+            }),
+            Column::Float(path) => {
+                let read = |row: &Row| as_text(row.field(path)?)?.parse().ok();
                 Arc::new(rows.iter().map(read).collect::<Float64Array>())
             }
-            Column::Whole(path) => {
-                let read = |row: &Row| words(row.member(path)?)?.parse().ok();
+            Column::Integer(path) => {
+                let read = |row: &Row| as_text(row.field(path)?)?.parse().ok();
                 Arc::new(rows.iter().map(read).collect::<UInt64Array>())
             }
-            Column::Truth(path) => {
-                let read = |row: &Row| match row.member(path)? {
-                    Value::Bool(truth) => Some(*truth),
+            Column::Boolean(path) => {
+                let read = |row: &Row| match row.field(path)? {
+                    Value::Bool(flag) => Some(*flag),
                     _ => None,
                 };
                 Arc::new(rows.iter().map(read).collect::<BooleanArray>())
             }
             Column::Time(path) => times(rows.iter().map(|row| {
-                let text = row.member(path)?.as_str()?;
+                let text = row.field(path)?.as_str()?;
                 Micros::parse_typed(text).ok()
             })),
         });
@@ -244,7 +422,7 @@ fn times(times: impl Iterator<Item = Option<Micros>>) -> ArrayRef {
     )
 }
 
-/// The decision that an entry is about, or that a result was set for.
+/// Returns the decision that an entry is about, or that a cached result was stored for.
 fn decision(entry: &Entry) -> Option<String> {
     match (&entry.subject, &entry.body) {
         (Subject::Decision(id), _) => Some(id.clone()),
@@ -253,8 +431,8 @@ fn decision(entry: &Entry) -> Option<String> {
     }
 }
 
-/// The digest that tells whether a record's contents are still there: that of the key which opens them. The entry that
-/// erases has the same.
+/// Returns the digest that identifies a record's contents, which is that of their encryption key.
+/// The entry that erases them has the same digest.
 fn content(entry: &Entry) -> Option<String> {
     let digest = match &entry.body {
         Body::Erase(erase) => erase.digest,
@@ -267,13 +445,13 @@ fn content(entry: &Entry) -> Option<String> {
     Some(hex::encode(digest))
 }
 
-/// As text; of an object, such as a policy, its `id`.
-fn words(value: &Value) -> Option<String> {
-    let id = |object: &Object| object.get("id").and_then(words);
+/// Returns a scalar as text. For an object, such as a policy, returns its `id`.
+fn as_text(value: &Value) -> Option<String> {
+    let id = |object: &Object| object.get("id").and_then(as_text);
     match value {
         Value::Str(text) => Some(text.clone()),
         Value::Int(number) => Some(number.to_string()),
-        Value::Bool(truth) => Some(truth.to_string()),
+        Value::Bool(flag) => Some(flag.to_string()),
         Value::Object(object) => id(object),
         _ => None,
     }

@@ -1,13 +1,13 @@
-//! The copy of the ledger on disk: Parquet files of as many entries each, which other programs can read too.
+//! On-disk storage of the replica: Parquet segments with a fixed number of entries each.
 //!
 //! ```text
-//! segments/<first entry, 12 digits>.parquet    the entries, in their order
-//! segments/<first entry, 12 digits>.sha256     the digest of that file, written before it
-//! removed                                      how many entries were removed from the beginning, and their tree
+//! segments/<first entry, 12 digits>.parquet    the entries, in order
+//! segments/<first entry, 12 digits>.sha256     the segment's digest, written first
+//! removed                                      the number of pruned entries and their tree frontier
 //! ```
 //!
-//! A file is there whole or not at all, and has the same bytes whoever writes it. So whatever is killed goes on where
-//! the files end.
+//! Segments are written atomically, and their bytes are deterministic. An interrupted process
+//! therefore resumes after the last segment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -30,21 +30,21 @@ use parquet::file::properties::WriterProperties;
 
 use crate::replica::rows::{Row, first_of, schema, table};
 
-/// An older draft is nobody's.
-const DRAFT_AGE_MAX: Duration = Duration::from_hours(1);
+/// Temporary files older than this are abandoned.
+const TEMP_FILE_AGE_MAX: Duration = Duration::from_hours(1);
 
-/// A folder of segments.
+/// A directory of segments.
 pub(crate) struct Store {
     folder: PathBuf,
-    /// Of each file.
+    /// The number of entries per segment.
     pub(crate) entries: u64,
-    /// The digests of files of which each column follows from its entries.
+    /// The digests of the segments whose columns were verified against their entries.
     compared: Mutex<BTreeSet<String>>,
-    /// Files that had their digest, by their first entry.
-    whole: Mutex<BTreeMap<u64, Stamp>>,
+    /// The segments whose digest was verified, by first entry.
+    verified: Mutex<BTreeMap<u64, Stamp>>,
 }
 
-/// What a file has for as long as nobody writes to it. The time of change is the system's own: no program can set it.
+/// File metadata that changes on every write. It uses `ctime`, which programs cannot set.
 #[derive(PartialEq)]
 struct Stamp {
     inode: u64,
@@ -53,7 +53,8 @@ struct Stamp {
 }
 
 impl Stamp {
-    /// `None` within a second after a change: one more might have the same time.
+    /// Returns `None` within a second of a change, because another change could have the same
+    /// timestamp.
     fn of(file: &Path) -> io::Result<Option<Self>> {
         let meta = fs::metadata(file)?;
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -68,42 +69,44 @@ impl Stamp {
 }
 
 impl Store {
-    /// A folder keeps the number of `entries` with which it began, and the ledger that it is a copy of.
+    /// Opens or creates a store. An existing store keeps its segment size, and must belong to
+    /// `ledger`.
     pub(crate) fn open(folder: &Path, ledger: &str, entries: u64) -> anyhow::Result<Self> {
-        let shown = folder.display();
+        let display_path = folder.display();
         if folder.to_string_lossy().contains(['*', '?', '[']) {
-            bail!("`{shown}`: files cannot be read where a folder's name has `*`, `?` or `[`");
+            bail!("invalid directory `{display_path}`: the path must not contain `*`, `?` or `[`");
         }
-        fs::create_dir_all(folder).with_context(|| format!("`{shown}`"))?;
+        fs::create_dir_all(folder).with_context(|| format!("`{display_path}`"))?;
         let name = folder.join("ledger");
         match fs::read_to_string(&name) {
-            Ok(own) if own.trim() == ledger => {}
-            Ok(own) => bail!(
-                "`{shown}` has a copy of `{}`, not of `{ledger}`: name another --folder",
-                own.trim()
+            Ok(existing) if existing.trim() == ledger => {}
+            Ok(existing) => bail!(
+                "`{display_path}` holds a replica of `{}`, not of `{ledger}`: choose another --folder",
+                existing.trim()
             ),
             Err(_) => {
-                write_whole(&name, ledger.as_bytes()).with_context(|| format!("`{shown}`"))?;
+                write_atomically(&name, ledger.as_bytes())
+                    .with_context(|| format!("`{display_path}`"))?;
             }
         }
         let folder = folder.join("segments");
         fs::create_dir_all(&folder).with_context(|| format!("`{}`", folder.display()))?;
-        // Another program may remove the same ones.
-        let _ = remove_drafts(&folder);
+        // Errors are ignored because another process may be removing the same files.
+        let _ = remove_temp_files(&folder);
         let mut store = Self {
             folder,
             entries,
             compared: Mutex::default(),
-            whole: Mutex::default(),
+            verified: Mutex::default(),
         };
         let first = store.path(store.start().0, "parquet");
         if first.is_file() {
-            let file = opened(&first).with_context(|| damaged(&first))?;
+            let file = open_parquet(&first).with_context(|| corrupt(&first))?;
             let rows = file.metadata().file_metadata().num_rows();
             store.entries = u64::try_from(rows)?.max(1);
         }
         store.remove_leftovers()?;
-        store.remove_other_releases()?;
+        store.remove_incompatible()?;
         Ok(store)
     }
 
@@ -111,12 +114,12 @@ impl Store {
         &self.folder
     }
 
-    /// The first entry that was not removed.
+    /// Returns the first entry that was not pruned.
     pub(crate) fn start(&self) -> Seq {
         Seq(self.removed().size().0)
     }
 
-    /// The first entry that is in no segment.
+    /// Returns the first entry that is not in a segment.
     pub(crate) fn end(&self) -> Seq {
         let mut end = self.start().0;
         while self.path(end, "parquet").is_file() {
@@ -125,9 +128,11 @@ impl Store {
         Seq(end)
     }
 
-    /// The files with the entries before `end`.
+    /// Returns the paths of the segments with the entries before `end`.
     pub(crate) fn files(&self, end: Seq) -> Vec<String> {
-        let files = self.firsts(end).map(|first| self.path(first, "parquet"));
+        let files = self
+            .segment_starts(end)
+            .map(|first| self.path(first, "parquet"));
         files.map(|file| file.display().to_string()).collect()
     }
 
@@ -136,36 +141,38 @@ impl Store {
         let file = self.path(first.0, "parquet");
         let write = || {
             let bytes = encode(rows)?;
-            // Whoever finds the segment finds its digest.
+            // Write the digest first, so that a segment never exists without it.
             let digest = hex::encode(sha256_parts(&[&bytes]));
-            write_whole(&self.path(first.0, "sha256"), digest.as_bytes())?;
-            write_whole(&file, &bytes)?;
+            write_atomically(&self.path(first.0, "sha256"), digest.as_bytes())?;
+            write_atomically(&file, &bytes)?;
             anyhow::Ok(())
         };
         write().with_context(|| format!("cannot write `{}`", file.display()))
     }
 
-    /// Whether each file before `end` is as it was written. One that nobody wrote to since is not read again.
+    /// Verifies the digest of each segment before `end`, skipping those unmodified since their last
+    /// check.
     pub(crate) fn check_digests(&self, end: Seq) -> anyhow::Result<()> {
         self.check_files(end, true)
     }
 
-    /// The same, though nobody seems to have written to a file: disks fail too.
-    pub(crate) fn read_again(&self, end: Seq) -> anyhow::Result<()> {
+    /// Verifies the digests of all segments before `end`, even unmodified ones, to detect disk
+    /// faults.
+    pub(crate) fn recheck_digests(&self, end: Seq) -> anyhow::Result<()> {
         self.check_files(end, false)
     }
 
     fn check_files(&self, end: Seq, trusts_stamps: bool) -> anyhow::Result<()> {
-        let (left, damage) = (Mutex::new(self.firsts(end)), Mutex::new(None));
-        let next = || left.lock().ok()?.next();
+        let (remaining, corruption) = (Mutex::new(self.segment_starts(end)), Mutex::new(None));
+        let next = || remaining.lock().ok()?.next();
         let work = || {
             while let Some(first) = next() {
-                if let Err(problem) = self.check_digest(first, trusts_stamps)
-                    // Another program may have removed it meanwhile.
+                if let Err(error) = self.check_digest(first, trusts_stamps)
+                    // Another process may have pruned it in the meantime.
                     && first >= self.start().0
-                    && let Ok(mut damage) = damage.lock()
+                    && let Ok(mut corruption) = corruption.lock()
                 {
-                    *damage = Some(problem);
+                    *corruption = Some(error);
                 }
             }
         };
@@ -173,25 +180,26 @@ impl Store {
             scope.spawn(work);
             work();
         });
-        match damage.into_inner().ok().flatten() {
-            Some(problem) => Err(problem),
+        match corruption.into_inner().ok().flatten() {
+            Some(error) => Err(error),
             None => Ok(()),
         }
     }
 
-    /// Where the last file ends that has nothing from `seq` on; `None` where no file is so old.
-    pub(crate) fn whole_before(&self, seq: Seq) -> Option<Seq> {
-        let last = self.firsts(Seq(seq.0.min(self.end().0))).last()?;
+    /// Returns the end of the last segment that has only entries before `seq`, if there is one.
+    pub(crate) fn segment_end_before(&self, seq: Seq) -> Option<Seq> {
+        let last = self.segment_starts(Seq(seq.0.min(self.end().0))).last()?;
         Some(Seq(last + self.entries))
     }
 
-    /// Removes the segments before `until`. What is left can still be held against the ledger.
+    /// Removes the segments before `until`, saving their tree frontier so that the rest stays
+    /// verifiable.
     pub(crate) fn remove(&self, until: Seq) -> anyhow::Result<()> {
         let (start, tree) = (self.start(), self.tree(until)?);
         let nodes = tree.nodes().iter().map(|node| hex::encode(node.0));
         let lines: Vec<_> = [until.to_string()].into_iter().chain(nodes).collect();
         let name = self.removed_path();
-        write_whole(&name, lines.join("\n").as_bytes())
+        write_atomically(&name, lines.join("\n").as_bytes())
             .with_context(|| format!("cannot write `{}`", name.display()))?;
         for first in (start.0..until.0).step_by(usize::try_from(self.entries)?) {
             self.delete(first)?;
@@ -199,43 +207,44 @@ impl Store {
         Ok(())
     }
 
-    /// An entry of a tenant, if a segment has one.
-    pub(crate) fn first_shown(&self, tenant: &str) -> anyhow::Result<Option<Seq>> {
-        for first in self.firsts(self.end()) {
+    /// Returns the tenant's first stored entry, if any.
+    pub(crate) fn first_entry_of(&self, tenant: &str) -> anyhow::Result<Option<Seq>> {
+        for first in self.segment_starts(self.end()) {
             let file = File::open(self.path(first, "parquet"))?;
             let rows = ParquetRecordBatchReaderBuilder::try_new(file)?;
             let columns = ProjectionMask::columns(rows.parquet_schema(), ["seq", "tenant"]);
             for batch in rows.with_projection(columns).build()? {
-                if let Some(found) = first_of(&batch?, tenant) {
-                    return Ok(Some(found));
+                if let Some(seq) = first_of(&batch?, tenant) {
+                    return Ok(Some(seq));
                 }
             }
         }
         Ok(None)
     }
 
-    /// The tree over the entries before `end`, from their bytes.
+    /// Computes the Merkle tree over the entries before `end`.
     pub(crate) fn tree(&self, end: Seq) -> anyhow::Result<Frontier> {
         let mut tree = self.removed();
-        for first in self.firsts(end) {
+        for first in self.segment_starts(end) {
             let path = self.path(first, "parquet");
             self.push_leaves(first, &mut tree)
-                .with_context(|| damaged(&path))?;
+                .with_context(|| corrupt(&path))?;
         }
         Ok(tree)
     }
 
-    /// Adds the entries of a segment to the tree. Its other columns, from which figures come, must follow from them.
+    /// Adds a segment's entries to the tree, and verifies that its other columns are derived from
+    /// them.
     fn push_leaves(&self, first: u64, tree: &mut Frontier) -> anyhow::Result<()> {
         let digest = fs::read_to_string(self.path(first, "sha256"))?;
         let compared = || self.compared.lock().unwrap_or_else(PoisonError::into_inner);
         let is_compared = compared().contains(&digest);
         let mut next = Seq(first);
-        for batch in opened(&self.path(first, "parquet"))?.build()? {
+        for batch in open_parquet(&self.path(first, "parquet"))?.build()? {
             let batch = batch?;
             let rows = rows_of(&batch)?;
             if !is_compared && table(next, &rows)?.columns() != batch.columns() {
-                bail!("its columns do not say what its entries say");
+                bail!("its columns do not match its entries");
             }
             for row in &rows {
                 tree.push(row.leaf());
@@ -246,13 +255,13 @@ impl Store {
         Ok(())
     }
 
-    /// Gives each entry before `end` to `take`, until that has enough.
-    pub(crate) fn each(&self, end: Seq, mut take: impl FnMut(&Row) -> bool) -> anyhow::Result<()> {
-        for first in self.firsts(end) {
-            let file = opened(&self.path(first, "parquet"))?;
-            let texts = ProjectionMask::columns(file.parquet_schema(), ["line", "hidden"]);
-            for batch in file.with_projection(texts).build()? {
-                if !rows_of(&batch?)?.iter().all(&mut take) {
+    /// Calls `visit` with each entry before `end`, until it returns `false`.
+    pub(crate) fn each(&self, end: Seq, mut visit: impl FnMut(&Row) -> bool) -> anyhow::Result<()> {
+        for first in self.segment_starts(end) {
+            let file = open_parquet(&self.path(first, "parquet"))?;
+            let projection = ProjectionMask::columns(file.parquet_schema(), ["line", "hidden"]);
+            for batch in file.with_projection(projection).build()? {
+                if !rows_of(&batch?)?.iter().all(&mut visit) {
                     return Ok(());
                 }
             }
@@ -260,14 +269,15 @@ impl Store {
         Ok(())
     }
 
-    /// Where each segment before `end` begins.
-    fn firsts(&self, end: Seq) -> impl Iterator<Item = u64> + use<> {
+    /// Returns the first entry of each segment before `end`.
+    fn segment_starts(&self, end: Seq) -> impl Iterator<Item = u64> + use<> {
         let (start, entries) = (self.start().0, self.entries);
         let segments = end.0.saturating_sub(start) / entries;
         (0..segments).map(move |segment| start + segment * entries)
     }
 
-    /// The tree over the entries that were removed. Without its file, all are fetched again.
+    /// Returns the tree frontier of the pruned entries. If its file is missing, all entries are
+    /// fetched again.
     pub(crate) fn removed(&self) -> Frontier {
         let read = || {
             let text = fs::read_to_string(self.removed_path()).ok()?;
@@ -283,7 +293,7 @@ impl Store {
         self.folder.with_file_name("removed")
     }
 
-    /// Files that were to be removed when the program was killed.
+    /// Deletes the segments left behind by an interrupted pruning.
     fn remove_leftovers(&self) -> anyhow::Result<()> {
         let start = self.start().0;
         for file in fs::read_dir(&self.folder)? {
@@ -299,29 +309,32 @@ impl Store {
         Ok(())
     }
 
-    /// Files with other columns, and all after them: their entries are fetched again.
-    fn remove_other_releases(&self) -> anyhow::Result<()> {
-        let firsts: Vec<_> = self.firsts(self.end()).collect();
-        let is_other = |first: &u64| {
-            let file = opened(&self.path(*first, "parquet"));
-            file.is_ok_and(|file| names(file.schema()) != names(&schema()))
+    /// Deletes the first segment with different columns and all later ones, so that they are
+    /// fetched again.
+    fn remove_incompatible(&self) -> anyhow::Result<()> {
+        let segment_starts: Vec<_> = self.segment_starts(self.end()).collect();
+        let is_incompatible = |first: &u64| {
+            let file = open_parquet(&self.path(*first, "parquet"));
+            file.is_ok_and(|file| column_names(file.schema()) != column_names(&schema()))
         };
-        let Some(from) = firsts.iter().position(is_other) else {
+        let Some(from) = segment_starts.iter().position(is_incompatible) else {
             return Ok(());
         };
         let folder = self.folder.display();
-        eprintln!("`{folder}` has files of another release: their entries are fetched again");
-        // The last one first: what is left is whole at any moment.
-        let other = firsts.iter().skip(from).rev();
+        eprintln!(
+            "`{folder}` has segments written by another version: fetching their entries again"
+        );
+        // Delete from the end, so that the remaining segments never have a gap.
+        let other = segment_starts.iter().skip(from).rev();
         other.copied().try_for_each(|first| self.delete(first))
     }
 
     fn delete(&self, first: u64) -> anyhow::Result<()> {
-        for kind in ["parquet", "sha256"] {
-            let path = self.path(first, kind);
+        for extension in ["parquet", "sha256"] {
+            let path = self.path(first, extension);
             match fs::remove_file(&path) {
-                Err(problem) if problem.kind() != io::ErrorKind::NotFound => {
-                    return Err(problem).with_context(|| format!("`{}`", path.display()));
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(error).with_context(|| format!("`{}`", path.display()));
                 }
                 _ => {}
             }
@@ -332,62 +345,63 @@ impl Store {
     fn check_digest(&self, first: u64, trusts_stamps: bool) -> anyhow::Result<()> {
         let file = self.path(first, "parquet");
         let unreadable = || format!("`{}`", file.display());
-        // Before its bytes: what is written meanwhile makes another stamp.
+        // Take the stamp before reading, so that a concurrent write invalidates it.
         let stamp = Stamp::of(&file).with_context(unreadable)?;
-        if trusts_stamps && stamp.is_some() && self.whole().get(&first) == stamp.as_ref() {
+        if trusts_stamps && stamp.is_some() && self.verified().get(&first) == stamp.as_ref() {
             return Ok(());
         }
         let bytes = fs::read(&file).with_context(unreadable)?;
         let written = fs::read_to_string(self.path(first, "sha256")).unwrap_or_default();
         if written.trim() != hex::encode(sha256_parts(&[&bytes])) {
-            self.whole().remove(&first);
-            bail!(damaged(&file));
+            self.verified().remove(&first);
+            bail!(corrupt(&file));
         }
         if let Some(stamp) = stamp {
-            self.whole().insert(first, stamp);
+            self.verified().insert(first, stamp);
         }
         Ok(())
     }
 
-    fn whole(&self) -> MutexGuard<'_, BTreeMap<u64, Stamp>> {
-        self.whole.lock().unwrap_or_else(PoisonError::into_inner)
+    fn verified(&self) -> MutexGuard<'_, BTreeMap<u64, Stamp>> {
+        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn path(&self, first: u64, kind: &str) -> PathBuf {
-        self.folder.join(format!("{first:012}.{kind}"))
+    fn path(&self, first: u64, extension: &str) -> PathBuf {
+        self.folder.join(format!("{first:012}.{extension}"))
     }
 }
 
-fn names(schema: &Schema) -> Vec<&String> {
+fn column_names(schema: &Schema) -> Vec<&String> {
     schema.fields().iter().map(|field| field.name()).collect()
 }
 
-/// Whole or not at all. Several programs may keep the same copy, so each has a draft of its own.
-pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let draft = path.with_extension(format!("draft-{:016x}", rand::random::<u64>()));
-    let mut file = File::create(&draft)?;
+/// Writes a file atomically. The temporary file's name is random because several processes may
+/// share a replica.
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temp = path.with_extension(format!("draft-{:016x}", rand::random::<u64>()));
+    let mut file = File::create(&temp)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    fs::rename(&draft, path)?;
+    fs::rename(&temp, path)?;
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
-/// Removes the drafts of programs that were killed. None is in use for an hour.
-fn remove_drafts(folder: &Path) -> io::Result<()> {
+/// Removes the temporary files of processes that were killed.
+fn remove_temp_files(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        let is_draft = entry.file_name().to_string_lossy().contains(".draft-");
+        let is_temp = entry.file_name().to_string_lossy().contains(".draft-");
         let age = entry.metadata()?.modified()?.elapsed().unwrap_or_default();
-        if is_draft && age > DRAFT_AGE_MAX {
+        if is_temp && age > TEMP_FILE_AGE_MAX {
             fs::remove_file(entry.path())?;
         }
     }
     Ok(())
 }
 
-fn damaged(path: &Path) -> String {
+fn corrupt(path: &Path) -> String {
     let path = path.display();
-    format!("`{path}` is damaged: delete it and all after it, and they are fetched again")
+    format!("`{path}` is corrupt: delete it and all later segments to fetch them again")
 }
 
 fn encode(rows: &RecordBatch) -> anyhow::Result<Vec<u8>> {
@@ -400,21 +414,21 @@ fn encode(rows: &RecordBatch) -> anyhow::Result<Vec<u8>> {
     Ok(writer.into_inner()?)
 }
 
-fn opened(path: &Path) -> anyhow::Result<ParquetRecordBatchReaderBuilder<File>> {
+fn open_parquet(path: &Path) -> anyhow::Result<ParquetRecordBatchReaderBuilder<File>> {
     Ok(ParquetRecordBatchReaderBuilder::try_new(File::open(path)?)?)
 }
 
-/// The entries of a segment.
+/// Parses the entries of a batch.
 fn rows_of(batch: &RecordBatch) -> anyhow::Result<Vec<Row>> {
     let column = |name: &str| batch.column_by_name(name)?.as_string_opt::<i32>();
     let (lines, hidden) = column("line")
         .zip(column("hidden"))
-        .context("it has no entries")?;
+        .context("the `line` or `hidden` column is missing")?;
     let rows = lines.iter().zip(hidden.iter());
     let rows = rows.map(|(line, hidden)| match (line, hidden) {
-        (Some(line), _) => Row::shown(line.to_owned()),
+        (Some(line), _) => Row::disclosed(line.to_owned()),
         (None, Some(hidden)) => Ok(Row::Hidden(NodeHash(hex::decode_to_array(hidden)?))),
-        (None, None) => bail!("a row has no entry"),
+        (None, None) => bail!("a row has neither an entry nor a hash"),
     });
     rows.collect()
 }

@@ -1,8 +1,8 @@
--- The cases of a report
--- case: its id; may be left out
--- person: the name of the person concerned, as it was recorded; may be left out
--- since: cases of which something was recorded from this day or time on; may be left out
--- until: and up to this day or time; may be left out
+-- The cases that a report covers
+-- case: the decision ID (optional)
+-- person: the person's name as recorded (optional)
+-- since: the earliest date or time of a record (optional)
+-- until: the latest date or time of a record (optional)
 SELECT decision FROM ledger
 WHERE kind IS NOT NULL AND ($case = '' OR decision = $case)
   AND ($person = '' OR decision IN (SELECT decision FROM ledger WHERE person = $person))

@@ -1,4 +1,5 @@
-//! What records show of what laws ask. Each law is a file: its duties, and for each a question about the records.
+//! Maps the requirements of laws and standards to evidence in the records. Each law is a TOML file
+//! with one SQL query per duty.
 
 use std::path::Path;
 
@@ -8,7 +9,7 @@ use serde::Deserialize;
 
 use crate::sql::{Tables, number};
 
-/// Those that come with the console.
+/// The built-in laws.
 const LAWS: [&str; 4] = [
     include_str!("../../laws/eu-ai-act.toml"),
     include_str!("../../laws/gdpr.toml"),
@@ -16,14 +17,14 @@ const LAWS: [&str; 4] = [
     include_str!("../../laws/soc-2.toml"),
 ];
 
-/// A law, a standard, or rules of one's own.
+/// A law, a standard or an internal policy.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Law {
     pub(crate) name: String,
-    /// The text that was read for it.
+    /// The edition of the text that the duties are based on.
     pub(crate) source: String,
-    /// Of this file.
+    /// The version of this file.
     pub(crate) version: String,
     duty: Vec<Duty>,
 }
@@ -31,69 +32,73 @@ pub(crate) struct Law {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Duty {
-    at: String,
-    /// From which day it applies, if that is to come.
+    /// The article or section that states the duty.
+    #[serde(alias = "at")]
+    section: String,
+    /// The date from which the duty applies, if it is in the future.
     since: Option<String>,
-    /// In plain words.
-    asks: String,
-    /// Gives one row: how often it is shown, `found`, and how often not, `lacking`.
+    /// A summary of the duty.
+    #[serde(alias = "asks")]
+    requirement: String,
+    /// A query that returns one row with the counts `found` (evidence) and `lacking` (gaps).
     sql: String,
-    /// The sentence for `found`, with `{}` for the number.
+    /// The text for a nonzero `found`, with `{}` for the count.
     found: String,
+    /// The text for a nonzero `lacking`, with `{}` for the count.
     lacking: Option<String>,
-    /// The sentence where nothing is found.
+    /// The text to show if `found` is zero.
     none: Option<String>,
 }
 
-/// A duty, and what the records show of it.
-pub(crate) struct Shown {
-    pub(crate) at: String,
+/// A duty and the evidence for it.
+pub(crate) struct DutyResult {
+    pub(crate) section: String,
     pub(crate) since: Option<String>,
-    pub(crate) asks: String,
+    pub(crate) requirement: String,
     pub(crate) found: String,
     pub(crate) lacking: Option<String>,
 }
 
 impl Law {
-    /// Those that come with the console, and those in files.
+    /// Loads the built-in laws and those in `files`.
     pub(crate) fn all(files: &[impl AsRef<Path>]) -> anyhow::Result<Vec<Self>> {
-        let own = LAWS.into_iter().map(|text| Ok(toml::from_str(text)?));
-        let given = files.iter().map(|file| {
+        let built_in = LAWS.into_iter().map(|text| Ok(toml::from_str(text)?));
+        let custom = files.iter().map(|file| {
             let read = || anyhow::Ok(toml::from_str(&text::read(&std::fs::read(file)?)?)?);
             read().with_context(|| format!("`{}`", file.as_ref().display()))
         });
-        own.chain(given).collect()
+        built_in.chain(custom).collect()
     }
 
-    /// Answers the question of each duty.
-    pub(crate) async fn shown(&self, tables: &Tables) -> anyhow::Result<Vec<Shown>> {
-        let mut shown = Vec::new();
+    /// Runs the query of each duty.
+    pub(crate) async fn evaluate(&self, tables: &Tables) -> anyhow::Result<Vec<DutyResult>> {
+        let mut results = Vec::new();
         for duty in &self.duty {
-            let one = duty.shown(tables).await;
-            shown.push(one.with_context(|| format!("{}, {}", self.name, duty.at))?);
+            let result = duty.evaluate(tables).await;
+            results.push(result.with_context(|| format!("{}, {}", self.name, duty.section))?);
         }
-        Ok(shown)
+        Ok(results)
     }
 }
 
 impl Duty {
-    async fn shown(&self, tables: &Tables) -> anyhow::Result<Shown> {
-        let answer = tables.ask(&self.sql, Vec::new(), None).await?;
-        let number = |name| anyhow::Ok(number(&answer, name)?.unwrap_or(0));
+    async fn evaluate(&self, tables: &Tables) -> anyhow::Result<DutyResult> {
+        let batches = tables.query(&self.sql, Vec::new(), None).await?;
+        let number = |name| anyhow::Ok(number(&batches, name)?.unwrap_or(0));
         let (found, lacking) = (number("found")?, number("lacking")?);
-        let say = |sentence: &str, number: i64| sentence.replace("{}", &number.to_string());
+        let fill_in = |sentence: &str, number: i64| sentence.replace("{}", &number.to_string());
         let none = || self.none.as_deref().unwrap_or("Not evidenced.").to_owned();
-        let lacks = self.lacking.as_deref().filter(|_| lacking > 0);
-        Ok(Shown {
-            at: self.at.clone(),
+        let gap = self.lacking.as_deref().filter(|_| lacking > 0);
+        Ok(DutyResult {
+            section: self.section.clone(),
             since: self.since.clone(),
-            asks: self.asks.clone(),
+            requirement: self.requirement.clone(),
             found: if found > 0 {
-                say(&self.found, found)
+                fill_in(&self.found, found)
             } else {
                 none()
             },
-            lacking: lacks.map(|sentence| say(sentence, lacking)),
+            lacking: gap.map(|sentence| fill_in(sentence, lacking)),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! A report about a case, a person or a period: one file that explains itself, and brings its evidence.
+//! Self-contained HTML reports on a case, a person or a period, with embedded evidence.
 
 use std::path::PathBuf;
 
@@ -19,71 +19,72 @@ mod law;
 pub(crate) mod table;
 pub(crate) mod verdict;
 
-use crate::replica::Seen;
+use crate::replica::Snapshot;
 use crate::reports::table::{COUNTED_MAX, Table};
 use crate::reports::verdict::{Verdict, governed};
-use crate::sql::saved::{self, Search};
-use crate::sql::{Engine, Part, Tables};
+use crate::sql::saved::{self, SavedQuery};
+use crate::sql::{Engine, Scope, Tables};
 use law::Law;
 
-/// Which cases a report is about.
-pub(crate) const CASES: Search = Search {
+/// Selects the cases that a report covers.
+pub(crate) const CASES: SavedQuery = SavedQuery {
     name: "report",
     sql: include_str!("cases.sql"),
 };
 
-/// Cases that are told one by one, each with its evidence of some 50 KB.
-const TOLD_MAX: usize = 50;
+/// The maximum number of cases shown in detail. Each embeds about 50 KB of evidence.
+const DETAILED_MAX: usize = 50;
 
-/// Cases that are read from the nodes at once.
-const AT_ONCE: usize = 8;
+/// The number of cases fetched concurrently.
+const CONCURRENT_FETCHES: usize = 8;
 
-/// Those that something was decided in come first.
-const NEWEST: &str = "SELECT decision FROM entries WHERE decision IS NOT NULL AND kind IS NOT NULL GROUP BY decision \
+/// Lists the cases, newest first. Those with a decision record come before the others.
+const CASE_IDS_SQL: &str = "SELECT decision FROM entries WHERE decision IS NOT NULL AND kind IS NOT NULL GROUP BY decision \
      ORDER BY MAX(CASE WHEN kind = 'decision' THEN 1 ELSE 0 END) DESC, MAX(seq) DESC";
 
-const DECIDED: &str = "SELECT time, decision, model, model_version, prediction, policy FROM decisions ORDER BY seq DESC";
+const DECISIONS_SQL: &str = "SELECT time, decision, model, model_version, prediction, policy FROM decisions ORDER BY seq DESC";
 
-/// What a report is to be about.
+/// The scope and options of a report.
 #[derive(Args)]
-pub(crate) struct Question {
-    /// One case, by its id.
+pub(crate) struct ReportArgs {
+    /// Report on one case, by its decision ID.
     #[arg(long, value_name = "ID")]
     case: Option<String>,
-    /// All cases of a person, by the name that was recorded.
+    /// Report on all cases of a person, by the name that was recorded.
     #[arg(long)]
     person: Option<String>,
-    /// Cases of which something was recorded from this day on.
-    #[arg(long, value_name = "DAY")]
+    /// Include only cases with a record on or after this day.
+    #[arg(long, value_name = "DATE")]
     since: Option<String>,
-    /// And up to this day.
-    #[arg(long, value_name = "DAY")]
+    /// Include only cases with a record on or before this day.
+    #[arg(long, value_name = "DATE")]
     until: Option<String>,
-    /// Put texts such as prompts and reasons into it. That they were read is recorded.
+    /// Include contents such as prompts and review reasons. The access is recorded in the ledger.
     #[arg(long)]
     contents: bool,
-    /// A file like those in `client/console/laws`, beside them; repeatable.
+    /// Add the requirements in this TOML file to the built-in ones (repeatable). See
+    /// `client/console/laws` for examples.
     #[arg(long, value_name = "FILE")]
     law: Vec<PathBuf>,
-    /// Also write the evidence of each case into this folder, as a file for `candor-audit verify`.
-    #[arg(long, value_name = "FOLDER")]
+    /// Also write each case's evidence to this directory, for `candor-audit verify`.
+    #[arg(long, value_name = "DIR")]
     evidence: Option<PathBuf>,
 }
 
 #[derive(Template)]
 #[template(path = "report.html")]
-struct Page {
+struct ReportPage {
     title: String,
     style: String,
     origin: String,
     as_of: String,
-    /// How many cases there are, as far as they were counted.
+    /// The number of cases, up to the counting limit.
     count: String,
-    /// How many of them are told one by one, if not all.
-    told: Option<String>,
+    /// A notice that only some cases are shown in detail.
+    notice: Option<String>,
     governed: Verdict,
     tables: Vec<Table>,
-    laws: Vec<(Law, Vec<law::Shown>)>,
+    laws: Vec<(Law, Vec<law::DutyResult>)>,
     cases: Vec<Case>,
 }
 
@@ -94,131 +95,142 @@ struct Case {
     evidence: String,
 }
 
-impl Question {
-    /// As a form gives it.
+impl ReportArgs {
+    /// Builds the arguments from the fields of a web form.
     pub(crate) fn new([case, person, since, until]: [&str; 4], contents: bool) -> Self {
-        let given = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
+        let non_empty = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         Self {
-            case: given(case),
-            person: given(person),
-            since: given(since),
-            until: given(until),
+            case: non_empty(case),
+            person: non_empty(person),
+            since: non_empty(since),
+            until: non_empty(until),
             contents,
             law: Vec::new(),
             evidence: None,
         }
     }
 
-    /// The report, as a page of its own.
+    /// Renders the report as a standalone HTML page.
     pub(crate) async fn report(
         &self,
         client: &Client,
         engine: &Engine,
-        seen: &Seen,
+        snapshot: &Snapshot,
     ) -> anyhow::Result<String> {
         let laws = Law::all(&self.law)?;
-        let part = Part {
+        let scope = Scope {
             condition: format!("decision IN ({})", CASES.sql),
-            with: CASES.fill(client, &self.given())?,
+            params: CASES.bind(client, &self.query_params())?,
         };
         let tables = engine
-            .tables(seen, Some(client.tenant()), Some(part))
+            .tables(snapshot, Some(client.tenant()), Some(scope))
             .await?;
-        // Each gets its evidence, if that is wanted.
-        let most = self.evidence.is_none().then_some(COUNTED_MAX);
-        let found = cases(&tables.ask(NEWEST, Vec::new(), most).await?)?;
+        // With `--evidence`, every case is needed.
+        let max_rows = self.evidence.is_none().then_some(COUNTED_MAX);
+        let ids = cases(&tables.query(CASE_IDS_SQL, Vec::new(), max_rows).await?)?;
         ensure!(
-            !found.is_empty(),
-            "this copy has no records of {}: is each name spelled as it was recorded, and is the tenant's key the same?",
-            self.about()
+            !ids.is_empty(),
+            "no records found for {}: check that the names are spelled as recorded and that \
+                 the tenant key is the same",
+            self.describe()
         );
-        let count = found.len();
-        let read = if most.is_none() { count } else { TOLD_MAX };
-        let read = futures::stream::iter(found.into_iter().take(read).enumerate());
-        let read = read.map(|(at, id)| self.case(client, id, at < TOLD_MAX));
-        let cases = read.buffered(AT_ONCE).try_filter_map(async |case| Ok(case));
+        let count = ids.len();
+        let read = if max_rows.is_none() {
+            count
+        } else {
+            DETAILED_MAX
+        };
+        let read = futures::stream::iter(ids.into_iter().take(read).enumerate());
+        let read = read.map(|(index, id)| self.case(client, id, index < DETAILED_MAX));
+        let cases = read
+            .buffered(CONCURRENT_FETCHES)
+            .try_filter_map(async |case| Ok(case));
         let cases: Vec<_> = cases.try_collect().await?;
-        let told = (count > cases.len()).then(|| {
-            let told = cases.len();
-            format!("The newest {told} are told below. For the others, ask for a shorter time or for each case.")
+        let notice = (count > cases.len()).then(|| {
+            let detailed = cases.len();
+            format!(
+                "The {detailed} most recent cases are detailed below. For the others, request a \
+                 shorter period or a report per case."
+            )
         });
-        let mut shown = Vec::new();
+        let mut evaluated = Vec::new();
         for law in laws {
-            let duties = law.shown(&tables).await?;
-            shown.push((law, duties));
+            let duties = law.evaluate(&tables).await?;
+            evaluated.push((law, duties));
         }
-        let page = Page {
-            title: shown_text(&self.about()),
+        let page = ReportPage {
+            title: escape(&self.describe()),
             style: [include_str!("../../templates/console.css"), Story::STYLE].concat(),
             origin: client.origin().to_owned(),
-            as_of: seen.as_of(),
+            as_of: snapshot.as_of(),
             count: match count {
-                1 => "One case".to_owned(),
-                COUNTED_MAX if most.is_some() => "1,000 cases or more".to_owned(),
+                1 => "1 case".to_owned(),
+                COUNTED_MAX if max_rows.is_some() => "1,000 or more cases".to_owned(),
                 count => format!("{count} cases"),
             },
-            told,
+            notice,
             governed: governed(&tables).await?,
-            tables: figures(&tables).await?,
-            laws: shown,
+            tables: summary_tables(&tables).await?,
+            laws: evaluated,
             cases,
         };
         Ok(page.render()?)
     }
 
-    fn given(&self) -> Vec<(String, String)> {
-        let given = [
+    fn query_params(&self) -> Vec<(String, String)> {
+        let params = [
             ("case", &self.case),
             ("person", &self.person),
             ("since", &self.since),
             ("until", &self.until),
         ];
-        let given = given.into_iter();
-        given
+        let params = params.into_iter();
+        params
             .filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)))
             .collect()
     }
 
-    /// What it is about, in words.
-    fn about(&self) -> String {
-        let mut about = match (&self.case, &self.person) {
+    /// Describes the report's scope.
+    fn describe(&self) -> String {
+        let mut scope = match (&self.case, &self.person) {
             (Some(case), _) => format!("case {case}"),
             (None, Some(person)) => format!("decisions about {person}"),
             (None, None) => "decisions".to_owned(),
         };
         if self.since.is_some() || self.until.is_some() {
-            about.push_str(", cases with records");
+            scope.push_str(" in cases with records");
         }
-        for (word, day) in [(" from ", &self.since), (" up to ", &self.until)] {
+        for (word, day) in [(" from ", &self.since), (" through ", &self.until)] {
             if let Some(day) = day {
-                about.push_str(word);
-                about.push_str(day);
+                scope.push_str(word);
+                scope.push_str(day);
             }
         }
-        about
+        scope
     }
 
-    /// One case with its evidence, if it is to be told.
+    /// Fetches one case and writes its evidence file if requested. Returns the case only if it is
+    /// shown in detail.
     async fn case(
         &self,
         client: &Client,
         id: String,
-        is_told: bool,
+        is_detailed: bool,
     ) -> anyhow::Result<Option<Case>> {
         let subject = Subject::Decision(id.clone());
         let story = client.story(&subject, self.contents).await;
         let story = story.with_context(|| format!("case `{id}`"))?;
         let evidence = story.trail.evidence(&[])?.render();
-        let plain = |char: char| {
+        let sanitize = |char: char| {
             if char.is_ascii_alphanumeric() {
                 char
             } else {
                 '-'
             }
         };
-        // Two ids may look alike without their other characters; entries never do.
+        // Different IDs can sanitize to the same name, so the sequence number is added.
         let seq = story.trail.entries.first().map(|event| event.entry.seq.0);
-        let letters: String = id.chars().take(60).map(plain).collect();
+        let letters: String = id.chars().take(60).map(sanitize).collect();
         let file = format!("{letters}-{}.json", seq.unwrap_or_default());
         if let Some(folder) = &self.evidence {
             let path = folder.join(&file);
@@ -228,11 +240,11 @@ impl Question {
             };
             write().with_context(|| format!("cannot write `{}`", path.display()))?;
         }
-        if !is_told {
+        if !is_detailed {
             return Ok(None);
         }
         Ok(Some(Case {
-            name: shown_text(&id),
+            name: escape(&id),
             article: story.article()?,
             file,
             evidence: STANDARD.encode(evidence),
@@ -240,24 +252,26 @@ impl Question {
     }
 }
 
-fn shown_text(text: &str) -> String {
+fn escape(text: &str) -> String {
     shown(text).to_string()
 }
 
-/// The figures of a report; those without an answer are left out.
-async fn figures(tables: &Tables) -> anyhow::Result<Vec<Table>> {
-    let mut all = vec![Table::answer(tables, &saved::find("counts")?).await?];
-    let decided = tables.ask(DECIDED, Vec::new(), Some(COUNTED_MAX)).await?;
-    all.push(Table::of("What was decided, the newest first", &decided)?);
+/// Builds the report's tables, omitting empty ones.
+async fn summary_tables(tables: &Tables) -> anyhow::Result<Vec<Table>> {
+    let mut all = vec![Table::from_saved_query(tables, &saved::find("counts")?).await?];
+    let decisions = tables
+        .query(DECISIONS_SQL, Vec::new(), Some(COUNTED_MAX))
+        .await?;
+    all.push(Table::of("Decisions, newest first", &decisions)?);
     for name in ["overrides", "waiting-for-review", "without-approval"] {
-        all.push(Table::answer(tables, &saved::find(name)?).await?);
+        all.push(Table::from_saved_query(tables, &saved::find(name)?).await?);
     }
     all.retain(|table| !table.rows.is_empty());
     for cell in all
         .iter_mut()
         .flat_map(|table| table.rows.iter_mut().flatten())
     {
-        // A page of its own has no other pages.
+        // A standalone file cannot link to console pages.
         cell.case = None;
     }
     Ok(all)
@@ -266,8 +280,8 @@ async fn figures(tables: &Tables) -> anyhow::Result<Vec<Table>> {
 fn cases(batches: &[RecordBatch]) -> anyhow::Result<Vec<String>> {
     let mut cases = Vec::new();
     for column in batches.iter().filter_map(|batch| batch.columns().first()) {
-        let texts = cast(column, &DataType::Utf8)?;
-        cases.extend(texts.as_string::<i32>().iter().flatten().map(str::to_owned));
+        let ids = cast(column, &DataType::Utf8)?;
+        cases.extend(ids.as_string::<i32>().iter().flatten().map(str::to_owned));
     }
     Ok(cases)
 }

@@ -1,4 +1,4 @@
-//! Answers as tables of pages and reports.
+//! Renders query results as HTML tables and charts.
 
 use askama::Template;
 use candor_ledger::shown::shown;
@@ -6,12 +6,12 @@ use datafusion::arrow::array::{Array as _, RecordBatch};
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 
 use crate::sql::Tables;
-use crate::sql::saved::Search;
+use crate::sql::saved::SavedQuery;
 
-/// Rows that a page shows.
-const SHOWN_MAX: usize = 200;
+/// The maximum number of rows displayed.
+const DISPLAYED_MAX: usize = 200;
 
-/// Rows that are counted for a page.
+/// The maximum number of rows fetched and counted.
 pub(crate) const COUNTED_MAX: usize = 1_000;
 
 const TIME: &str = "%Y-%m-%d %H:%M:%S";
@@ -19,8 +19,8 @@ const TIME: &str = "%Y-%m-%d %H:%M:%S";
 /// The height of the bars in a chart.
 const HEIGHT: f64 = 100.0;
 
-/// Places for bars, the last one on the right.
-const PLACES: usize = 48;
+/// The number of bar positions. Bars are aligned to the right.
+const BAR_SLOTS: usize = 48;
 
 #[derive(Template)]
 #[template(path = "table.html")]
@@ -28,38 +28,38 @@ pub(crate) struct Table {
     pub(crate) title: String,
     pub(crate) heading: Vec<String>,
     pub(crate) rows: Vec<Vec<Cell>>,
-    /// All there are.
+    /// The number of rows in the result, including those not displayed.
     pub(crate) count: usize,
-    /// Where the whole of it is, for spreadsheets.
-    pub(crate) whole: Option<String>,
+    /// The URL of the complete result as CSV.
+    pub(crate) csv_url: Option<String>,
 }
 
 pub(crate) struct Cell {
     pub(crate) text: String,
     pub(crate) is_number: bool,
-    /// The case that it names.
+    /// The decision ID to link to.
     pub(crate) case: Option<String>,
 }
 
-/// Bars over time, one in front of the other, the oldest first.
+/// A bar chart over time, oldest first, with failures drawn over totals.
 #[derive(Template)]
 #[template(path = "chart.html")]
 pub(crate) struct Chart {
     title: String,
     bars: Vec<Bar>,
     width: usize,
-    most: f64,
+    max: f64,
 }
 
 struct Bar {
     label: String,
     at: usize,
-    all: f64,
-    part: f64,
+    total: f64,
+    failed: f64,
 }
 
 impl Table {
-    /// How many there are, as far as they were counted.
+    /// Formats the row count, noting if it reached the counting limit.
     pub(crate) fn counted(&self) -> String {
         match self.count {
             COUNTED_MAX.. => "1,000 or more".to_owned(),
@@ -67,12 +67,15 @@ impl Table {
         }
     }
 
-    /// The answer to a question that needs no values.
-    pub(crate) async fn answer(tables: &Tables, search: &Search) -> anyhow::Result<Self> {
+    /// Runs a saved query that has no parameters.
+    pub(crate) async fn from_saved_query(
+        tables: &Tables,
+        saved_query: &SavedQuery,
+    ) -> anyhow::Result<Self> {
         let batches = tables
-            .ask(search.sql, Vec::new(), Some(COUNTED_MAX))
+            .query(saved_query.sql, Vec::new(), Some(COUNTED_MAX))
             .await?;
-        Self::of(search.title(), &batches)
+        Self::of(saved_query.title(), &batches)
     }
 
     pub(crate) fn of(title: &str, batches: &[RecordBatch]) -> anyhow::Result<Self> {
@@ -87,7 +90,7 @@ impl Table {
             let columns = batch.columns().iter();
             let columns = columns.map(|column| ArrayFormatter::try_new(column, &format));
             let columns = columns.collect::<Result<Vec<_>, _>>()?;
-            for row in 0..batch.num_rows().min(SHOWN_MAX - rows.len()) {
+            for row in 0..batch.num_rows().min(DISPLAYED_MAX - rows.len()) {
                 let cells = columns.iter().zip(batch.columns()).zip(&names);
                 let cells = cells.map(|((column, values), name)| {
                     let text = column.value(row).to_string();
@@ -109,35 +112,35 @@ impl Table {
                 .collect(),
             count: batches.iter().map(RecordBatch::num_rows).sum(),
             rows,
-            whole: None,
+            csv_url: None,
         })
     }
 }
 
 impl Chart {
-    /// The first column says when, the second how many, the third how many of these went wrong. The newest is first.
+    /// Builds a chart from rows of time, total and failures, newest first.
     pub(crate) fn of(table: &Table) -> Option<Self> {
         let number = |row: &[Cell], at: usize| row.get(at)?.text.parse::<f64>().ok();
         let rows = || table.rows.iter().rev();
-        let most = rows().filter_map(|row| number(row, 1)).fold(0.0, f64::max);
-        if most <= 0.0 {
+        let max = rows().filter_map(|row| number(row, 1)).fold(0.0, f64::max);
+        if max <= 0.0 {
             return None;
         }
-        let first = PLACES.saturating_sub(table.rows.len());
+        let first = BAR_SLOTS.saturating_sub(table.rows.len());
         let bars = (first..).zip(rows()).filter_map(|(at, row)| {
-            let (all, part) = (number(row, 1)?, number(row, 2).unwrap_or(0.0));
+            let (total, failed) = (number(row, 1)?, number(row, 2).unwrap_or(0.0));
             Some(Bar {
-                label: format!("{}: {all}, failed {part}", row.first()?.text),
+                label: format!("{}: {total}, failed {failed}", row.first()?.text),
                 at: at * 10,
-                all: all / most * HEIGHT,
-                part: part / most * HEIGHT,
+                total: total / max * HEIGHT,
+                failed: failed / max * HEIGHT,
             })
         });
         Some(Self {
             title: table.title.clone(),
             bars: bars.collect(),
-            width: PLACES * 10,
-            most,
+            width: BAR_SLOTS * 10,
+            max,
         })
     }
 }

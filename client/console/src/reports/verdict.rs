@@ -1,14 +1,14 @@
-//! What is said of the records in a word, and why.
+//! Summary verdicts on the records, with their reasons.
 
 use crate::reports::table::Table;
 use crate::sql::Tables;
 use crate::sql::saved;
 
-/// An answer that people read first.
+/// A yes-or-no question about the records, with its answer and reasons.
 pub(crate) struct Verdict {
     pub(crate) question: &'static str,
-    /// `None` is neither yes nor no.
-    pub(crate) is_good: Option<bool>,
+    /// `None` if the result is inconclusive.
+    pub(crate) passed: Option<bool>,
     pub(crate) answer: String,
     pub(crate) reasons: Vec<Reason>,
 }
@@ -18,72 +18,73 @@ pub(crate) struct Reason {
     pub(crate) link: Option<String>,
 }
 
-/// What decisions may lack.
-struct Lack {
-    search: &'static str,
-    none: &'static str,
-    some: &'static str,
+/// A governance check: a saved query that should return no rows.
+struct GovernanceCheck {
+    saved_query: &'static str,
+    passed: &'static str,
+    failed: &'static str,
     link: &'static str,
 }
 
-const LACKS: [Lack; 3] = [
-    Lack {
-        search: "without-policy",
-        none: "All decisions name a policy",
-        some: "Decisions that name no policy",
-        link: "/questions/without-policy",
+const CHECKS: [GovernanceCheck; 3] = [
+    GovernanceCheck {
+        saved_query: "without-policy",
+        passed: "All decisions reference a policy",
+        failed: "Decisions without a policy",
+        link: "/queries/without-policy",
     },
-    Lack {
-        search: "waiting-for-review",
-        none: "No decision waits for a person's review",
-        some: "Decisions that wait for a person's review",
-        link: "/sheets/reviews",
+    GovernanceCheck {
+        saved_query: "waiting-for-review",
+        passed: "No decisions are awaiting human review",
+        failed: "Decisions awaiting human review",
+        link: "/dashboards/reviews",
     },
-    Lack {
-        search: "without-approval",
-        none: "All models were approved when they decided",
-        some: "Versions of models that decided without an approval at the time",
-        link: "/sheets/models",
+    GovernanceCheck {
+        saved_query: "without-approval",
+        passed: "All models were approved when they decided",
+        failed: "Model versions that made decisions while not approved",
+        link: "/dashboards/models",
     },
 ];
 
-/// Whether decisions name their policy, were reviewed where they must be, and come from approved models.
+/// Checks that decisions reference a policy, were reviewed where required, and came from approved
+/// models.
 pub(crate) async fn governed(tables: &Tables) -> anyhow::Result<Verdict> {
     let question = "Governed?";
     let decisions = tables
-        .ask("SELECT 1 FROM decisions", Vec::new(), Some(1))
+        .query("SELECT 1 FROM decisions", Vec::new(), Some(1))
         .await?;
     if decisions.iter().all(|batch| batch.num_rows() == 0) {
         let mut verdict = Verdict::new(question, None, "Not evidenced.");
-        verdict.says("No decisions are recorded.".to_owned(), None);
+        verdict.add_reason("No decisions are recorded.".to_owned(), None);
         return Ok(verdict);
     }
     let mut verdict = Verdict::new(question, Some(true), "Yes.");
-    for lack in LACKS {
-        let table = Table::answer(tables, &saved::find(lack.search)?).await?;
+    for check in CHECKS {
+        let table = Table::from_saved_query(tables, &saved::find(check.saved_query)?).await?;
         if table.count == 0 {
-            verdict.says(format!("{}.", lack.none), None);
+            verdict.add_reason(format!("{}.", check.passed), None);
         } else {
-            verdict.is_good = Some(false);
-            "Not everywhere.".clone_into(&mut verdict.answer);
-            let text = format!("{}: {}.", lack.some, table.counted());
-            verdict.says(text, Some(lack.link.to_owned()));
+            verdict.passed = Some(false);
+            "Not fully.".clone_into(&mut verdict.answer);
+            let text = format!("{}: {}.", check.failed, table.counted());
+            verdict.add_reason(text, Some(check.link.to_owned()));
         }
     }
     Ok(verdict)
 }
 
 impl Verdict {
-    pub(crate) fn new(question: &'static str, is_good: Option<bool>, answer: &str) -> Self {
+    pub(crate) fn new(question: &'static str, passed: Option<bool>, answer: &str) -> Self {
         Self {
             question,
-            is_good,
+            passed,
             answer: answer.to_owned(),
             reasons: Vec::new(),
         }
     }
 
-    pub(crate) fn says(&mut self, text: String, link: Option<String>) {
+    pub(crate) fn add_reason(&mut self, text: String, link: Option<String>) {
         self.reasons.push(Reason { text, link });
     }
 }

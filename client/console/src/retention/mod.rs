@@ -1,4 +1,4 @@
-//! How long texts are kept: the rules, what is due by them, and erasing it.
+//! Retention rules for record contents: finding expired contents and erasing them.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,65 +15,67 @@ use datafusion::arrow::datatypes::{DataType, UInt64Type};
 use futures::StreamExt as _;
 use serde::Deserialize;
 
-use crate::replica::{Checked, Copy, now};
+use crate::replica::{CheckResult, Replica, now};
 use crate::sql::{Tables, number};
 
-/// The rules, in the console's folder.
+/// The name of the rules file in the console's directory.
 pub(crate) const FILE: &str = "retention.toml";
 
-/// What is written there to begin with.
+/// An example rules file.
 pub(crate) const EXAMPLE: &str = include_str!("example.toml");
 
-/// Records whose texts are erased at once.
-const AT_ONCE: usize = 16;
+/// The number of records erased concurrently.
+const CONCURRENT_ERASURES: usize = 16;
 
-/// The case under which the ledger tells what was removed from copies.
+/// The decision ID under which removals are recorded in the ledger.
 const CASE: &str = "retention";
 
-/// What is gone.
+/// Selects the digests of erased contents.
 const ERASED: &str = "SELECT DISTINCT content FROM entries WHERE op = 'value.erase'";
 
 const DAY_MICROS: u64 = 86_400 * 1_000_000;
 
-/// How long laws want records to be kept.
+/// The retention periods required by common regulations.
 const PRESETS: [Preset; 7] = [
     Preset::new(
         "eu-ai-act-logs",
         184,
-        "EU AI Act, Articles 19(1) and 26(6): six months at least",
+        "EU AI Act, Articles 19(1) and 26(6): at least six months",
     ),
     Preset::new(
         "eu-ai-act-documents",
         3_653,
-        "EU AI Act, Article 18: ten years, for documents, from when the system came on the market",
+        "EU AI Act, Article 18: ten years for documentation, from when the system is placed \
+             on the market",
     ),
-    Preset::new("pci-dss", 366, "PCI DSS, 10.5.1: twelve months at least"),
+    Preset::new("pci-dss", 366, "PCI DSS, 10.5.1: at least twelve months"),
     Preset::new(
         "fca",
         1_827,
-        "FCA Handbook, SYSC 9.1: five years, for MiFID business",
+        "FCA Handbook, SYSC 9.1: five years for MiFID business",
     ),
     Preset::new(
         "sec-17a-4",
         2_192,
-        "SEC Rule 17a-4: six years, for some records three",
+        "SEC Rule 17a-4: six years (three for some records)",
     ),
     Preset::new(
         "hipaa",
         2_192,
-        "HIPAA, 45 CFR 164.316(b)(2): six years, for documentation, from when it last applied",
+        "HIPAA, 45 CFR 164.316(b)(2): six years for documentation, from when it was last in \
+             effect",
     ),
     Preset::new(
         "nhs",
         2_922,
-        "NHS Records Management Code: eight years, for most records, from the last treatment",
+        "NHS Records Management Code: eight years for most records, from the last treatment",
     ),
 ];
 
 struct Preset {
     name: &'static str,
     days: u32,
-    why: &'static str,
+    source: &'static str,
 }
 
 #[derive(Default, Deserialize)]
@@ -81,8 +83,9 @@ struct Preset {
 pub(crate) struct Rules {
     #[serde(default)]
     rule: Vec<Rule>,
-    /// After how many days files of the copy go.
-    copy_days: Option<u32>,
+    /// The age in days after which segments are pruned from the replica.
+    #[serde(alias = "copy_days")]
+    replica_days: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -97,42 +100,42 @@ struct Rule {
     condition: Option<String>,
 }
 
-/// A record whose texts are due.
-struct Due {
+/// A record whose contents are due for erasure.
+struct DueRecord {
     subject: Subject,
     seq: Seq,
     rule: String,
 }
 
-/// What was done about them.
+/// The number of records erased, skipped because of a legal hold, and failed.
 #[derive(Default)]
-pub(crate) struct Done {
+pub(crate) struct EraseOutcome {
     pub(crate) records: usize,
     pub(crate) held: usize,
     pub(crate) failed: usize,
 }
 
 impl Preset {
-    const fn new(name: &'static str, days: u32, why: &'static str) -> Self {
-        Self { name, days, why }
+    const fn new(name: &'static str, days: u32, source: &'static str) -> Self {
+        Self { name, days, source }
     }
 }
 
-/// The presets, a line each.
+/// Lists the presets, one per line.
 pub(crate) fn presets() -> String {
     let lines = PRESETS
         .iter()
-        .map(|Preset { name, days, why }| format!("{name:20} {days:5} days  {why}"));
+        .map(|Preset { name, days, source }| format!("{name:20} {days:5} days  {source}"));
     lines.collect::<Vec<_>>().join("\n")
 }
 
 impl Rules {
-    /// Those in the console's folder; without a file there are none, and nothing is ever due.
+    /// Reads the rules in the console's directory. Without a rules file, nothing is ever due.
     pub(crate) fn read(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(FILE);
         let read = || {
             let bytes = match std::fs::read(&path) {
-                Err(problem) if problem.kind() == std::io::ErrorKind::NotFound => {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                     return Ok(Self::default());
                 }
                 bytes => bytes?,
@@ -148,26 +151,27 @@ impl Rules {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.rule.is_empty() && self.copy_days.is_none()
+        self.rule.is_empty() && self.replica_days.is_none()
     }
 
-    /// The records whose texts are due by a time, with the rule that won, the first to go first.
+    /// Lists the records whose contents are due by the given time, earliest first, each with the
+    /// rule that applies.
     pub(crate) async fn due(
         &self,
         tables: &Tables,
         by: Micros,
-        most: Option<usize>,
+        max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
         let columns = "k.until, k.rule, r.decision, r.kind, r.time, h.approver AS held_by";
-        self.ask(tables, columns, by, most).await
+        self.query(tables, columns, by, max_rows).await
     }
 
-    async fn ask(
+    async fn query(
         &self,
         tables: &Tables,
         columns: &str,
         by: Micros,
-        most: Option<usize>,
+        max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
         let rules = self
             .rule
@@ -178,7 +182,7 @@ impl Rules {
             return Ok(Vec::new());
         }
         let rules = rules.join("\nUNION ALL\n");
-        // Of those that say when texts must go, the first counts; of all others and it, the last.
+        // Take the shortest `at_most` rule and the longest other rule, then the later of the two.
         let sql = format!(
             "SELECT {columns} FROM (
                SELECT *, ROW_NUMBER() OVER (PARTITION BY seq ORDER BY until DESC) AS place
@@ -200,86 +204,92 @@ impl Rules {
              ORDER BY k.until, r.seq"
         );
         let by = vec![("by".to_owned(), by.to_string())];
-        tables.ask(&sql, by, most).await
+        tables.query(&sql, by, max_rows).await
     }
 
-    /// Erases from every node what is due. Killed at any moment, it goes on where it was.
+    /// Erases the due contents on all nodes. If interrupted, the next run continues with the
+    /// remainder.
     pub(crate) async fn erase(
         &self,
         tables: &Tables,
         client: &Client,
         approver: &str,
-    ) -> anyhow::Result<Done> {
+    ) -> anyhow::Result<EraseOutcome> {
         let columns = "r.subject, r.seq, k.rule";
-        let due = read(&self.ask(tables, columns, now(), None).await?)?;
-        let (all, tried) = (due.len(), AtomicUsize::new(0));
-        if all > 0 {
-            // Its reply also says how new an answer must be, so no node leaves out a hold.
-            note_removal(client, approver, "texts", all.try_into()?).await?;
+        let due = parse_due(&self.query(tables, columns, now(), None).await?)?;
+        let (total, tried) = (due.len(), AtomicUsize::new(0));
+        if total > 0 {
+            // The response also raises the client's minimum ledger position, so no lagging node can
+            // omit a hold.
+            record_removal(client, approver, "texts", total.try_into()?).await?;
         }
-        let erased = futures::stream::iter(due).map(async |due: Due| {
+        let erased = futures::stream::iter(due).map(async |due: DueRecord| {
             let is_erased = due.erase(client, approver).await;
             let tried = tried.fetch_add(1, Ordering::Relaxed) + 1;
             if tried.is_multiple_of(1_000) {
-                eprintln!("{tried} of {all} records");
+                eprintln!("processed {tried} of {total} records");
             }
-            is_erased.with_context(|| format!("the texts of entry {}", due.seq))
+            is_erased.with_context(|| format!("contents of entry {}", due.seq))
         });
-        let mut done = Done::default();
-        let mut erased = erased.buffer_unordered(AT_ONCE);
+        let mut outcome = EraseOutcome::default();
+        let mut erased = erased.buffer_unordered(CONCURRENT_ERASURES);
         while let Some(is_erased) = erased.next().await {
             match is_erased {
-                Ok(true) => done.records += 1,
-                Ok(false) => done.held += 1,
-                Err(problem) => {
-                    done.failed += 1;
-                    eprintln!("not erased: {problem:#}");
+                Ok(true) => outcome.records += 1,
+                Ok(false) => outcome.held += 1,
+                Err(error) => {
+                    outcome.failed += 1;
+                    eprintln!("erasure failed: {error:#}");
                 }
             }
         }
-        Ok(done)
+        Ok(outcome)
     }
 
-    /// Removes the files of the copy that are too old, after the ledger has a record of it. What is still needed stays:
-    /// records whose texts are not erased yet, and the life of models that decide.
-    pub(crate) async fn cut(
+    /// Removes expired segments from the replica, after recording the removal in the ledger. Keeps
+    /// cases with unerased contents, and the lifecycle of models with remaining decisions.
+    pub(crate) async fn prune_replica(
         &self,
-        copy: &Copy,
+        replica: &Replica,
         tables: &Tables,
         approver: &str,
     ) -> anyhow::Result<Option<Seq>> {
-        let Some(days) = self.copy_days else {
+        let Some(days) = self.replica_days else {
             return Ok(None);
         };
         let before = Micros(now().0.saturating_sub(u64::from(days) * DAY_MICROS));
         let before = vec![("before".to_owned(), before.to_string())];
-        let mut end = number(&tables.ask(&needed_from(), before, None).await?, "seq")?.unwrap_or(0);
-        // Where decisions stay, so does the life of their models, and what lies after it.
+        let mut end =
+            number(&tables.query(&needed_from(), before, None).await?, "seq")?.unwrap_or(0);
+        // Keep the lifecycle records of every model that a remaining decision uses, and all later
+        // entries.
         loop {
-            let lives = format!(
+            let first_event = format!(
                 "SELECT MIN(l.seq) AS seq FROM lifecycle AS l
                  JOIN (SELECT DISTINCT model FROM decisions WHERE seq >= {end}) AS d ON d.model = l.model"
             );
-            let lives = number(&tables.ask(&lives, Vec::new(), None).await?, "seq")?;
-            match lives.filter(|lives| *lives < end) {
-                Some(lives) => end = lives,
+            let first_event = number(&tables.query(&first_event, Vec::new(), None).await?, "seq")?;
+            match first_event.filter(|first_event| *first_event < end) {
+                Some(first_event) => end = first_event,
                 None => break,
             }
         }
-        let Some(until) = copy.whole_files_before(Seq(end.try_into()?)) else {
+        let Some(until) = replica.segment_end_before(Seq(end.try_into()?)) else {
             return Ok(None);
         };
-        // What is left is held against the ledger by what was there.
-        if let Checked::Differs(problem) = copy.check().await? {
-            bail!(problem);
+        // The rest is later verified through the frontier of the pruned entries, so verify them
+        // first.
+        if let CheckResult::Invalid(error) = replica.check().await? {
+            bail!(error);
         }
-        note_removal(&copy.client, approver, "copy", until.0).await?;
-        copy.remove(until)?;
+        record_removal(&replica.client, approver, "copy", until.0).await?;
+        replica.remove(until)?;
         Ok(Some(until))
     }
 }
 
-/// The first entry that is young, or of a case with texts that are not erased: rules look at the whole case.
+/// Selects the first entry that is too recent to prune, or whose case has unerased contents. Rules
+/// match on the entire case.
 fn needed_from() -> String {
     format!(
         "SELECT MIN(seq) AS seq FROM (
@@ -293,19 +303,19 @@ fn needed_from() -> String {
     )
 }
 
-/// Writes into the ledger what is about to be removed.
-async fn note_removal(
+/// Records an upcoming removal in the ledger.
+async fn record_removal(
     client: &Client,
     approver: &str,
     what: &str,
     entries: u64,
 ) -> anyhow::Result<()> {
-    let said = serde_json::json!({
+    let fields = serde_json::json!({
         "approver": approver, "entries": entries, "occurred": now().to_string(), "what": what,
     });
     let subject = Subject::Decision(CASE.to_owned());
     let schema = candor_records::schema_of("removal");
-    let record = NewRecord::new(subject, "removal", &schema, &said.to_string())?;
+    let record = NewRecord::new(subject, "removal", &schema, &fields.to_string())?;
     client.add_record(record, ChangeOptions::default()).await?;
     Ok(())
 }
@@ -317,26 +327,27 @@ impl Rule {
         };
         let preset = PRESETS.iter().find(|preset| preset.name == name);
         let preset = preset
-            .with_context(|| format!("there is no preset `{name}`; there are:\n{}", presets()))?;
+            .with_context(|| format!("unknown preset `{name}`; the presets are:\n{}", presets()))?;
         Ok(Some(preset))
     }
 
-    /// Its name and how long it keeps texts.
+    /// Validates the rule, and returns its name and its retention period in days.
     fn days(&self) -> anyhow::Result<(&str, u32)> {
         let preset = self.preset()?;
         let name = self.name.as_deref().or(preset.map(|preset| preset.name));
         let name = name.context("a rule needs a `name` or a `preset`")?;
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
         ensure!(
-            !name.is_empty() && name.len() <= 100 && name.bytes().all(is_plain),
-            "the name of a rule has letters, digits and `-`: it stands in the ledger as the reason"
+            !name.is_empty() && name.len() <= 100 && name.bytes().all(is_allowed),
+            "invalid rule name `{name}`: use 1 to 100 letters, digits and `-` (it is \
+                 recorded in the ledger as the erasure reason)"
         );
         let days = self.days.or(preset.map(|preset| preset.days));
         let days = days.with_context(|| format!("the rule `{name}` needs `days`"))?;
         Ok((name, days))
     }
 
-    /// The records of the cases that it is for.
+    /// Returns a query for the records of the cases that the rule matches.
     fn sql(&self) -> anyhow::Result<String> {
         let (name, days) = self.days()?;
         let (condition, at_most) = (self.condition.as_deref().unwrap_or("TRUE"), self.at_most);
@@ -349,8 +360,8 @@ impl Rule {
     }
 }
 
-impl Due {
-    /// Whether it was erased; what is on hold is not.
+impl DueRecord {
+    /// Erases the contents. Returns `false` if the case is under a legal hold.
     async fn erase(&self, client: &Client, approver: &str) -> anyhow::Result<bool> {
         let trail = client.auditlog(&self.subject.to_string()).await?;
         if trail.hold().is_some() {
@@ -367,11 +378,11 @@ impl Due {
     }
 }
 
-fn read(batches: &[RecordBatch]) -> anyhow::Result<Vec<Due>> {
+fn parse_due(batches: &[RecordBatch]) -> anyhow::Result<Vec<DueRecord>> {
     let mut due = Vec::new();
     for batch in batches {
         let [subjects, seqs, rules] = batch.columns() else {
-            bail!("the answer has other columns");
+            bail!("the retention query returned unexpected columns");
         };
         let (subjects, rules) = (
             cast(subjects, &DataType::Utf8)?,
@@ -383,7 +394,7 @@ fn read(batches: &[RecordBatch]) -> anyhow::Result<Vec<Due>> {
             .zip(seqs.as_primitive::<UInt64Type>());
         for ((subject, seq), rule) in rows.zip(rules.as_string::<i32>()) {
             if let (Some(subject), Some(seq), Some(rule)) = (subject, seq, rule) {
-                due.push(Due {
+                due.push(DueRecord {
                     subject: Subject::parse(subject)?,
                     seq: Seq(seq),
                     rule: rule.to_owned(),

@@ -1,4 +1,4 @@
-//! Questions in SQL, over the segments and the newest entries.
+//! The SQL engine, which queries the replica's segments and its in-memory tail.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,53 +20,55 @@ use futures::TryStreamExt as _;
 use tokio::sync::Semaphore;
 
 pub(crate) mod output;
+#[cfg(test)]
+mod reference;
 pub(crate) mod saved;
 
-use crate::replica::Seen;
+use crate::replica::Snapshot;
 use crate::replica::rows::schema;
 
-/// Tables beside `entries`, each with the records of a kind.
-const KINDS: [(&str, &str); 8] = [
-    ("agents", "agent"),
-    ("calls", "inference"),
-    ("decisions", "decision"),
-    ("holds", "hold"),
-    ("lifecycle", "model"),
-    ("outcomes", "outcome"),
-    ("reviews", "review"),
-    ("tools", "tool"),
+/// The views of `entries`: name, record kind and description.
+const VIEWS: [(&str, &str, &str); 8] = [
+    ("agents", "agent", "Agent runs."),
+    ("calls", "inference", "Model calls."),
+    ("decisions", "decision", "Decisions."),
+    ("holds", "hold", "Legal holds being set or lifted."),
+    ("lifecycle", "model", "Model lifecycle events."),
+    ("outcomes", "outcome", "The consequences of decisions."),
+    ("reviews", "review", "Human reviews."),
+    ("tools", "tool", "Tool calls."),
 ];
 
-/// Questions that are answered at once; the others wait for their turn.
-const AT_ONCE: usize = 4;
+/// The number of queries that run concurrently. Others wait.
+const CONCURRENT_QUERIES: usize = 4;
 
-/// What a question may take.
+/// The resource limits of a query.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) memory_bytes: usize,
     pub(crate) time: Duration,
 }
 
-/// What all questions share: their memory, and what is known of the files.
+/// The state that all queries share: the memory pool and the file metadata cache.
 pub(crate) struct Engine {
     runtime: Arc<RuntimeEnv>,
     limits: Limits,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-/// The part of the entries that a report is about.
-pub(crate) struct Part {
-    /// A condition on `ledger`, which has all entries.
+/// The subset of entries that a report covers.
+pub(crate) struct Scope {
+    /// A condition on the `ledger` table, which has all entries.
     pub(crate) condition: String,
-    /// What its `$names` stand for.
-    pub(crate) with: Vec<(String, String)>,
+    /// The values of the condition's parameters.
+    pub(crate) params: Vec<(String, String)>,
 }
 
-/// The tables at one moment, ready to be asked.
+/// The tables of one snapshot, ready for queries.
 pub(crate) struct Tables {
     context: SessionContext,
     limits: Limits,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Engine {
@@ -75,141 +77,144 @@ impl Engine {
         Ok(Self {
             runtime: runtime.build_arc()?,
             limits,
-            turns: Arc::new(Semaphore::new(AT_ONCE)),
+            permits: Arc::new(Semaphore::new(CONCURRENT_QUERIES)),
         })
     }
 
-    /// The tables, if need be with the entries of one tenant or one part alone. What happened to models is in all of
-    /// them.
+    /// Registers the tables, optionally restricted to a tenant and a scope. The scope does not
+    /// apply to `lifecycle`.
     pub(crate) async fn tables(
         &self,
-        seen: &Seen,
+        snapshot: &Snapshot,
         tenant: Option<&str>,
-        part: Option<Part>,
+        scope: Option<Scope>,
     ) -> anyhow::Result<Tables> {
         let config = SessionConfig::new().with_information_schema(true);
         let context = SessionContext::new_with_config_rt(config, Arc::clone(&self.runtime));
-        let schema = viewed();
-        let newest = seen.newest.iter().map(|batch| {
+        let schema = view_schema();
+        let tail = snapshot.tail.iter().map(|batch| {
             let columns = batch.columns().iter().zip(schema.fields());
             let columns = columns.map(|(column, field)| cast(column, field.data_type()));
             RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, _>>()?)
         });
-        let newest = newest.collect::<Result<_, _>>()?;
-        let newest = MemTable::try_new(Arc::clone(&schema), vec![newest])?;
-        let mut entries = context.read_table(Arc::new(newest))?;
-        if !seen.segments.is_empty() {
+        let tail = tail.collect::<Result<_, _>>()?;
+        let tail = MemTable::try_new(Arc::clone(&schema), vec![tail])?;
+        let mut entries = context.read_table(Arc::new(tail))?;
+        if !snapshot.segments.is_empty() {
             let options = ParquetReadOptions::default().schema(&schema);
-            let segments = context.read_parquet(seen.segments.clone(), options).await?;
+            let segments = context
+                .read_parquet(snapshot.segments.clone(), options)
+                .await?;
             entries = segments.union(entries)?;
         }
         if let Some(tenant) = tenant {
             entries = entries.filter(col("tenant").eq(lit(tenant)))?;
         }
         let all = entries.clone();
-        if let Some(part) = part {
+        if let Some(scope) = scope {
             context.register_table("ledger", all.clone().into_view())?;
-            let sql = format!("SELECT * FROM ledger WHERE {}", part.condition);
+            let sql = format!("SELECT * FROM ledger WHERE {}", scope.condition);
             entries = context
                 .sql(&sql)
                 .await?
-                .with_param_values(values(part.with))?;
+                .with_param_values(param_values(scope.params))?;
         }
-        for (name, kind) in KINDS {
+        for (name, kind, _) in VIEWS {
             let from = if name == "lifecycle" { &all } else { &entries };
             let records = from.clone().filter(col("kind").eq(lit(kind)))?;
             context.register_table(name, records.into_view())?;
         }
-        // Whether its beginning was removed, without which nobody can tell what is missing there, and how new it is.
+        // Queries need the first entry to tell pruned data from missing data, and the time of the
+        // checkpoint.
         let first = format!(
             "SELECT {} AS first_entry, CAST('{}' AS TIMESTAMPTZ) AS sealed",
-            seen.first,
-            seen.under.sealed()
+            snapshot.first,
+            snapshot.checkpoint.sealed()
         );
         context.register_table("copy", context.sql(&first).await?.into_view())?;
         context.register_table("entries", entries.into_view())?;
-        // No limit on memory holds for what they make.
+        // The output of these functions is not subject to the memory limit.
         for function in ["lpad", "repeat", "rpad"] {
             context.deregister_udf(function);
         }
         Ok(Tables {
             context,
             limits: self.limits,
-            turns: Arc::clone(&self.turns),
+            permits: Arc::clone(&self.permits),
         })
     }
 }
 
 impl Tables {
-    /// Answers one question, with so many rows at `most`; it can change nothing.
-    pub(crate) async fn ask(
+    /// Runs a read-only query, returning at most `max_rows` rows.
+    pub(crate) async fn query(
         &self,
         sql: &str,
-        with: Vec<(String, String)>,
-        most: Option<usize>,
+        params: Vec<(String, String)>,
+        max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let only_reads = SQLOptions::new()
+        let read_only = SQLOptions::new()
             .with_allow_ddl(false)
             .with_allow_dml(false)
             .with_allow_statements(false);
-        let asked = async {
-            let _one = self.turns.acquire().await?;
-            let mut plan = self.context.sql_with_options(sql, only_reads).await?;
-            if !with.is_empty() {
-                plan = plan.with_param_values(values(with))?;
+        let execution = async {
+            let _permit = self.permits.acquire().await?;
+            let mut plan = self.context.sql_with_options(sql, read_only).await?;
+            if !params.is_empty() {
+                plan = plan.with_param_values(param_values(params))?;
             }
-            let is_plain = !matches!(
+            let can_limit = !matches!(
                 plan.logical_plan(),
                 LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_)
             );
-            if is_plain && most.is_some() {
-                plan = plan.limit(0, most)?;
+            if can_limit && max_rows.is_some() {
+                plan = plan.limit(0, max_rows)?;
             }
-            // A table without rows has a heading too.
+            // An empty result still needs its schema, for the header.
             let empty = RecordBatch::new_empty(Arc::clone(plan.schema().inner()));
-            let (mut found, mut bytes) = (Vec::new(), 0);
-            let mut answer = plan.execute_stream().await?;
-            while let Some(batch) = answer.try_next().await? {
+            let (mut batches, mut bytes) = (Vec::new(), 0);
+            let mut result = plan.execute_stream().await?;
+            while let Some(batch) = result.try_next().await? {
                 bytes += batch.get_array_memory_size();
                 if bytes > self.limits.memory_bytes {
-                    let most = self.limits.memory_bytes >> 20;
-                    bail!("the answer takes more than {most} MiB: ask for less of it");
+                    let max_rows = self.limits.memory_bytes >> 20;
+                    bail!("the result exceeds {max_rows} MiB: select fewer rows or columns");
                 }
-                found.push(batch);
+                batches.push(batch);
             }
-            if found.is_empty() {
-                found.push(empty);
+            if batches.is_empty() {
+                batches.push(empty);
             }
-            Ok(found)
+            Ok(batches)
         };
-        let answer = tokio::time::timeout(self.limits.time, asked).await;
-        answer.with_context(|| format!("it takes longer than {:?}", self.limits.time))?
+        let result = tokio::time::timeout(self.limits.time, execution).await;
+        result.with_context(|| format!("the query timed out after {:?}", self.limits.time))?
     }
 }
 
-fn values(with: Vec<(String, String)>) -> ParamValues {
-    let with = with.into_iter();
-    let with = with.map(|(name, value)| (name, ScalarValue::from(value)));
-    ParamValues::from(with.collect::<Vec<_>>())
+fn param_values(params: Vec<(String, String)>) -> ParamValues {
+    let params = params.into_iter();
+    let params = params.map(|(name, value)| (name, ScalarValue::from(value)));
+    ParamValues::from(params.collect::<Vec<_>>())
 }
 
-/// The columns with texts that point into what was read, instead of copies.
-fn viewed() -> SchemaRef {
-    let viewed = |field: &FieldRef| match field.data_type() {
+/// Returns the schema with string views, which avoid copying the data that was read.
+fn view_schema() -> SchemaRef {
+    let to_view = |field: &FieldRef| match field.data_type() {
         DataType::Utf8 => Arc::new(Field::clone(field).with_data_type(DataType::Utf8View)),
         _ => Arc::clone(field),
     };
-    let fields: Fields = schema().fields().iter().map(viewed).collect();
+    let fields: Fields = schema().fields().iter().map(to_view).collect();
     Arc::new(Schema::new(fields))
 }
 
-/// A whole number of an answer with one row.
-pub(crate) fn number(answer: &[RecordBatch], name: &str) -> anyhow::Result<Option<i64>> {
-    let rows = answer.iter().find(|batch| batch.num_rows() > 0);
-    let rows = rows.context("the question gives no row")?;
+/// Returns an integer column of a single-row result.
+pub(crate) fn number(result: &[RecordBatch], name: &str) -> anyhow::Result<Option<i64>> {
+    let rows = result.iter().find(|batch| batch.num_rows() > 0);
+    let rows = rows.context("the query returned no rows")?;
     let column = rows.column_by_name(name);
-    let column = column.with_context(|| format!("the question gives no `{name}`"))?;
+    let column = column.with_context(|| format!("the query returned no column `{name}`"))?;
     let column = cast(column, &DataType::Int64)?;
-    ensure!(column.len() == 1, "the question gives more than one row");
+    ensure!(column.len() == 1, "the query returned more than one row");
     Ok(column.as_primitive::<Int64Type>().iter().next().flatten())
 }

@@ -1,4 +1,4 @@
-//! Answers as text and files.
+//! Writes query results as a table, CSV, JSON or Parquet.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -17,19 +17,19 @@ use parquet::arrow::ArrowWriter;
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Format {
     Table,
-    /// For spreadsheets: no text in it is taken for a formula.
+    /// CSV. Text that a spreadsheet would treat as a formula is escaped.
     Csv,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
     Parquet,
 }
 
-/// Writes an answer to standard output.
+/// Writes a query result to standard output.
 pub(crate) fn write(batches: &[RecordBatch], format: Format) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     match format {
         Format::Table => {
-            let clean = |batch| with_texts(batch, |text| shown(text).to_string());
+            let clean = |batch| map_strings(batch, |text| shown(text).to_string());
             let batches: Vec<_> = batches.iter().map(clean).collect::<anyhow::Result<_>>()?;
             writeln!(out, "{}", pretty_format_batches(&batches)?)?;
         }
@@ -42,7 +42,7 @@ pub(crate) fn write(batches: &[RecordBatch], format: Format) -> anyhow::Result<(
         Format::Parquet => {
             let first = batches
                 .first()
-                .context("nothing was found, so there is no table")?;
+                .context("cannot write Parquet: the result is empty and has no schema")?;
             let mut parquet = ArrowWriter::try_new(Vec::new(), first.schema(), None)?;
             for batch in batches {
                 parquet.write(batch)?;
@@ -53,19 +53,22 @@ pub(crate) fn write(batches: &[RecordBatch], format: Format) -> anyhow::Result<(
     Ok(out.flush()?)
 }
 
-/// A table for spreadsheets.
+/// Encodes a query result as CSV, escaping formulas.
 pub(crate) fn csv(batches: &[RecordBatch]) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut csv = WriterBuilder::new().with_header(true).build(&mut bytes);
     for batch in batches {
-        csv.write(&with_texts(batch, no_formula)?)?;
+        csv.write(&map_strings(batch, escape_formula)?)?;
     }
     drop(csv);
     Ok(bytes)
 }
 
-/// Texts changed one by one: what is meant for a terminal or a spreadsheet must not steer it.
-fn with_texts(batch: &RecordBatch, change: impl Fn(&str) -> String) -> anyhow::Result<RecordBatch> {
+/// Applies `change` to every string value, to escape text for a terminal or a spreadsheet.
+fn map_strings(
+    batch: &RecordBatch,
+    change: impl Fn(&str) -> String,
+) -> anyhow::Result<RecordBatch> {
     let (mut fields, mut columns) = (Vec::new(), Vec::<ArrayRef>::new());
     for (field, column) in batch.schema().fields().iter().zip(batch.columns()) {
         let is_text = matches!(
@@ -78,17 +81,17 @@ fn with_texts(batch: &RecordBatch, change: impl Fn(&str) -> String) -> anyhow::R
             continue;
         }
         let plain = cast(column, &DataType::Utf8)?;
-        let texts = plain.as_string::<i32>().iter();
-        let texts: StringArray = texts.map(|text| text.map(&change)).collect();
+        let strings = plain.as_string::<i32>().iter();
+        let strings: StringArray = strings.map(|text| text.map(&change)).collect();
         fields.push(Arc::new(Field::new(field.name(), DataType::Utf8, true)));
-        columns.push(Arc::new(texts));
+        columns.push(Arc::new(strings));
     }
     let schema = Arc::new(Schema::new(fields));
     Ok(RecordBatch::try_new(schema, columns)?)
 }
 
-/// Spreadsheets take a text that begins so for a formula.
-fn no_formula(text: &str) -> String {
+/// Escapes text that a spreadsheet would treat as a formula.
+fn escape_formula(text: &str) -> String {
     if text.starts_with(['=', '+', '-', '@', '\t', '\r']) {
         format!("'{text}")
     } else {

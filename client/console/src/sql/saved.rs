@@ -1,4 +1,5 @@
-//! Questions that many ask. Each file begins with its title, and then says a line for each `$name` in it.
+//! The built-in saved queries. Each file starts with a comment that has its title, followed by one
+//! `name: description` line per parameter.
 
 use std::fmt::Write as _;
 
@@ -6,97 +7,105 @@ use anyhow::{Context as _, bail};
 use candor_client::Client;
 use candor_ledger::time::Micros;
 
-macro_rules! searches {
+macro_rules! saved_queries {
     ($($name:literal)*) => {
-        [$(Search { name: $name, sql: include_str!(concat!("../../queries/", $name, ".sql")) }),*]
+        [$(SavedQuery { name: $name, sql: include_str!(concat!("../../queries/", $name, ".sql")) }),*]
     };
 }
 
-/// In the order in which they are listed.
-pub(crate) const ALL: [Search; 19] = searches! {
+/// The saved queries, in listing order.
+pub(crate) const ALL: [SavedQuery; 19] = saved_queries! {
     "cases" "person" "model-decisions" "anomalies" "calls-by-hour" "latency" "cache" "savings" "completeness" "without-approval"
     "without-policy" "waiting-for-review" "overrides" "approval-rates" "model-changes" "holds" "erased" "counts" "drill"
 };
 
-/// One of them.
+/// A named SQL query.
 #[derive(Clone, Copy)]
-pub(crate) struct Search {
+pub(crate) struct SavedQuery {
     pub(crate) name: &'static str,
     pub(crate) sql: &'static str,
 }
 
-/// What stands for a value in a question.
+/// A `$name` placeholder in a saved query.
 #[derive(Clone, Copy)]
 pub(crate) struct Parameter {
     pub(crate) name: &'static str,
-    pub(crate) meaning: &'static str,
+    pub(crate) description: &'static str,
 }
 
-/// The one with a name.
-pub(crate) fn find(name: &str) -> anyhow::Result<Search> {
-    let found = ALL.into_iter().find(|search| search.name == name);
-    found.with_context(|| format!("there is no `{name}`; there are:\n{}", list()))
+/// Looks up a saved query by name.
+pub(crate) fn find(name: &str) -> anyhow::Result<SavedQuery> {
+    let matching = ALL.into_iter().find(|saved_query| saved_query.name == name);
+    matching.with_context(|| {
+        format!(
+            "unknown saved query `{name}`; the saved queries are:\n{}",
+            list()
+        )
+    })
 }
 
-/// Their names, titles and parameters.
+/// Lists the names, titles and parameters of the saved queries.
 pub(crate) fn list() -> String {
     let mut list = String::new();
-    for search in ALL {
-        // A string takes all.
-        let _ = writeln!(list, "{:20} {}", search.name, search.title());
-        for Parameter { name, meaning } in search.parameters() {
-            let _ = writeln!(list, "{:20}   --with {name}=...  {meaning}", "");
+    for saved_query in ALL {
+        // Writing to a string cannot fail.
+        let _ = writeln!(list, "{:20} {}", saved_query.name, saved_query.title());
+        for Parameter { name, description } in saved_query.parameters() {
+            let _ = writeln!(list, "{:20}   --param {name}=...  {description}", "");
         }
     }
     list.trim_end().to_owned()
 }
 
-impl Search {
+impl SavedQuery {
     pub(crate) fn title(&self) -> &'static str {
-        self.heading().next().unwrap_or_default()
+        self.header_lines().next().unwrap_or_default()
     }
 
     pub(crate) fn parameters(&self) -> impl Iterator<Item = Parameter> {
-        let lines = self.heading().skip(1);
+        let lines = self.header_lines().skip(1);
         lines.filter_map(|line| {
-            let (name, meaning) = line.split_once(": ")?;
-            Some(Parameter { name, meaning })
+            let (name, description) = line.split_once(": ")?;
+            Some(Parameter { name, description })
         })
     }
 
-    /// The values as the ledger has them; whoever leaves out a time means any.
-    pub(crate) fn fill(
+    /// Validates the parameters and converts them to the form that the ledger stores. An omitted
+    /// time bound is unlimited.
+    pub(crate) fn bind(
         &self,
         client: &Client,
-        given: &[(String, String)],
+        params: &[(String, String)],
     ) -> anyhow::Result<Vec<(String, String)>> {
-        for (name, _) in given {
+        for (name, _) in params {
             if !self.parameters().any(|parameter| parameter.name == name) {
-                bail!("`{}` takes no `{name}`", self.name);
+                bail!("the query `{}` has no parameter `{name}`", self.name);
             }
         }
-        let fill = |Parameter { name, meaning }| {
-            let value = given.iter().find(|(given, _)| given == name);
+        let bind = |Parameter { name, description }| {
+            let value = params.iter().find(|(params, _)| params == name);
             let value = value.map_or("", |(_, value)| value.trim());
             let value = match (name, value) {
                 ("since", "") => "1970-01-01T00:00:00Z".to_owned(),
                 ("until", "") => "2200-01-01T00:00:00Z".to_owned(),
                 ("since", time) => Micros::parse_typed(time)?.to_string(),
                 ("until", time) => Micros::parse_typed_end(time)?.to_string(),
-                (_, "") if meaning.contains("may be left out") => String::new(),
-                (_, "") => bail!("it needs `{name}`: {meaning}"),
+                (_, "") if description.contains("(optional)") => String::new(),
+                (_, "") => bail!("missing parameter `{name}`: {description}"),
                 ("input" | "output", price) if price.parse::<f64>().is_err() => {
-                    bail!("`{name}` is a number such as 2.5: {meaning}")
+                    bail!(
+                        "invalid `{name}` `{price}`: expected a number such as 2.5 ({description})"
+                    )
                 }
                 ("person", person) => client.pseudonym(person),
                 _ => value.to_owned(),
             };
             Ok((name.to_owned(), value))
         };
-        self.parameters().map(fill).collect()
+        self.parameters().map(bind).collect()
     }
 
-    fn heading(&self) -> impl Iterator<Item = &'static str> {
+    fn header_lines(&self) -> impl Iterator<Item = &'static str> {
         self.sql.lines().map_while(|line| line.strip_prefix("-- "))
     }
 }

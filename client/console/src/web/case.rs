@@ -1,4 +1,4 @@
-//! Finding a case, reading its story, and deciding about it.
+//! The case page: a decision's timeline, its downloads and the review form.
 
 use askama::Template;
 use axum::Form;
@@ -11,31 +11,31 @@ use candor_ledger::shown::shown;
 use serde::Deserialize;
 
 use super::Shared;
-use super::error::{Problem, Shown, show};
+use super::error::{PageError, PageResult, render};
 use super::queries::file;
-use super::session::{Visitor, new_secret};
+use super::session::{User, new_secret};
 use crate::replica::as_of;
 
 #[derive(Template)]
 #[template(path = "case.html")]
-struct Case {
+struct CasePage {
     id: String,
     name: String,
     story: String,
     has_contents: bool,
-    /// Tells this form from others.
+    /// A random ID that detects duplicate submissions of the form.
     form: String,
     as_of: String,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Which {
+pub(super) struct CaseParams {
     id: String,
     contents: Option<String>,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Review {
+pub(super) struct ReviewForm {
     id: String,
     reviewer: String,
     action: String,
@@ -44,85 +44,86 @@ pub(super) struct Review {
     form: String,
 }
 
-async fn story(client: &Client, which: &Which) -> Result<Story, Problem> {
-    let subject = candor_records::subject(&which.id).map_err(anyhow::Error::msg)?;
-    Ok(client.story(&subject, which.contents.is_some()).await?)
+async fn story(client: &Client, params: &CaseParams) -> Result<Story, PageError> {
+    let subject = candor_records::subject(&params.id).map_err(anyhow::Error::msg)?;
+    Ok(client.story(&subject, params.contents.is_some()).await?)
 }
 
-pub(super) async fn show_story(visitor: Visitor, Query(which): Query<Which>) -> Shown {
-    let story = story(&visitor.client, &which).await?;
-    let under = story.trail.checkpoint.as_ref();
-    let as_of = under.map(|under| as_of(under, Seq(0)));
-    show(&Case {
-        name: shown(&which.id).to_string(),
-        id: which.id,
+pub(super) async fn timeline(user: User, Query(params): Query<CaseParams>) -> PageResult {
+    let story = story(&user.client, &params).await?;
+    let checkpoint = story.trail.checkpoint.as_ref();
+    let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));
+    render(&CasePage {
+        name: shown(&params.id).to_string(),
+        id: params.id,
         story: story.article()?,
-        has_contents: which.contents.is_some(),
+        has_contents: params.contents.is_some(),
         form: new_secret(),
         as_of: as_of.unwrap_or_default(),
     })
 }
 
 pub(super) async fn evidence(
-    visitor: Visitor,
-    Query(which): Query<Which>,
-) -> Result<Response, Problem> {
-    let story = story(&visitor.client, &which).await?;
+    user: User,
+    Query(params): Query<CaseParams>,
+) -> Result<Response, PageError> {
+    let story = story(&user.client, &params).await?;
     let evidence = story.trail.evidence(&[])?.render();
     Ok(file(
         evidence.into(),
         "application/json",
-        &format!("{}.json", which.id),
+        &format!("{}.json", params.id),
     ))
 }
 
 pub(super) async fn page(
-    visitor: Visitor,
-    Query(which): Query<Which>,
-) -> Result<Response, Problem> {
-    let page = story(&visitor.client, &which).await?.page()?;
+    user: User,
+    Query(params): Query<CaseParams>,
+) -> Result<Response, PageError> {
+    let page = story(&user.client, &params).await?.page()?;
     Ok(file(
         page.into(),
         "text/html; charset=utf-8",
-        &format!("{}.html", which.id),
+        &format!("{}.html", params.id),
     ))
 }
 
-/// What a person decides about a case, with the reason as content that can be erased.
+/// Records a human review. The reason is stored as erasable content.
 pub(super) async fn review(
     State(console): Shared,
-    visitor: Visitor,
-    Form(given): Form<Review>,
-) -> Result<Response, Problem> {
-    let id = askama::filters::urlencode_strict(&given.id)?;
+    user: User,
+    Form(form): Form<ReviewForm>,
+) -> Result<Response, PageError> {
+    let id = askama::filters::urlencode_strict(&form.id)?;
     let story = Redirect::to(&format!("/case?id={id}")).into_response();
-    if given.reason.trim().is_empty() && !["confirm", "use"].contains(&given.action.as_str()) {
-        return Err(told("Say why: whoever looks into the case later will ask."));
+    if form.reason.trim().is_empty() && !["confirm", "use"].contains(&form.action.as_str()) {
+        return Err(invalid_input("A reason is required for this action."));
     }
-    if given.prediction.trim().is_empty() && given.action == "override" {
-        return Err(told("Say what the decision is instead."));
+    if form.prediction.trim().is_empty() && form.action == "override" {
+        return Err(invalid_input("An override requires the new decision."));
     }
-    let prediction = Some(given.prediction.trim()).filter(|instead| !instead.is_empty());
-    let said = serde_json::json!({
-        "action": given.action, "reviewer": given.reviewer.trim(), "prediction": prediction,
+    let prediction = Some(form.prediction.trim()).filter(|text| !text.is_empty());
+    let fields = serde_json::json!({
+        "action": form.action, "reviewer": form.reviewer.trim(), "prediction": prediction,
     });
-    let subject = candor_records::subject(&given.id).map_err(anyhow::Error::msg)?;
+    let subject = candor_records::subject(&form.id).map_err(anyhow::Error::msg)?;
     let schema = candor_records::schema_of("review");
-    let mut record = NewRecord::new(subject, "review", &schema, &said.to_string())?;
-    if !given.reason.trim().is_empty() {
+    let mut record = NewRecord::new(subject, "review", &schema, &fields.to_string())?;
+    if !form.reason.trim().is_empty() {
         record = record.with(
             "reason",
             "text/plain; charset=utf-8",
-            given.reason.trim().to_owned(),
+            form.reason.trim().to_owned(),
         );
     }
-    // It goes on when the browser does not wait, and a second click waits for the first.
+    // The task completes even if the browser disconnects. The lock makes a duplicate wait for the
+    // first submission.
     let recorded = tokio::spawn(async move {
-        let mut sent = console.sent.lock().await;
-        if !sent.contains(&given.form) {
+        let mut submitted_forms = console.submitted_forms.lock().await;
+        if !submitted_forms.contains(&form.form) {
             let options = ChangeOptions::default();
-            visitor.client.add_record(record, options).await?;
-            sent.insert(given.form);
+            user.client.add_record(record, options).await?;
+            submitted_forms.insert(form.form);
         }
         anyhow::Ok(())
     });
@@ -130,6 +131,6 @@ pub(super) async fn review(
     Ok(story)
 }
 
-fn told(problem: &str) -> Problem {
-    Problem::Told(StatusCode::UNPROCESSABLE_ENTITY, problem.to_owned())
+fn invalid_input(error: &str) -> PageError {
+    PageError::Status(StatusCode::UNPROCESSABLE_ENTITY, error.to_owned())
 }

@@ -1,4 +1,4 @@
-//! What the figures rest on, how to check it elsewhere, and a drill for the day when somebody asks.
+//! The verification page and the retrieval drill.
 
 use std::time::Instant;
 
@@ -10,51 +10,51 @@ use candor_ledger::time::Micros;
 use serde::Deserialize;
 
 use super::Shared;
-use super::error::{Shown, show};
-use super::session::Visitor;
-use crate::replica::{Checked, in_words, now};
+use super::error::{PageResult, render};
+use super::session::User;
+use crate::replica::{CheckResult, format_time, now};
 use crate::reports::table::Table;
 use crate::sql::saved;
 
-/// A drill looks for cases so old.
+/// The default minimum age of the cases in a drill.
 const HALF_A_YEAR_MICROS: u64 = 182 * 24 * 3_600 * 1_000_000;
 
 #[derive(Template)]
 #[template(path = "checks.html")]
-struct Checks {
+struct ChecksPage {
     origin: String,
     size: u64,
     sealed: String,
     root: String,
     vouched: String,
     witnessed: String,
-    checked: Option<(String, Checked)>,
+    checked: Option<(String, CheckResult)>,
     note: String,
 }
 
 #[derive(Template)]
 #[template(path = "drill.html")]
-struct Drill {
+struct DrillPage {
     until: String,
     cases: Table,
-    told: Option<Told>,
+    retrieval: Option<Retrieval>,
     as_of: String,
 }
 
-/// A case that was found and told.
-struct Told {
+/// The case that a drill retrieved.
+struct Retrieval {
     id: String,
     records: usize,
     millis: u128,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Asked {
+pub(super) struct DrillParams {
     until: Option<String>,
 }
 
-pub(super) async fn checks(State(console): Shared, visitor: Visitor) -> Shown {
-    let under = visitor.client.checkpoint(None).await?;
+pub(super) async fn checks(State(console): Shared, user: User) -> PageResult {
+    let checkpoint = user.client.checkpoint(None).await?;
     let list = |names: Vec<String>| {
         if names.is_empty() {
             "none".to_owned()
@@ -63,56 +63,62 @@ pub(super) async fn checks(State(console): Shared, visitor: Visitor) -> Shown {
         }
     };
     let checked = console.health().checked;
-    show(&Checks {
-        origin: visitor.client.origin().to_owned(),
-        size: under.size().0,
-        sealed: in_words(under.sealed()),
-        root: hex::encode(under.checkpoint().root.0),
-        vouched: list(under.vouched().iter().map(ToString::to_string).collect()),
-        witnessed: list(under.witnessed().to_vec()),
-        checked: checked.map(|(time, found)| (in_words(time), found)),
-        note: under.note().encode(),
+    render(&ChecksPage {
+        origin: user.client.origin().to_owned(),
+        size: checkpoint.size().0,
+        sealed: format_time(checkpoint.sealed()),
+        root: hex::encode(checkpoint.checkpoint().root.0),
+        vouched: list(
+            checkpoint
+                .vouched()
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+        ),
+        witnessed: list(checkpoint.witnessed().to_vec()),
+        checked: checked.map(|(time, result)| (format_time(time), result)),
+        note: checkpoint.note().encode(),
     })
 }
 
-/// "Show a random case from six months ago", timed from the question to the proved story.
+/// Retrieves and verifies a random old case, and measures how long that takes.
 pub(super) async fn drill(
     State(console): Shared,
-    visitor: Visitor,
-    Query(asked): Query<Asked>,
-) -> Shown {
-    let began = Instant::now();
+    user: User,
+    Query(query_string): Query<DrillParams>,
+) -> PageResult {
+    let started = Instant::now();
     let half_a_year_ago = Micros(now().0.saturating_sub(HALF_A_YEAR_MICROS));
-    let until = asked.until.filter(|until| !until.trim().is_empty());
+    let until = query_string.until.filter(|until| !until.trim().is_empty());
     let until = until.unwrap_or_else(|| half_a_year_ago.to_string().chars().take(10).collect());
     let view = console.view().await?;
-    let search = saved::find("drill")?;
-    let with = vec![("until".to_owned(), until.clone())];
-    let batches = view.answer(&search, &visitor, &with, None).await?;
-    let cases = Table::of(search.title(), &batches)?;
+    let saved_query = saved::find("drill")?;
+    let params = vec![("until".to_owned(), until.clone())];
+    let batches = view.run(&saved_query, &user, &params, None).await?;
+    let cases = Table::of(saved_query.title(), &batches)?;
     let first = cases
         .rows
         .first()
         .and_then(|row| row.iter().find_map(|cell| cell.case.clone()));
-    let told = match first {
+    let retrieval = match first {
         None => None,
         Some(id) => {
             let subject = Subject::Decision(id.clone());
-            let story = visitor.client.story(&subject, false).await?;
+            let story = user.client.story(&subject, false).await?;
             let AuditTrail { entries, .. } = story.trail;
-            let (records, millis) = (entries.len(), began.elapsed().as_millis());
-            Some(Told {
+            let (records, millis) = (entries.len(), started.elapsed().as_millis());
+            Some(Retrieval {
                 id,
                 records,
                 millis,
             })
         }
     };
-    let as_of = view.seen.as_of();
-    show(&Drill {
+    let as_of = view.snapshot.as_of();
+    render(&DrillPage {
         until,
         cases,
-        told,
+        retrieval,
         as_of,
     })
 }

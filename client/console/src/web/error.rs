@@ -1,43 +1,43 @@
-//! What went wrong, as a page.
+//! Error responses.
 
 use askama::Template;
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 
-/// Why there is no other page.
-pub(super) enum Problem {
+/// The reason why a request failed.
+pub(super) enum PageError {
     SignIn,
-    Told(StatusCode, String),
+    Status(StatusCode, String),
 }
 
 #[derive(Template)]
 #[template(path = "error.html")]
 struct Page {
-    problem: String,
+    error: String,
 }
 
-impl<E: Into<anyhow::Error>> From<E> for Problem {
-    fn from(problem: E) -> Self {
-        let problem = format!("{:#}", problem.into());
-        Self::Told(StatusCode::UNPROCESSABLE_ENTITY, problem)
+impl<E: Into<anyhow::Error>> From<E> for PageError {
+    fn from(error: E) -> Self {
+        let error = format!("{:#}", error.into());
+        Self::Status(StatusCode::UNPROCESSABLE_ENTITY, error)
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         match self {
             Self::SignIn => Redirect::to("/sign-in").into_response(),
-            Self::Told(status, problem) => match (Page { problem }).render() {
+            Self::Status(status, error) => match (Page { error }).render() {
                 Ok(page) => (status, Html(page)).into_response(),
-                Err(problem) => (status, problem.to_string()).into_response(),
+                Err(error) => (status, error.to_string()).into_response(),
             },
         }
     }
 }
 
-/// A page, or why there is none.
-pub(super) type Shown = Result<Html<String>, Problem>;
+/// A rendered page or an error.
+pub(super) type PageResult = Result<Html<String>, PageError>;
 
-pub(super) fn show(page: &impl Template) -> Shown {
+pub(super) fn render(page: &impl Template) -> PageResult {
     Ok(Html(page.render()?))
 }

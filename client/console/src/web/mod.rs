@@ -1,5 +1,5 @@
-//! Pages for people who look into cases. They work without scripts, and whoever opens them acts with the rights of
-//! their own token.
+//! The web console. Pages work without JavaScript, and each user acts with the rights of their own
+//! token.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -28,13 +28,13 @@ mod retention;
 mod session;
 
 use crate::bucket::Bucket;
-use crate::replica::{Checked, Copy, LOOK_EVERY, now};
+use crate::replica::{CheckResult, POLL_INTERVAL, Replica, now};
 use crate::sql::{Engine, Limits};
-use error::Problem;
+use error::PageError;
 pub(crate) use oidc::Provider;
-use session::{Sessions, Visitor};
+use session::{Sessions, User};
 
-/// Nothing but what these pages bring themselves.
+/// Security headers for every response. Pages load nothing from other origins.
 const HEADERS: [(HeaderName, &str); 5] = [
     (
         header::CONTENT_SECURITY_POLICY,
@@ -46,123 +46,134 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (header::X_FRAME_OPTIONS, "DENY"),
 ];
 
-/// What a page may take of the machine.
+/// The resource limits for the queries of a page.
 const LIMITS: Limits = Limits {
     memory_bytes: 1 << 30,
     time: Duration::from_secs(30),
 };
 
-/// The whole copy is held against the ledger this often.
-const CHECK_EVERY: Duration = Duration::from_mins(10);
+/// The interval at which the replica is verified against the ledger.
+const CHECK_INTERVAL: Duration = Duration::from_mins(10);
 
-/// Whether its entries keep the ledger's rules is looked at less often, for it takes longer.
-const AUDIT_EVERY: Duration = Duration::from_hours(24);
+/// The interval at which the entries are audited against the ledger's rules, which takes longer.
+const AUDIT_INTERVAL: Duration = Duration::from_hours(24);
 
-/// What all pages share.
+/// The state that all handlers share.
 struct Console {
-    copy: Copy,
+    replica: Replica,
     engine: Engine,
-    /// Where the copy lies, with the rules of retention.
+    /// The directory with the replica and the retention rules.
     folder: PathBuf,
     config: PathBuf,
     sessions: Sessions,
-    /// Who says who people are, beside their tokens.
+    /// The OIDC provider, if single sign-on is enabled.
     provider: Option<Provider>,
     health: Mutex<Health>,
-    /// Forms that were sent, so that a second click records nothing.
-    sent: tokio::sync::Mutex<BTreeSet<String>>,
+    /// The IDs of the submitted review forms, so that a duplicate records nothing.
+    submitted_forms: tokio::sync::Mutex<BTreeSet<String>>,
 }
 
-/// How the copy is.
+/// The status of the background tasks.
 #[derive(Clone, Default)]
 struct Health {
-    /// When it was last held against the ledger, and what came out.
-    checked: Option<(Micros, Checked)>,
-    /// Why it does not follow the ledger.
-    behind: Option<String>,
-    /// Why the bucket lacks something.
-    unsent: Option<String>,
+    /// The time and result of the last verification.
+    checked: Option<(Micros, CheckResult)>,
+    /// The error of the last refresh, if it failed.
+    refresh_error: Option<String>,
+    /// The error of the last upload, if it failed.
+    upload_error: Option<String>,
 }
 
-/// What the pages stand on.
-pub(crate) struct Ground {
-    pub(crate) copy: Copy,
-    /// Where the copy lies, with the rules of retention.
+/// The inputs of the web server.
+pub(crate) struct ServerOptions {
+    pub(crate) replica: Replica,
+    /// The directory with the replica and the retention rules.
     pub(crate) folder: PathBuf,
-    /// The `client.toml` of the cluster.
+    /// The path of the cluster's `client.toml`.
     pub(crate) config: PathBuf,
     pub(crate) bucket: Option<Bucket>,
     pub(crate) provider: Option<Provider>,
 }
 
 /// Serves until Ctrl-C.
-pub(crate) async fn serve(ground: Ground, listener: TcpListener, link: bool) -> anyhow::Result<()> {
-    let Ground {
-        copy,
+pub(crate) async fn serve(
+    options: ServerOptions,
+    listener: TcpListener,
+    link: bool,
+) -> anyhow::Result<()> {
+    let ServerOptions {
+        replica,
         folder,
         config,
         bucket,
         provider,
-    } = ground;
-    copy.refresh().await?;
+    } = options;
+    replica.refresh().await?;
     let address = listener.local_addr()?;
     let sessions = Sessions::new(link);
     match sessions.link() {
         Some(code) => eprintln!("console     open http://{address}/sign-in?code={code}"),
-        None => eprintln!("console     open http://{address}/, and sign in with a token"),
+        None => eprintln!("console     open http://{address}/ and sign in with a token"),
     }
     let console = Arc::new(Console {
-        copy,
+        replica,
         engine: Engine::new(LIMITS)?,
         folder,
         config,
         sessions,
         provider,
         health: Mutex::default(),
-        sent: tokio::sync::Mutex::default(),
+        submitted_forms: tokio::sync::Mutex::default(),
     });
     let served = axum::serve(listener, app(&console));
     let follow = Arc::clone(&console);
     tokio::spawn(async move { follow.follow().await });
     if let Some(bucket) = bucket {
-        let send = Arc::clone(&console);
-        tokio::spawn(async move { send.send(&bucket).await });
+        let upload = Arc::clone(&console);
+        tokio::spawn(async move { upload.upload(&bucket).await });
     }
     tokio::spawn(async move { console.check().await });
     tokio::select! {
         served = served.into_future() => served.context("cannot serve"),
-        asked = tokio::signal::ctrl_c() => Ok(asked?),
+        signal = tokio::signal::ctrl_c() => Ok(signal?),
     }
 }
 
 fn app(console: &Arc<Console>) -> Router {
     Router::new()
-        .route("/", get(overview::today))
-        .route("/sign-in", get(session::ask).post(session::sign_in))
-        .route("/sign-in/provider", get(oidc::ask))
-        .route("/sign-in/back", get(oidc::back))
+        .route("/", get(overview::overview))
+        .route(
+            "/sign-in",
+            get(session::sign_in_page).post(session::sign_in),
+        )
+        .route("/sign-in/provider", get(oidc::start))
+        .route("/sign-in/back", get(oidc::callback))
         .route("/sign-out", post(session::sign_out))
         .route("/cases", get(queries::cases))
-        .route("/case", get(case::show_story).post(case::review))
+        .route("/case", get(case::timeline).post(case::review))
         .route("/case/evidence", get(case::evidence))
         .route("/case/page", get(case::page))
-        .route("/questions", get(queries::list))
-        .route("/questions/{name}", get(queries::question))
-        .route("/sheets/{name}", get(queries::sheet))
+        .route("/queries", get(queries::list))
+        .route("/queries/{name}", get(queries::run_saved))
+        .route("/dashboards/{name}", get(queries::dashboard))
         .route("/sql", get(queries::sql))
-        .route("/reports", get(report::ask))
+        .route("/reports", get(report::form_page))
         .route("/report", get(report::report))
         .route("/retention", get(retention::page).post(retention::hold))
         .route("/checks", get(checks::checks))
         .route("/drill", get(checks::drill))
         .route("/style.css", get(style))
+        // The former paths of three routes, kept for existing links and scripts.
+        .route("/questions", get(queries::list))
+        .route("/questions/{name}", get(queries::run_saved))
+        .route("/sheets/{name}", get(queries::dashboard))
         .fallback(not_found)
-        .layer(map_response(guarded))
+        .layer(map_response(add_security_headers))
         .with_state(Arc::clone(console))
 }
 
-async fn not_found(_: Visitor) -> Problem {
-    Problem::Told(StatusCode::NOT_FOUND, "There is no such page.".to_owned())
+async fn not_found(_: User) -> PageError {
+    PageError::Status(StatusCode::NOT_FOUND, "Page not found.".to_owned())
 }
 
 async fn style() -> Response {
@@ -171,7 +182,7 @@ async fn style() -> Response {
     (kind, style).into_response()
 }
 
-async fn guarded(mut response: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     for (name, value) in HEADERS {
         let value = HeaderValue::from_static(value);
         response.headers_mut().entry(name).or_insert(value);
@@ -189,44 +200,44 @@ impl Console {
 
     async fn follow(&self) {
         loop {
-            let behind = self.copy.refresh().await.err();
+            let refresh_error = self.replica.refresh().await.err();
             if let Ok(mut health) = self.health.lock() {
-                health.behind = behind.map(|problem| format!("{problem:#}"));
+                health.refresh_error = refresh_error.map(|error| format!("{error:#}"));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Apart from the above: a bucket may take its time.
-    async fn send(&self, bucket: &Bucket) {
+    /// Uploads in a task of its own, so that a slow bucket does not delay replication.
+    async fn upload(&self, bucket: &Bucket) {
         loop {
-            let unsent = bucket.send(&self.copy).await.err();
+            let upload_error = bucket.upload(&self.replica).await.err();
             if let Ok(mut health) = self.health.lock() {
-                health.unsent = unsent.map(|problem| format!("{problem:#}"));
+                health.upload_error = upload_error.map(|error| format!("{error:#}"));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn check(&self) {
         let mut audited: Option<Instant> = None;
         loop {
-            let mut checked = self.copy.check().await;
-            let is_due = audited.is_none_or(|at| at.elapsed() > AUDIT_EVERY);
-            if is_due && matches!(checked, Ok(Checked::Same(_))) {
-                match self.copy.audit().await {
-                    Ok(Checked::Same(_)) => audited = Some(Instant::now()),
-                    Ok(differs) => checked = Ok(differs),
+            let mut checked = self.replica.check().await;
+            let is_due = audited.is_none_or(|at| at.elapsed() > AUDIT_INTERVAL);
+            if is_due && matches!(checked, Ok(CheckResult::Valid(_))) {
+                match self.replica.audit().await {
+                    Ok(CheckResult::Valid(_)) => audited = Some(Instant::now()),
+                    Ok(invalid) => checked = Ok(invalid),
                     Err(_) => {}
                 }
             }
-            // Whether the ledger can be asked is told by `behind`.
+            // An unreachable cluster is already reported through `refresh_error`.
             if let Ok(checked) = checked
                 && let Ok(mut health) = self.health.lock()
             {
                 health.checked = Some((now(), checked));
             }
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 }

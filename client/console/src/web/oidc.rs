@@ -1,5 +1,5 @@
-//! Signing in with an identity provider, by OIDC. It says who somebody is; what they may do, the nodes say
-//! by the token that the cluster gave them.
+//! Single sign-on with OIDC. The provider establishes the user's identity; the cluster token issued
+//! to that user determines their rights.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,19 +24,19 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::Shared;
-use super::error::{Problem, show};
+use super::error::{PageError, render};
 use super::session::{client, cookie, new_secret};
 
-/// Binds the provider's answer to the browser that asked.
+/// The cookie that binds the provider's callback to the browser that started the sign-in.
 const COOKIE: &str = "candor-console-asked";
 
-/// How long somebody may take to sign in there.
-const ASKED_FOR: Duration = Duration::from_mins(15);
+/// The time allowed for signing in at the provider.
+const SIGN_IN_TIMEOUT: Duration = Duration::from_mins(15);
 
-/// What a provider may take to answer.
+/// The timeout of requests to the provider.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Signatures that only the provider can make.
+/// The accepted algorithms. All are asymmetric, so only the provider can sign.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
     Algorithm::RS384,
@@ -49,18 +49,18 @@ const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::EdDSA,
 ];
 
-/// The file for `--oidc`.
+/// The contents of the `--oidc` file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Settings {
     issuer: String,
     client_id: String,
     client_secret_file: Option<PathBuf>,
-    /// Where people open the console.
+    /// The console's public URL.
     address: String,
-    /// A token of the cluster for each person.
+    /// The directory with one cluster token per user.
     tokens: PathBuf,
-    /// What names a person.
+    /// The claim that identifies a user.
     #[serde(default = "email")]
     claim: String,
 }
@@ -71,11 +71,11 @@ pub(crate) struct Provider {
     address: Url,
     secret: Option<String>,
     http: reqwest::Client,
-    asked: Mutex<BTreeMap<String, Asked>>,
+    pending: Mutex<BTreeMap<String, PendingSignIn>>,
 }
 
-/// Somebody was sent to the provider.
-struct Asked {
+/// A sign-in that is waiting for the provider's callback.
+struct PendingSignIn {
     since: Instant,
     nonce: String,
     verifier: String,
@@ -97,7 +97,7 @@ struct Tokens {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Answer {
+pub(super) struct CallbackParams {
     state: Option<String>,
     code: Option<String>,
     error: Option<String>,
@@ -112,65 +112,73 @@ fn email() -> String {
     "email".to_owned()
 }
 
-/// Sends somebody to the provider.
-pub(super) async fn ask(State(console): Shared) -> Result<Response, Problem> {
+/// Redirects the browser to the provider.
+pub(super) async fn start(State(console): Shared) -> Result<Response, PageError> {
     let provider = console.provider.as_ref();
-    let provider = provider.context("this console knows no identity provider")?;
-    let found = provider.discover().await?;
+    let provider =
+        provider.context("single sign-on is not configured: start the console with `--oidc`")?;
+    let discovery = provider.discover().await?;
     let (state, nonce, verifier) = (
         new_secret(),
         new_secret(),
         [new_secret(), new_secret()].concat(),
     );
     let challenge = URL_SAFE_NO_PAD.encode(sha256_parts(&[verifier.as_bytes()]));
-    let mut to = Url::parse(&found.authorization_endpoint)?;
-    to.query_pairs_mut()
+    let mut authorization_url = Url::parse(&discovery.authorization_endpoint)?;
+    authorization_url
+        .query_pairs_mut()
         .append_pair("response_type", "code")
         .append_pair("client_id", &provider.settings.client_id)
-        .append_pair("redirect_uri", &provider.back())
+        .append_pair("redirect_uri", &provider.redirect_uri())
         .append_pair("scope", "openid email profile")
         .append_pair("state", &state)
         .append_pair("nonce", &nonce)
         .append_pair("code_challenge", &challenge)
         .append_pair("code_challenge_method", "S256");
-    if let Ok(mut asked) = provider.asked.lock() {
-        asked.retain(|_, asked| asked.since.elapsed() < ASKED_FOR);
+    if let Ok(mut pending) = provider.pending.lock() {
+        pending.retain(|_, pending| pending.since.elapsed() < SIGN_IN_TIMEOUT);
         let since = Instant::now();
-        asked.insert(
+        pending.insert(
             state.clone(),
-            Asked {
+            PendingSignIn {
                 since,
                 nonce,
                 verifier,
             },
         );
     }
-    // `Lax`: it comes back from another site.
+    // `Lax`, because the browser returns from another site.
     let cookie = format!("{COOKIE}={state}; HttpOnly; SameSite=Lax; Path=/sign-in");
-    Ok(([(header::SET_COOKIE, cookie)], Redirect::to(to.as_str())).into_response())
+    Ok((
+        [(header::SET_COOKIE, cookie)],
+        Redirect::to(authorization_url.as_str()),
+    )
+        .into_response())
 }
 
-/// Somebody comes back from the provider.
-pub(super) async fn back(
+/// Handles the provider's callback and starts a session.
+pub(super) async fn callback(
     State(console): Shared,
     headers: HeaderMap,
-    Query(answer): Query<Answer>,
-) -> Result<Response, Problem> {
+    Query(params): Query<CallbackParams>,
+) -> Result<Response, PageError> {
     let provider = console.provider.as_ref();
-    let provider = provider.context("this console knows no identity provider")?;
-    let state = answer
+    let provider =
+        provider.context("single sign-on is not configured: start the console with `--oidc`")?;
+    let state = params
         .state
         .clone()
         .filter(|state| cookie(&headers, COOKIE).as_ref() == Some(state));
-    let asked = state.and_then(|state| provider.asked.lock().ok()?.remove(&state));
-    let asked = asked.filter(|asked| asked.since.elapsed() < ASKED_FOR);
-    let asked = asked.context("this browser did not ask to sign in, or long ago: start again")?;
-    let person = provider.person(answer, &asked).await?;
+    let pending = state.and_then(|state| provider.pending.lock().ok()?.remove(&state));
+    let pending = pending.filter(|pending| pending.since.elapsed() < SIGN_IN_TIMEOUT);
+    let pending =
+        pending.context("the sign-in expired or was not started in this browser: try again")?;
+    let person = provider.person(params, &pending).await?;
     let token = provider.token(&person)?;
     let session = console.sessions.open(client(&console, token.trim()).await?);
-    // A redirect would still count as coming from the other site, and lack the cookie.
+    // A redirect would still count as cross-site, so the browser would omit the session cookie.
     let cookies = session.headers().get(header::SET_COOKIE).cloned();
-    let mut page = show(&SignedIn {})?.into_response();
+    let mut page = render(&SignedIn {})?.into_response();
     page.headers_mut()
         .extend(cookies.map(|cookie| (header::SET_COOKIE, cookie)));
     Ok(page)
@@ -197,13 +205,13 @@ impl Provider {
                 address,
                 secret: secret.transpose()?,
                 http: http.build()?,
-                asked: Mutex::default(),
+                pending: Mutex::default(),
             })
         };
         read().with_context(|| format!("`{}`", path.display()))
     }
 
-    fn back(&self) -> String {
+    fn redirect_uri(&self) -> String {
         format!(
             "{}/sign-in/back",
             self.settings.address.trim_end_matches('/')
@@ -212,40 +220,46 @@ impl Provider {
 
     async fn discover(&self) -> anyhow::Result<Discovery> {
         let issuer = &self.settings.issuer;
-        let place = format!(
+        let url = format!(
             "{}/.well-known/openid-configuration",
             issuer.trim_end_matches('/')
         );
-        let found: Discovery = answer(self.http.get(place))
+        let discovery: Discovery = fetch_json(self.http.get(url))
             .await
-            .context("the identity provider")?;
+            .context("OIDC discovery failed")?;
         ensure!(
-            found.issuer == *issuer,
-            "the identity provider calls itself `{}`",
-            found.issuer
+            discovery.issuer == *issuer,
+            "the identity provider reports the issuer `{}`, which differs from `issuer`",
+            discovery.issuer
         );
-        Ok(found)
+        Ok(discovery)
     }
 
-    /// Who came back, as the provider has signed.
-    async fn person(&self, given: Answer, asked: &Asked) -> anyhow::Result<String> {
-        if let Some(error) = given.error {
-            let why = given.error_description.unwrap_or_default();
-            bail!("the identity provider refuses: {error} {why}");
+    /// Exchanges the authorization code, verifies the ID token, and returns the user's identity.
+    async fn person(
+        &self,
+        params: CallbackParams,
+        pending: &PendingSignIn,
+    ) -> anyhow::Result<String> {
+        if let Some(error) = params.error {
+            let description = params.error_description.unwrap_or_default();
+            bail!("the identity provider rejected the sign-in: {error} {description}");
         }
-        let found = self.discover().await?;
+        let discovery = self.discover().await?;
         let (code, back) = (
-            given.code.context("the identity provider gave no code")?,
-            self.back(),
+            params
+                .code
+                .context("the identity provider returned no authorization code")?,
+            self.redirect_uri(),
         );
         let id = &self.settings.client_id;
         let mut form = vec![
             ("grant_type", "authorization_code"),
             ("code", &code),
             ("redirect_uri", &back),
-            ("code_verifier", &asked.verifier),
+            ("code_verifier", &pending.verifier),
         ];
-        let mut request = self.http.post(found.token_endpoint);
+        let mut request = self.http.post(discovery.token_endpoint);
         match &self.secret {
             Some(secret) => {
                 let (id, secret) = (urlencode_strict(id)?, urlencode_strict(secret)?);
@@ -253,40 +267,42 @@ impl Provider {
             }
             None => form.push(("client_id", id)),
         }
-        let mut written = self.address.clone();
-        written.query_pairs_mut().clear().extend_pairs(form);
+        let mut encoder = self.address.clone();
+        encoder.query_pairs_mut().clear().extend_pairs(form);
         let request = request
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(written.query().unwrap_or_default().to_owned());
-        let tokens: Tokens = answer(request).await.context("the identity provider")?;
-        let keys: JwkSet = answer(self.http.get(found.jwks_uri))
+            .body(encoder.query().unwrap_or_default().to_owned());
+        let tokens: Tokens = fetch_json(request)
             .await
-            .context("its keys")?;
+            .context("the OIDC token request failed")?;
+        let keys: JwkSet = fetch_json(self.http.get(discovery.jwks_uri))
+            .await
+            .context("cannot fetch the identity provider's keys")?;
         let mut claims = self.verify(&tokens.id_token, &keys)?;
         ensure!(
-            text_of(&claims, "nonce") == Some(&asked.nonce),
-            "the answer is for another sign-in"
+            string_claim(&claims, "nonce") == Some(&pending.nonce),
+            "the ID token's nonce does not match this sign-in"
         );
         let claim = &self.settings.claim;
-        // Many providers tell the rest only to who asks.
+        // Many providers return further claims only from the userinfo endpoint.
         if claims.get(claim).is_none()
-            && let (Some(place), Some(token)) = (found.userinfo_endpoint, tokens.access_token)
+            && let (Some(url), Some(token)) = (discovery.userinfo_endpoint, tokens.access_token)
         {
-            let more: Value = answer(self.http.get(place).bearer_auth(token)).await?;
+            let userinfo: Value = fetch_json(self.http.get(url).bearer_auth(token)).await?;
             ensure!(
-                more.get("sub") == claims.get("sub"),
-                "the identity provider tells of somebody else"
+                userinfo.get("sub") == claims.get("sub"),
+                "the userinfo response is for a different subject than the ID token"
             );
-            claims = more;
+            claims = userinfo;
         }
-        let person = text_of(&claims, claim)
-            .with_context(|| format!("the identity provider does not say your `{claim}`"))?;
+        let person = string_claim(&claims, claim)
+            .with_context(|| format!("the identity provider did not return the claim `{claim}`"))?;
         if claim != "email" {
             return Ok(person.to_owned());
         }
         ensure!(
             claims.get("email_verified") == Some(&Value::Bool(true)),
-            "the identity provider has not verified your e-mail address"
+            "the identity provider has not verified your email address"
         );
         Ok(person.to_lowercase())
     }
@@ -295,40 +311,43 @@ impl Provider {
         let header = decode_header(token)?;
         ensure!(
             ALGORITHMS.contains(&header.alg),
-            "the provider signs with {:?}",
+            "the ID token uses the unsupported algorithm {:?}",
             header.alg
         );
         let key = match &header.kid {
             Some(kid) => keys.find(kid),
             None => keys.keys.first(),
         };
-        let key = key.context("the provider has not published the key with which it signed")?;
-        let mut wanted = Validation::new(header.alg);
-        wanted.set_audience(&[&self.settings.client_id]);
-        wanted.set_issuer(&[&self.settings.issuer]);
-        wanted.set_required_spec_claims(&["aud", "exp", "iss"]);
-        Ok(decode(token, &DecodingKey::from_jwk(key)?, &wanted)?.claims)
+        let key =
+            key.context("the ID token is signed with a key that the provider has not published")?;
+        let mut validation = Validation::new(header.alg);
+        validation.set_audience(&[&self.settings.client_id]);
+        validation.set_issuer(&[&self.settings.issuer]);
+        validation.set_required_spec_claims(&["aud", "exp", "iss"]);
+        Ok(decode(token, &DecodingKey::from_jwk(key)?, &validation)?.claims)
     }
 
-    /// The token that the cluster gave to a person.
+    /// Reads the cluster token issued to a user.
     fn token(&self, person: &str) -> anyhow::Result<String> {
-        let is_plain = |char: char| char.is_ascii_alphanumeric() || "@._+-".contains(char);
+        let is_allowed = |char: char| char.is_ascii_alphanumeric() || "@._+-".contains(char);
         ensure!(
-            person.chars().all(is_plain) && !person.starts_with('.'),
-            "`{person}` cannot be the name of a file"
+            person.chars().all(is_allowed) && !person.starts_with('.'),
+            "the user name `{person}` cannot be used as a file name"
         );
         let path = self.settings.tokens.join(format!("{person}.token"));
         let token = std::fs::read(&path).map_err(anyhow::Error::from);
         let token = token.and_then(|token| Ok(text::read(&token)?));
-        token.with_context(|| format!("whoever runs the cluster has given no token to {person}"))
+        token.with_context(|| {
+            format!("no cluster token has been issued to {person}: ask the cluster's operator")
+        })
     }
 }
 
-fn text_of<'v>(claims: &'v Value, name: &str) -> Option<&'v str> {
+fn string_claim<'v>(claims: &'v Value, name: &str) -> Option<&'v str> {
     claims.get(name).and_then(Value::as_str)
 }
 
-async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> anyhow::Result<T> {
+async fn fetch_json<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> anyhow::Result<T> {
     let response = request
         .header(header::ACCEPT, "application/json")
         .send()

@@ -1,18 +1,18 @@
-//! The first page: is the record unaltered, complete and governed?
+//! The overview page: whether the audit trail is unaltered, complete and governed.
 
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::shown::shown;
 
-use super::error::{Shown, show};
-use super::session::Visitor;
+use super::error::{PageResult, render};
+use super::session::User;
 use super::{Console, Shared};
-use crate::replica::{Checked, in_words};
+use crate::replica::{CheckResult, format_time};
 use crate::reports::table::{Chart, Table};
 use crate::reports::verdict::{Verdict, governed};
 
-/// What is known of the numbers of all gateways.
-const GATEWAYS: [&str; 4] = ["recorded", "numbered", "missing", "without_outcome"];
+/// The columns of the `completeness` query that are summed over all gateways.
+const COMPLETENESS_COLUMNS: [&str; 4] = ["recorded", "numbered", "missing", "without_outcome"];
 
 #[derive(Template)]
 #[template(path = "overview.html")]
@@ -23,17 +23,17 @@ struct Page {
     as_of: String,
 }
 
-pub(super) async fn today(State(console): Shared, _: Visitor) -> Shown {
+pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
     let mut unaltered = unaltered(&console);
     let view = match console.view().await {
         Ok(view) => view,
-        // No figure comes from a damaged file, and the reason is the news.
-        Err(problem) => {
-            unaltered.is_good = Some(false);
+        // A corrupt segment yields no statistics, so show only the error.
+        Err(error) => {
+            unaltered.passed = Some(false);
             "No.".clone_into(&mut unaltered.answer);
-            unaltered.says(format!("{problem:#}."), None);
-            let counts = Table::of("Nothing is counted until that is mended", &[])?;
-            return show(&Page {
+            unaltered.add_reason(format!("{error:#}."), None);
+            let counts = Table::of("Statistics are unavailable until this is repaired", &[])?;
+            return render(&Page {
                 verdicts: vec![unaltered],
                 chart: None,
                 counts,
@@ -45,83 +45,94 @@ pub(super) async fn today(State(console): Shared, _: Visitor) -> Shown {
     let page = Page {
         verdicts: vec![
             unaltered,
-            complete(&view.sums("completeness", &GATEWAYS).await?),
+            complete(&view.sums("completeness", &COMPLETENESS_COLUMNS).await?),
             governed(&view.tables).await?,
         ],
         chart: Chart::of(&view.table("calls-by-hour").await?),
         counts,
-        as_of: view.seen.as_of(),
+        as_of: view.snapshot.as_of(),
     };
-    show(&page)
+    render(&page)
 }
 
 fn unaltered(console: &Console) -> Verdict {
     let health = console.health();
     let mut verdict = match health.checked {
-        None => Verdict::new("Unaltered?", None, "It is being checked."),
-        Some((time, Checked::Same(found))) => {
+        None => Verdict::new("Unaltered?", None, "Verification is in progress."),
+        Some((time, CheckResult::Valid(summary))) => {
             let mut verdict = Verdict::new("Unaltered?", Some(true), "Yes.");
-            let proved = "Each entry was proved to lie in the ledger when it was read";
-            verdict.says(format!("{proved}. At {} {found}.", in_words(time)), None);
+            let verified =
+                "Every entry was verified against a signed checkpoint when it was replicated";
+            verdict.add_reason(
+                format!(
+                    "{verified}. Last full check at {}: {summary}.",
+                    format_time(time)
+                ),
+                None,
+            );
             verdict
         }
-        Some((time, Checked::Differs(problem))) => {
+        Some((time, CheckResult::Invalid(error))) => {
             let mut verdict = Verdict::new("Unaltered?", Some(false), "No.");
-            verdict.says(format!("At {}: {problem}.", in_words(time)), None);
+            verdict.add_reason(
+                format!("Last full check at {}: {error}.", format_time(time)),
+                None,
+            );
             verdict
         }
     };
-    if let Some(problem) = health.behind {
-        if verdict.is_good == Some(true) {
-            verdict.is_good = None;
-            "Not known since the last check.".clone_into(&mut verdict.answer);
+    if let Some(error) = health.refresh_error {
+        if verdict.passed == Some(true) {
+            verdict.passed = None;
+            "Unknown since the last check.".clone_into(&mut verdict.answer);
         }
-        verdict.says(format!("The ledger cannot be asked: {problem}."), None);
+        verdict.add_reason(format!("The replica cannot be updated: {error}."), None);
     }
-    if let Some(problem) = health.unsent {
-        verdict.says(
-            format!("The bucket lacks the newest files: {problem}."),
+    if let Some(error) = health.upload_error {
+        verdict.add_reason(
+            format!("The latest segments could not be uploaded to the bucket: {error}."),
             None,
         );
     }
-    for blamed in console.copy.client.blamed() {
-        verdict.is_good = Some(false);
-        "A node does not prove what it says.".clone_into(&mut verdict.answer);
-        let endpoint = blamed.endpoint.as_deref().unwrap_or("one of them");
+    for blamed in console.replica.client.blamed() {
+        verdict.passed = Some(false);
+        "A node returned a response that failed verification.".clone_into(&mut verdict.answer);
+        let endpoint = blamed.endpoint.as_deref().unwrap_or("unknown endpoint");
         let text = format!(
-            "Nothing of it is used here: {endpoint}, {}.",
+            "The response from {endpoint} was discarded: {}.",
             shown(&blamed.last)
         );
-        verdict.says(text, None);
+        verdict.add_reason(text, None);
     }
     verdict
 }
 
-/// Whether every number of every gateway is there.
+/// Checks that the sequence numbers of the gateways' calls have no gaps.
 fn complete(sums: &Table) -> Verdict {
-    let number = |at: usize| {
-        let cell = sums.rows.first().and_then(|row| row.get(at));
+    let number = |index: usize| {
+        let cell = sums.rows.first().and_then(|row| row.get(index));
         cell.and_then(|cell| cell.text.parse::<f64>().ok())
             .unwrap_or(0.0)
     };
-    let (recorded, newest, missing, open) = (number(0), number(1), number(2), number(3));
-    if newest <= 0.0 {
+    let (recorded, numbered, missing, without_outcome) =
+        (number(0), number(1), number(2), number(3));
+    if numbered <= 0.0 {
         let mut verdict = Verdict::new("Complete?", None, "Not evidenced.");
-        verdict.says(
-            "No call of a gateway is recorded that is older than ten minutes.".to_owned(),
+        verdict.add_reason(
+            "No gateway calls older than ten minutes are recorded.".to_owned(),
             None,
         );
         return verdict;
     }
-    let is_good = missing <= 0.0 && open <= 0.0;
-    let answer = if is_good { "Yes." } else { "No." };
-    let mut verdict = Verdict::new("Complete?", Some(is_good), answer);
-    // What is missing does not vanish by rounding.
-    let share = (10_000.0 * recorded / newest).floor() / 100.0;
+    let passed = missing <= 0.0 && without_outcome <= 0.0;
+    let answer = if passed { "Yes." } else { "No." };
+    let mut verdict = Verdict::new("Complete?", Some(passed), answer);
+    // Round down, so that a missing call never shows as 100 %.
+    let share = (10_000.0 * recorded / numbered).floor() / 100.0;
     let text = format!(
-        "{recorded} of {newest} numbered calls are recorded, {share:.2} %; {open} of them have no known outcome. Calls \
-         that pass no gateway have no numbers."
+        "{recorded} of {numbered} gateway calls are recorded ({share:.2} %); {without_outcome} of them \
+             have no known outcome. Calls that bypass the gateway are not counted."
     );
-    verdict.says(text, Some("/questions/completeness".to_owned()));
+    verdict.add_reason(text, Some("/queries/completeness".to_owned()));
     verdict
 }

@@ -1,4 +1,4 @@
-//! Pages of answers: one question, or several that belong together.
+//! The pages for saved queries, dashboards and ad hoc SQL.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +8,17 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use datafusion::arrow::array::RecordBatch;
 
-use super::error::{Problem, Shown, show};
-use super::session::Visitor;
+use super::error::{PageError, PageResult, render};
+use super::session::User;
 use super::{Console, Shared};
-use crate::replica::Seen;
+use crate::replica::Snapshot;
 use crate::reports::table::{COUNTED_MAX, Chart, Table};
 use crate::sql::Tables;
 use crate::sql::output::csv;
-use crate::sql::saved::{self, Parameter, Search};
+use crate::sql::saved::{self, Parameter, SavedQuery};
 
-/// Questions on one page, by its name.
-const SHEETS: [(&str, &str, &[&str]); 4] = [
+/// The dashboards: URL name, title and saved queries.
+const DASHBOARDS: [(&str, &str, &[&str]); 4] = [
     ("reviews", "Reviews", &["waiting-for-review", "overrides"]),
     ("calls", "Calls", &["calls-by-hour", "latency", "anomalies"]),
     ("cache", "Cache and savings", &["cache"]),
@@ -31,52 +31,56 @@ const SHEETS: [(&str, &str, &[&str]); 4] = [
 
 #[derive(Template)]
 #[template(path = "dashboard.html")]
-struct Sheet {
+struct DashboardPage {
     title: &'static str,
     parts: Vec<(Option<Chart>, Table)>,
-    /// An address, and what is there.
-    more: Option<(&'static str, &'static str)>,
+    /// A related link: URL and text.
+    related: Option<(&'static str, &'static str)>,
     as_of: String,
 }
 
 #[derive(Template)]
 #[template(path = "query.html")]
-struct Question {
+struct QueryPage {
     title: &'static str,
     name: &'static str,
     fields: Vec<(Parameter, String)>,
     sql: String,
-    /// People may write their own.
-    is_own: bool,
-    answer: Option<Result<Table, String>>,
+    /// Whether the user can edit the SQL.
+    is_editable: bool,
+    result: Option<Result<Table, String>>,
     as_of: String,
 }
 
 #[derive(Template)]
 #[template(path = "queries.html")]
-struct List {
-    searches: [Search; saved::ALL.len()],
+struct QueryListPage {
+    queries: [SavedQuery; saved::ALL.len()],
 }
 
-/// The copy as one person may see it.
+/// The tables of the console's tenant at one snapshot.
 pub(super) struct View {
-    pub(super) seen: Seen,
+    pub(super) snapshot: Snapshot,
     pub(super) tables: Tables,
 }
 
-type Given = Query<BTreeMap<String, String>>;
+type QueryString = Query<BTreeMap<String, String>>;
 
-pub(super) async fn list(_: Visitor) -> Shown {
-    show(&List {
-        searches: saved::ALL,
+pub(super) async fn list(_: User) -> PageResult {
+    render(&QueryListPage {
+        queries: saved::ALL,
     })
 }
 
-pub(super) async fn sheet(State(console): Shared, _: Visitor, Path(name): Path<String>) -> Shown {
-    let sheet = SHEETS.into_iter().find(|(own, ..)| *own == name);
-    let Some((_, title, names)) = sheet else {
-        let problem = "There is no such page.".to_owned();
-        return Err(Problem::Told(StatusCode::NOT_FOUND, problem));
+pub(super) async fn dashboard(
+    State(console): Shared,
+    _: User,
+    Path(name): Path<String>,
+) -> PageResult {
+    let dashboard = DASHBOARDS.into_iter().find(|(key, ..)| *key == name);
+    let Some((_, title, names)) = dashboard else {
+        let error = "Page not found.".to_owned();
+        return Err(PageError::Status(StatusCode::NOT_FOUND, error));
     };
     let view = console.view().await?;
     let mut parts = Vec::new();
@@ -89,46 +93,46 @@ pub(super) async fn sheet(State(console): Shared, _: Visitor, Path(name): Path<S
         };
         parts.push((chart, table));
     }
-    let as_of = view.seen.as_of();
-    let savings = ("/questions/savings", "Count it at your own prices");
-    show(&Sheet {
+    let as_of = view.snapshot.as_of();
+    let savings = ("/queries/savings", "Calculate savings at your own prices");
+    render(&DashboardPage {
         title,
         parts,
-        more: (name == "cache").then_some(savings),
+        related: (name == "cache").then_some(savings),
         as_of,
     })
 }
 
 pub(super) async fn cases(
     console: Shared,
-    visitor: Visitor,
-    given: Given,
-) -> Result<Response, Problem> {
-    question(console, visitor, Path("cases".to_owned()), given).await
+    user: User,
+    params: QueryString,
+) -> Result<Response, PageError> {
+    run_saved(console, user, Path("cases".to_owned()), params).await
 }
 
-pub(super) async fn question(
+pub(super) async fn run_saved(
     State(console): Shared,
-    visitor: Visitor,
+    user: User,
     Path(name): Path<String>,
-    Query(mut given): Given,
-) -> Result<Response, Problem> {
-    let search = saved::find(&name)?;
-    let wants_csv = given.remove("format").is_some();
-    let fields: Vec<_> = search
+    Query(mut params): QueryString,
+) -> Result<Response, PageError> {
+    let saved_query = saved::find(&name)?;
+    let wants_csv = params.remove("format").is_some();
+    let fields: Vec<_> = saved_query
         .parameters()
-        .map(|field| (field, given.get(field.name).cloned().unwrap_or_default()))
+        .map(|field| (field, params.get(field.name).cloned().unwrap_or_default()))
         .collect();
     let view = console.view().await?;
-    let most = (!wants_csv).then_some(COUNTED_MAX);
-    let is_asked = fields.is_empty() || !given.is_empty();
-    let answered = if is_asked {
+    let max_rows = (!wants_csv).then_some(COUNTED_MAX);
+    let should_run = fields.is_empty() || !params.is_empty();
+    let batches_result = if should_run {
         Some(
-            view.answer(
-                &search,
-                &visitor,
-                &given.into_iter().collect::<Vec<_>>(),
-                most,
+            view.run(
+                &saved_query,
+                &user,
+                &params.into_iter().collect::<Vec<_>>(),
+                max_rows,
             )
             .await,
         )
@@ -136,59 +140,59 @@ pub(super) async fn question(
         None
     };
     if wants_csv {
-        let batches = answered.unwrap_or_else(|| Ok(Vec::new()))?;
+        let batches = batches_result.unwrap_or_else(|| Ok(Vec::new()))?;
         return Ok(file(
             csv(&batches)?,
             "text/csv; charset=utf-8",
             &format!("{name}.csv"),
         ));
     }
-    let answer = answered.map(|answered| table(search.title(), answered));
-    let page = Question {
-        title: search.title(),
-        name: search.name,
+    let result = batches_result.map(|batches_result| table(saved_query.title(), batches_result));
+    let page = QueryPage {
+        title: saved_query.title(),
+        name: saved_query.name,
         fields,
-        sql: search.sql.to_owned(),
-        is_own: false,
-        answer,
-        as_of: view.seen.as_of(),
+        sql: saved_query.sql.to_owned(),
+        is_editable: false,
+        result,
+        as_of: view.snapshot.as_of(),
     };
-    Ok(show(&page)?.into_response())
+    Ok(render(&page)?.into_response())
 }
 
-pub(super) async fn sql(State(console): Shared, _: Visitor, Query(given): Given) -> Shown {
+pub(super) async fn sql(State(console): Shared, _: User, Query(params): QueryString) -> PageResult {
     let view = console.view().await?;
-    let sql = given.get("sql").cloned().unwrap_or_default();
-    let answer = match sql.trim() {
+    let sql = params.get("sql").cloned().unwrap_or_default();
+    let result = match sql.trim() {
         "" => None,
         sql => Some(table(
-            "Answer",
-            view.tables.ask(sql, Vec::new(), Some(COUNTED_MAX)).await,
+            "Result",
+            view.tables.query(sql, Vec::new(), Some(COUNTED_MAX)).await,
         )),
     };
-    show(&Question {
-        title: "Ask in SQL",
+    render(&QueryPage {
+        title: "SQL query",
         name: "",
         fields: Vec::new(),
         sql,
-        is_own: true,
-        answer,
-        as_of: view.seen.as_of(),
+        is_editable: true,
+        result,
+        as_of: view.snapshot.as_of(),
     })
 }
 
-/// A file to save.
-pub(super) fn file(bytes: Vec<u8>, kind: &'static str, name: &str) -> Response {
-    let plain = |char: char| {
+/// Builds a response that downloads a file.
+pub(super) fn file(bytes: Vec<u8>, content_type: &'static str, name: &str) -> Response {
+    let sanitize = |char: char| {
         if char.is_ascii_alphanumeric() || char == '.' {
             char
         } else {
             '-'
         }
     };
-    let name: String = name.chars().map(plain).collect();
+    let name: String = name.chars().map(sanitize).collect();
     let headers = [
-        (header::CONTENT_TYPE, kind.to_owned()),
+        (header::CONTENT_TYPE, content_type.to_owned()),
         (
             header::CONTENT_DISPOSITION,
             format!("attachment; filename=\"{name}\""),
@@ -197,51 +201,51 @@ pub(super) fn file(bytes: Vec<u8>, kind: &'static str, name: &str) -> Response {
     (headers, bytes).into_response()
 }
 
-fn table(title: &str, answered: anyhow::Result<Vec<RecordBatch>>) -> Result<Table, String> {
-    let table = answered.and_then(|batches| Table::of(title, &batches));
-    table.map_err(|problem| format!("{problem:#}"))
+fn table(title: &str, batches_result: anyhow::Result<Vec<RecordBatch>>) -> Result<Table, String> {
+    let table = batches_result.and_then(|batches| Table::of(title, &batches));
+    table.map_err(|error| format!("{error:#}"))
 }
 
 impl Console {
-    /// The entries of the tenant that this console is for.
+    /// Returns a view of the entries of the console's tenant.
     pub(super) async fn view(&self) -> anyhow::Result<View> {
-        let seen = self.copy.seen()?;
-        let tenant = self.copy.client.tenant();
-        let tables = self.engine.tables(&seen, Some(tenant), None).await?;
-        Ok(View { seen, tables })
+        let snapshot = self.replica.snapshot()?;
+        let tenant = self.replica.client.tenant();
+        let tables = self.engine.tables(&snapshot, Some(tenant), None).await?;
+        Ok(View { snapshot, tables })
     }
 }
 
 impl View {
-    /// The sums of some columns of a question that needs no values.
+    /// Sums columns of a saved query that has no parameters.
     pub(super) async fn sums(&self, name: &str, columns: &[&str]) -> anyhow::Result<Table> {
         let sums: Vec<_> = columns
             .iter()
             .map(|column| format!("SUM({column})"))
             .collect();
-        let (sums, search) = (sums.join(", "), saved::find(name)?);
-        let sql = format!("SELECT {sums} FROM (\n{}\n) AS t", search.sql);
+        let (sums, saved_query) = (sums.join(", "), saved::find(name)?);
+        let sql = format!("SELECT {sums} FROM (\n{}\n) AS t", saved_query.sql);
         Table::of(
-            search.title(),
-            &self.tables.ask(&sql, Vec::new(), None).await?,
+            saved_query.title(),
+            &self.tables.query(&sql, Vec::new(), None).await?,
         )
     }
 
-    /// The answer to a question that needs no values, with the way to all of it.
+    /// Runs a saved query that has no parameters, and adds its CSV link.
     pub(super) async fn table(&self, name: &str) -> anyhow::Result<Table> {
-        let table = Table::answer(&self.tables, &saved::find(name)?).await?;
-        let whole = Some(format!("/questions/{name}?format=csv"));
-        Ok(Table { whole, ..table })
+        let table = Table::from_saved_query(&self.tables, &saved::find(name)?).await?;
+        let csv_url = Some(format!("/queries/{name}?format=csv"));
+        Ok(Table { csv_url, ..table })
     }
 
-    pub(super) async fn answer(
+    pub(super) async fn run(
         &self,
-        search: &Search,
-        visitor: &Visitor,
-        given: &[(String, String)],
-        most: Option<usize>,
+        saved_query: &SavedQuery,
+        user: &User,
+        params: &[(String, String)],
+        max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let with = search.fill(&visitor.client, given)?;
-        self.tables.ask(search.sql, with, most).await
+        let bound = saved_query.bind(&user.client, params)?;
+        self.tables.query(saved_query.sql, bound, max_rows).await
     }
 }

@@ -1,4 +1,4 @@
-//! Reports to hand over: about a case, a person or a period.
+//! The report form and the report download.
 
 use askama::Template;
 use axum::extract::{Query, State};
@@ -6,17 +6,17 @@ use axum::response::Response;
 use serde::Deserialize;
 
 use super::Shared;
-use super::error::{Problem, Shown, show};
+use super::error::{PageError, PageResult, render};
 use super::queries::file;
-use super::session::Visitor;
-use crate::reports::Question;
+use super::session::User;
+use crate::reports::ReportArgs;
 
 #[derive(Template)]
 #[template(path = "reports.html")]
 struct Page {}
 
 #[derive(Deserialize)]
-pub(super) struct Given {
+pub(super) struct ReportForm {
     #[serde(default)]
     case: String,
     #[serde(default)]
@@ -28,21 +28,21 @@ pub(super) struct Given {
     contents: Option<String>,
 }
 
-pub(super) async fn ask(_: Visitor) -> Shown {
-    show(&Page {})
+pub(super) async fn form_page(_: User) -> PageResult {
+    render(&Page {})
 }
 
 pub(super) async fn report(
     State(console): Shared,
-    visitor: Visitor,
-    Query(given): Query<Given>,
-) -> Result<Response, Problem> {
-    let contents = given.contents.is_some();
-    let about = [&given.case, &given.person, &given.since, &given.until];
-    let question = Question::new(about.map(String::as_str), contents);
-    let seen = console.copy.seen()?;
-    let report = question
-        .report(&visitor.client, &console.engine, &seen)
+    user: User,
+    Query(form): Query<ReportForm>,
+) -> Result<Response, PageError> {
+    let contents = form.contents.is_some();
+    let scope = [&form.case, &form.person, &form.since, &form.until];
+    let args = ReportArgs::new(scope.map(String::as_str), contents);
+    let snapshot = console.replica.snapshot()?;
+    let report = args
+        .report(&user.client, &console.engine, &snapshot)
         .await?;
     Ok(file(
         report.into(),

@@ -1,4 +1,5 @@
-//! Signing in with a token of the cluster. What a person does is done with it, so the nodes decide what they may.
+//! Sessions based on cluster tokens. Requests to the cluster use the user's own token, so the nodes
+//! enforce its rights.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -13,19 +14,19 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::{Client, ClientBuilder, Config, Connection};
 use serde::Deserialize;
 
-use super::error::{Problem, Shown, show};
+use super::error::{PageError, PageResult, render};
 use super::{Console, Shared};
 
 const COOKIE: &str = "candor-console";
-const LASTS: Duration = Duration::from_hours(12);
+const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 
-/// A token that was withdrawn is good for so long.
-const ALLOWED_FOR: Duration = Duration::from_secs(30);
+/// The interval at which a session's token is rechecked. A revoked token works until then.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Who is signed in, by the secret in their cookie.
+/// The active sessions, by the secret in their cookie.
 pub(super) struct Sessions {
     open: Mutex<BTreeMap<String, Session>>,
-    /// Signs in whoever started the console.
+    /// The code of the `--link` URL, which signs in with the console's own token.
     link: Option<String>,
 }
 
@@ -33,61 +34,61 @@ pub(super) struct Sessions {
 struct Session {
     client: Client,
     since: Instant,
-    /// When the nodes last said that it may read what the copy shows.
+    /// The time of the last access check.
     allowed: Instant,
 }
 
-/// Whoever asks for a page.
-pub(super) struct Visitor {
+/// The signed-in user of a request.
+pub(super) struct User {
     pub(super) client: Client,
 }
 
 #[derive(Template)]
 #[template(path = "sign-in.html")]
 struct Page {
-    problem: Option<String>,
-    /// Whether people can sign in elsewhere.
+    error: Option<String>,
+    /// Whether single sign-on is available.
     has_provider: bool,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Code {
+pub(super) struct LinkParams {
     code: Option<String>,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Given {
+pub(super) struct TokenForm {
     token: String,
 }
 
-pub(super) async fn ask(
+pub(super) async fn sign_in_page(
     State(console): Shared,
-    Query(given): Query<Code>,
-) -> Result<Response, Problem> {
-    let is_known = console.sessions.link.is_some() && given.code == console.sessions.link;
-    if is_known {
-        return Ok(console.sessions.open(console.copy.client.clone()));
+    Query(params): Query<LinkParams>,
+) -> Result<Response, PageError> {
+    let is_valid = console.sessions.link.is_some() && params.code == console.sessions.link;
+    if is_valid {
+        return Ok(console.sessions.open(console.replica.client.clone()));
     }
-    let problem = given
+    let error = params
         .code
-        .map(|_| "This address is of another start of the console.".to_owned());
+        .map(|_| "This sign-in link is invalid or from an earlier run of the console.".to_owned());
     let has_provider = console.provider.is_some();
     let page = Page {
-        problem,
+        error,
         has_provider,
     };
-    Ok(show(&page)?.into_response())
+    Ok(render(&page)?.into_response())
 }
 
 pub(super) async fn sign_in(
     State(console): Shared,
-    Form(given): Form<Given>,
-) -> Result<Response, Problem> {
-    match client(&console, given.token.trim()).await {
+    Form(params): Form<TokenForm>,
+) -> Result<Response, PageError> {
+    match client(&console, params.token.trim()).await {
         Ok(client) => Ok(console.sessions.open(client)),
-        Err(problem) => {
-            let page: Shown = show(&Page {
-                problem: Some(format!("{problem:#}")),
+        Err(error) => {
+            let page: PageResult = render(&Page {
+                error: Some(format!("{error:#}")),
                 has_provider: console.provider.is_some(),
             });
             Ok((StatusCode::FORBIDDEN, page?).into_response())
@@ -102,23 +103,26 @@ pub(super) async fn sign_out(State(console): Shared, parts: HeaderMap) -> Redire
     Redirect::to("/sign-in")
 }
 
-/// A client with the person's own token, which may read what the copy holds.
+/// Creates a client with the user's token, and checks that it may read the replica's data.
 pub(super) async fn client(console: &Console, token: &str) -> anyhow::Result<Client> {
     let config = &console.config;
-    let config_of = Config::read(config)?;
-    let config_of = Config {
+    let user_config = Config::read(config)?;
+    let user_config = Config {
         token: Some(token.to_owned()),
         checkpoint_file: None,
-        ..config_of
+        ..user_config
     };
-    let builder = ClientBuilder::from(config_of);
+    let builder = ClientBuilder::from(user_config);
     let client = match Connection::read(config)?.tls {
         Some(files) => builder.tls(files).build()?,
         None => builder.build()?,
     };
     let tenant = client.tenant();
-    let is_open = console.copy.is_open_to(&client).await?;
-    anyhow::ensure!(is_open, "this token may not read the records of `{tenant}`");
+    let can_read = console.replica.is_readable_by(&client).await?;
+    anyhow::ensure!(
+        can_read,
+        "this token may not read the records of `{tenant}`"
+    );
     Ok(client)
 }
 
@@ -137,7 +141,7 @@ impl Sessions {
     pub(super) fn open(&self, client: Client) -> Response {
         let secret = new_secret();
         if let Ok(mut open) = self.open.lock() {
-            open.retain(|_, session| session.since.elapsed() < LASTS);
+            open.retain(|_, session| session.since.elapsed() < SESSION_LIFETIME);
             let now = Instant::now();
             let session = Session {
                 client,
@@ -152,7 +156,7 @@ impl Sessions {
 
     fn session(&self, secret: &str) -> Option<Session> {
         let session = self.open.lock().ok()?.get(secret).cloned();
-        session.filter(|session| session.since.elapsed() < LASTS)
+        session.filter(|session| session.since.elapsed() < SESSION_LIFETIME)
     }
 
     fn set_allowed(&self, secret: &str, is_allowed: bool) {
@@ -167,50 +171,52 @@ impl Sessions {
     }
 }
 
-impl FromRequestParts<Arc<Console>> for Visitor {
-    type Rejection = Problem;
+impl FromRequestParts<Arc<Console>> for User {
+    type Rejection = PageError;
 
     async fn from_request_parts(
         parts: &mut Parts,
         console: &Arc<Console>,
-    ) -> Result<Self, Problem> {
-        let secret = secret(&parts.headers).ok_or(Problem::SignIn)?;
+    ) -> Result<Self, PageError> {
+        let secret = secret(&parts.headers).ok_or(PageError::SignIn)?;
         let sessions = &console.sessions;
         let Session {
             client, allowed, ..
-        } = sessions.session(&secret).ok_or(Problem::SignIn)?;
-        if allowed.elapsed() > ALLOWED_FOR || !console.copy.has_any_of(&client) {
-            let is_allowed = match console.copy.is_open_to(&client).await {
+        } = sessions.session(&secret).ok_or(PageError::SignIn)?;
+        if allowed.elapsed() > RECHECK_INTERVAL || !console.replica.has_entries_of(&client) {
+            let is_allowed = match console.replica.is_readable_by(&client).await {
                 Ok(is_allowed) => is_allowed,
-                // Without an answer, what was allowed last counts: pages say that the ledger cannot be asked.
-                Err(problem) => !is_refusal(&problem),
+                // If the cluster is unreachable, the last decision stands. The overview page
+                // reports the outage.
+                Err(error) => !is_access_denied(&error),
             };
             sessions.set_allowed(&secret, is_allowed);
             if !is_allowed {
-                return Err(Problem::SignIn);
+                return Err(PageError::SignIn);
             }
         }
         Ok(Self { client })
     }
 }
 
-fn is_refusal(problem: &anyhow::Error) -> bool {
-    let refused = problem.downcast_ref::<candor_client::Error>();
-    refused
-        .is_some_and(|refused| ["UNAUTHENTICATED", "PERMISSION_DENIED"].contains(&refused.code()))
+fn is_access_denied(error: &anyhow::Error) -> bool {
+    let client_error = error.downcast_ref::<candor_client::Error>();
+    client_error.is_some_and(|client_error| {
+        ["UNAUTHENTICATED", "PERMISSION_DENIED"].contains(&client_error.code())
+    })
 }
 
 fn secret(headers: &HeaderMap) -> Option<String> {
     cookie(headers, COOKIE)
 }
 
-pub(super) fn cookie(headers: &HeaderMap, wanted: &str) -> Option<String> {
+pub(super) fn cookie(headers: &HeaderMap, cookie_name: &str) -> Option<String> {
     let cookies = headers.get_all(header::COOKIE).iter();
     let cookies = cookies.filter_map(|cookies| cookies.to_str().ok());
     let mut cookies = cookies.flat_map(|cookies| cookies.split(';'));
     cookies.find_map(|cookie| {
         let (name, value) = cookie.trim().split_once('=')?;
-        (name == wanted).then(|| value.to_owned())
+        (name == cookie_name).then(|| value.to_owned())
     })
 }
 
