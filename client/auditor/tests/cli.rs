@@ -239,7 +239,7 @@ fn changed_evidence_exits_1_and_names_the_entry() {
     assert_tampered(&fixture.verify(&[]), "entry-not-committed", 2);
     let screen = text(&fixture.run(&["verify", "evidence.json", "--trust", "policy"]));
     assert!(
-        screen.contains("finding       entry 2: these bytes are not what"),
+        screen.contains("finding       entry 2: the entry does not match the checkpoint"),
         "{screen}"
     );
     assert!(screen.contains("TAMPERED (exit status 1)"));
@@ -279,7 +279,7 @@ fn unreadable_or_malformed_input_exits_3() {
         (&["verify", "missing", "--trust", "policy"][..], "missing: "),
         (
             &["verify", "garbage", "--trust", "policy"],
-            "garbage: not readable as JSON",
+            "garbage: invalid JSON",
         ),
         (
             &["verify", "evidence.json", "--trust", "garbage"],

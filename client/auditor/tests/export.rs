@@ -125,7 +125,7 @@ fn missing_modified_or_unexpected_content_is_reported_with_its_exit_status() {
         ("entries.jsonl", "more", (1, "entry-malformed")),
         ("checkpoint", "more", (1, "file-changed")),
         ("genesis.receipt", "more", (1, "file-changed")),
-        ("export.json", "more", (3, "one spelling")),
+        ("export.json", "more", (3, "not in canonical form")),
     ] {
         let good = fs::read(at(name)).unwrap();
         fs::write(at(name), [good.as_slice(), change.as_bytes()].concat()).unwrap();
