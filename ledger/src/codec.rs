@@ -1,102 +1,103 @@
-//! Values as bytes: numbers, texts and byte strings, one after the other.
+//! A binary encoding: a sequence of numbers, strings and byte strings.
 //!
-//! Numbers are big-endian, texts and byte strings follow a u32 length, and what may be missing
-//! follows a 0 or a 1. Reading is strict: equal values have equal bytes and the other way round, and
-//! the digest of a state rests on it. Files that only one node reads have little-endian numbers and
-//! varints (LEB128) instead: the methods that say so in their names.
+//! Numbers are big-endian, strings and byte strings have a u32 length prefix, and optional values
+//! have a 0 or 1 prefix. Decoding is strict: two values are equal if and only if their bytes are,
+//! which the state digest relies on. Files that only one node reads use little-endian numbers and
+//! varints (LEB128) instead, through the methods with `_le` or `varint` in their names.
 
 use super::time::Micros;
 
-/// Bytes that are not what they were read as.
+/// A decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {what}: {problem} at byte `{at}`")]
 pub struct Malformed {
-    /// What they were read as.
+    /// The type that was being decoded.
     pub what: &'static str,
-    /// What is wrong.
+    /// A description of the error.
     pub problem: &'static str,
-    /// Where, counted from 0.
+    /// The byte offset, from 0.
     pub at: usize,
 }
 
-/// Appends values to bytes.
+/// An encoder that appends values to a byte buffer.
 #[derive(Debug, Default)]
 pub struct Writer(Vec<u8>);
 
 impl Writer {
-    /// With room for so many bytes.
+    /// Creates a writer with capacity for this many bytes.
     pub fn with_capacity(bytes: usize) -> Self {
         Self(Vec::with_capacity(bytes))
     }
 
-    /// In place of what these bytes were, whose room is used again.
+    /// Creates an empty writer that reuses the buffer's allocation.
     pub(crate) fn within(mut room: Vec<u8>) -> Self {
         room.clear();
         Self(room)
     }
 
-    /// What was written so far.
+    /// Returns the bytes written so far.
     pub(crate) fn written(&self) -> &[u8] {
         &self.0
     }
 
-    /// All that was written.
+    /// Returns all written bytes.
     pub fn finish(self) -> Vec<u8> {
         self.0
     }
 
-    /// One byte.
+    /// Writes one byte.
     pub fn u8(&mut self, number: u8) -> &mut Self {
         self.raw(&[number])
     }
 
-    /// Two bytes.
+    /// Writes a big-endian `u16`.
     pub fn u16(&mut self, number: u16) -> &mut Self {
         self.raw(&number.to_be_bytes())
     }
 
-    /// Four bytes.
+    /// Writes a big-endian `u32`.
     pub fn u32(&mut self, number: u32) -> &mut Self {
         self.raw(&number.to_be_bytes())
     }
 
-    /// Eight bytes.
+    /// Writes a big-endian `u64`.
     pub fn u64(&mut self, number: u64) -> &mut Self {
         self.raw(&number.to_be_bytes())
     }
 
-    /// A byte 0 or 1.
+    /// Writes a boolean as a byte, 0 or 1.
     pub fn flag(&mut self, flag: bool) -> &mut Self {
         self.u8(u8::from(flag))
     }
 
-    /// Bytes whose length the reader knows.
+    /// Writes bytes without a length prefix.
     pub fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.extend_from_slice(bytes);
         self
     }
 
-    /// How many follow, a u32.
+    /// Writes an item count as a `u32`.
     pub fn count(&mut self, count: usize) -> &mut Self {
         self.u32(u32::try_from(count).expect("invariant: what is written is far below 4 GiB"))
     }
 
-    /// A length and the bytes.
+    /// Writes length-prefixed bytes.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.count(bytes.len()).raw(bytes)
     }
 
-    /// A length and the text.
+    /// Writes a length-prefixed string.
     pub fn text(&mut self, text: &str) -> &mut Self {
         self.bytes(text.as_bytes())
     }
 
-    /// A name in a key: ended by a zero byte, which no name holds, so that order is kept.
+    /// Writes a name for use in a key. It ends with a zero byte, which no name contains, so sort
+    /// order is preserved.
     pub fn name(&mut self, name: &str) -> &mut Self {
         self.raw(name.as_bytes()).u8(0)
     }
 
-    /// A 0, or a 1 and the value.
+    /// Writes 0 for `None`, or 1 and the value.
     pub fn option<T>(
         &mut self,
         value: Option<T>,
@@ -108,23 +109,24 @@ impl Writer {
         }
     }
 
-    /// Four bytes, little-endian.
+    /// Writes a little-endian `u32`.
     pub fn u32_le(&mut self, number: u32) -> &mut Self {
         self.raw(&number.to_le_bytes())
     }
 
-    /// Eight bytes, little-endian.
+    /// Writes a little-endian `u64`.
     pub fn u64_le(&mut self, number: u64) -> &mut Self {
         self.raw(&number.to_le_bytes())
     }
 
-    /// A little-endian u32 length and the bytes.
+    /// Writes bytes with a little-endian `u32` length prefix.
     pub fn bytes_le(&mut self, bytes: &[u8]) -> &mut Self {
         let len = u32::try_from(bytes.len()).expect("invariant: what is written is below 4 GiB");
         self.u32_le(len).raw(bytes)
     }
 
-    /// Seven bits a byte, the lowest first; all but the last byte have the highest bit set.
+    /// Writes a varint: seven bits per byte, lowest first, with the high bit set in all but the
+    /// last byte.
     pub fn varint(&mut self, mut number: u64) -> &mut Self {
         while number > 0x7f {
             let [.., low] = number.to_be_bytes();
@@ -135,20 +137,20 @@ impl Writer {
         self.u8(last)
     }
 
-    /// How many follow, a varint.
+    /// Writes an item count as a varint.
     pub fn varint_count(&mut self, count: usize) -> &mut Self {
         self.varint(u64::try_from(count).expect("invariant: a usize has at most 64 bits"))
     }
 
-    /// A varint length and the bytes.
+    /// Writes bytes with a varint length prefix.
     pub fn varint_bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.varint_count(bytes.len()).raw(bytes)
     }
 }
 
-/// Takes values off the front of bytes, as a [`Writer`] has put them there.
+/// A decoder for the output of a [`Writer`].
 ///
-/// Each method fails with [`Malformed`] when the bytes end too early or have no such value.
+/// Each method fails with [`Malformed`] if the input ends early or is invalid.
 #[derive(Debug)]
 pub struct Reader<'a> {
     what: &'static str,
@@ -156,15 +158,15 @@ pub struct Reader<'a> {
     rest: &'a [u8],
 }
 
-#[expect(clippy::missing_errors_doc, reason = "said once, above")]
+#[expect(clippy::missing_errors_doc, reason = "documented once, on the type")]
 impl<'a> Reader<'a> {
-    /// Reads bytes as what an error shall name.
+    /// Creates a reader. `what` names the decoded type in errors.
     pub fn new(what: &'static str, bytes: &'a [u8]) -> Self {
         let (whole, rest) = (bytes.len(), bytes);
         Self { what, whole, rest }
     }
 
-    /// Refuses bytes that are left over.
+    /// Fails if any bytes remain.
     pub fn finish(self) -> Result<(), Malformed> {
         if self.rest.is_empty() {
             Ok(())
@@ -173,7 +175,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The error for a problem at this place.
+    /// Returns an error at the current offset.
     pub fn refused(&self, problem: &'static str) -> Malformed {
         Malformed {
             what: self.what,
@@ -182,7 +184,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// So many bytes.
+    /// Reads `len` bytes.
     pub fn raw(&mut self, len: usize) -> Result<&'a [u8], Malformed> {
         let split = self.rest.split_at_checked(len);
         let (taken, rest) = split.ok_or_else(|| self.refused("unexpected end of input"))?;
@@ -190,17 +192,17 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// How many bytes are left.
+    /// Returns the number of remaining bytes.
     pub fn left(&self) -> usize {
         self.rest.len()
     }
 
-    /// All bytes that are left.
+    /// Reads all remaining bytes.
     pub fn rest(&mut self) -> &'a [u8] {
         core::mem::take(&mut self.rest)
     }
 
-    /// As many bytes as the array has.
+    /// Reads a fixed-size array.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let bytes = self.raw(N)?;
         Ok(bytes
@@ -208,32 +210,32 @@ impl<'a> Reader<'a> {
             .expect("invariant: exactly N bytes were taken"))
     }
 
-    /// One byte.
+    /// Reads one byte.
     pub fn u8(&mut self) -> Result<u8, Malformed> {
         self.array().map(u8::from_be_bytes)
     }
 
-    /// Two bytes.
+    /// Reads a big-endian `u16`.
     pub fn u16(&mut self) -> Result<u16, Malformed> {
         self.array().map(u16::from_be_bytes)
     }
 
-    /// Four bytes.
+    /// Reads a big-endian `u32`.
     pub fn u32(&mut self) -> Result<u32, Malformed> {
         self.array().map(u32::from_be_bytes)
     }
 
-    /// Eight bytes.
+    /// Reads a big-endian `u64`.
     pub fn u64(&mut self) -> Result<u64, Malformed> {
         self.array().map(u64::from_be_bytes)
     }
 
-    /// A moment or a span of time.
+    /// Reads a time or duration in microseconds.
     pub fn micros(&mut self) -> Result<Micros, Malformed> {
         self.u64().map(Micros)
     }
 
-    /// A byte 0 or 1.
+    /// Reads a boolean byte, 0 or 1.
     pub fn flag(&mut self) -> Result<bool, Malformed> {
         match self.u8()? {
             0 => Ok(false),
@@ -242,19 +244,19 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A length and that many bytes.
+    /// Reads length-prefixed bytes.
     pub fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.u32()?;
         self.sized(u64::from(len))
     }
 
-    /// A length and that much text.
+    /// Reads a length-prefixed string.
     pub fn text(&mut self) -> Result<String, Malformed> {
         let bytes = self.bytes()?;
         self.utf8(bytes)
     }
 
-    /// A name in a key, which ends with a zero byte.
+    /// Reads a zero-terminated name from a key.
     pub fn name(&mut self) -> Result<String, Malformed> {
         let end = self.rest.iter().position(|byte| *byte == 0);
         let bytes = self.raw(end.ok_or_else(|| self.refused("unterminated name"))?)?;
@@ -262,7 +264,7 @@ impl<'a> Reader<'a> {
         self.utf8(bytes)
     }
 
-    /// A 0, or a 1 and a value.
+    /// Reads 0 as `None`, or 1 and a value.
     pub fn option<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, Malformed>,
@@ -274,7 +276,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A list; a count that lies costs no memory, for it ends where the bytes do.
+    /// Reads a list. A forged count allocates nothing, because reading stops at the end of the
+    /// input.
     pub fn list<T>(
         &mut self,
         mut read: impl FnMut(&mut Self) -> Result<T, Malformed>,
@@ -286,7 +289,7 @@ impl<'a> Reader<'a> {
         Ok(items)
     }
 
-    /// A text in the one spelling that `parse` accepts.
+    /// Reads a string and converts it with `parse`.
     pub fn parsed<T>(
         &mut self,
         problem: &'static str,
@@ -296,26 +299,26 @@ impl<'a> Reader<'a> {
         parse(&text).ok_or_else(|| self.refused(problem))
     }
 
-    /// Four bytes, little-endian.
+    /// Reads a little-endian `u32`.
     pub fn u32_le(&mut self) -> Result<u32, Malformed> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// Eight bytes, little-endian.
+    /// Reads a little-endian `u64`.
     pub fn u64_le(&mut self) -> Result<u64, Malformed> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A little-endian u32 length and that many bytes.
+    /// Reads bytes with a little-endian `u32` length prefix.
     pub fn bytes_le(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.u32_le()?;
         self.sized(u64::from(len))
     }
 
-    /// A varint in its shortest form.
+    /// Reads a varint, which must be in its shortest form.
     #[inline]
     pub fn varint(&mut self) -> Result<u64, Malformed> {
-        // Most have one byte, and need no call.
+        // Fast path: most varints have one byte.
         if let [byte @ ..0x80, rest @ ..] = self.rest {
             self.rest = rest;
             return Ok(u64::from(*byte));
@@ -340,19 +343,19 @@ impl<'a> Reader<'a> {
         Err(self.refused("invalid varint"))
     }
 
-    /// A varint length and that many bytes.
+    /// Reads bytes with a varint length prefix.
     pub fn varint_bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.varint()?;
         self.sized(len)
     }
 
-    /// A varint length and that much text.
+    /// Reads a string with a varint length prefix.
     pub fn varint_text(&mut self) -> Result<String, Malformed> {
         let bytes = self.varint_bytes()?;
         self.utf8(bytes)
     }
 
-    /// Bytes as text, for an error of this reader.
+    /// Decodes bytes as UTF-8, reporting errors at the current offset.
     pub fn utf8(&self, bytes: &[u8]) -> Result<String, Malformed> {
         let text = core::str::from_utf8(bytes);
         text.map(str::to_owned)

@@ -1,30 +1,29 @@
-//! Tiles of the tree and bundles of entries, as C2SP tlog-tiles names and writes them.
+//! Tree tiles and entry bundles, with the paths and encoding of C2SP tlog-tiles.
 //!
 //! ```text
 //! tile/<L>/<N>[.p/<W>]         up to 256 hashes of level 8 L, 32 bytes each
 //! tile/entries/<N>[.p/<W>]     up to 256 entries, each: u16 length || bytes
 //! ```
 //!
-//! A tile never changes: the hashes in it stand over complete subtrees. `W` is there when fewer
-//! than 256 are asked for; the same hashes are then the beginning of every wider tile of that
-//! place.
+//! A tile never changes, because its hashes cover complete subtrees. `W` is present for a partial
+//! tile of fewer than 256 items, which is a prefix of every wider tile at that position.
 
 use core::fmt;
 
 use candor_verify::ids::{Seq, TreeSize};
 
-/// Hashes of a full tile, entries of a full bundle.
+/// The number of hashes in a full tile, or of entries in a full bundle.
 pub const TILE_WIDTH: u16 = 256;
-/// Levels of the tree from one level of tiles to the next.
+/// The number of tree levels per tile level.
 pub const TILE_LEVELS: u8 = 8;
 /// The highest level of tiles that a path can name.
 pub const TILE_LEVEL_MAX: u8 = 63;
-/// The largest bundle: 256 entries of 65,535 bytes, all that their two bytes of length can say.
+/// Maximum bundle size: 256 entries of 65,535 bytes, the most that a two-byte length allows.
 pub const BUNDLE_LEN_MAX: usize = 256 * (2 + 65_535);
-/// Entries in one directory of an index: three digits.
+/// The number of indexes per path segment, which has three digits.
 const INDEX_BASE: u64 = 1_000;
 
-/// What a tile holds.
+/// The kind of a tile's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TileKind {
     /// Entries: a bundle.
@@ -33,44 +32,45 @@ pub enum TileKind {
     Hashes(u8),
 }
 
-/// The name of one tile.
+/// The identifier of a tile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TileId {
-    /// Which of the two, and which level.
+    /// The kind and level.
     pub kind: TileKind,
-    /// Its place within the level, from 0.
+    /// The position within the level, from 0.
     pub index: u64,
-    /// How many hashes or entries, 1 to 256.
+    /// The number of hashes or entries, 1 to 256.
     pub width: u16,
 }
 
-/// A text that names no tile.
+/// An error from parsing a tile path; holds the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid tile path `{0}`: expected `tile/<L>/<N>[.p/<W>]` or `tile/entries/<N>[.p/<W>]`")]
 pub struct TileIdError(pub String);
 
-/// A bundle that is not as long as its entries say, or has not as many as its name says.
+/// A bundle whose length does not match its entries' lengths, or whose entry count does not match
+/// its path.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a bundle of {wanted} entries is malformed after entry {whole}")]
 pub struct BundleError {
-    /// How many entries its name promises.
+    /// The number of entries that the path implies.
     pub wanted: u16,
-    /// How many could be read.
+    /// The number of entries that could be read.
     pub whole: u16,
 }
 
 impl TileId {
-    /// From its path without a leading slash.
+    /// Parses a tile path without a leading slash.
     ///
     /// # Errors
-    /// [`TileIdError`] for every spelling but the one that [`TileId`] is displayed as.
+    /// [`TileIdError`] unless the path is exactly what [`TileId`] displays.
     pub fn parse(path: &str) -> Result<Self, TileIdError> {
         let parsed = parse(path).filter(|tile| tile.to_string() == path);
         parsed.ok_or_else(|| TileIdError(path.to_owned()))
     }
 
-    /// The tile of this place, as wide as a tree of `size` has it; `None` when it has nothing
-    /// there.
+    /// Returns the tile at this position with its width in a tree of `size`, or `None` if the tree
+    /// does not reach it.
     pub fn at(kind: TileKind, index: u64, size: TreeSize) -> Option<Self> {
         let first = index.checked_mul(u64::from(TILE_WIDTH))?;
         let left = hashes_at(kind, size).checked_sub(first)?;
@@ -79,27 +79,29 @@ impl TileId {
         (width > 0).then_some(tile)
     }
 
-    /// Whether it has all of its width.
+    /// Returns whether the tile has the full width.
     pub fn is_full(&self) -> bool {
         self.width == TILE_WIDTH
     }
 
-    /// Its first hash, counted within the level of the tree; of a bundle, its first entry.
+    /// Returns the index of the tile's first hash within its tree level, or of a bundle's first
+    /// entry.
     pub fn first(&self) -> u64 {
         self.index.saturating_mul(u64::from(TILE_WIDTH))
     }
 
-    /// The first one after it.
+    /// Returns the index just after the tile's last item.
     pub fn end(&self) -> u64 {
         self.first().saturating_add(u64::from(self.width))
     }
 
-    /// Whether a tree of this size has all that the tile holds.
+    /// Returns whether a tree of this size contains the entire tile.
     pub fn is_within(&self, size: TreeSize) -> bool {
         self.end() <= hashes_at(self.kind, size)
     }
 
-    /// The level of the tree whose nodes it holds, 0 for a bundle; above 255 there is nothing.
+    /// Returns the tree level of the tile's nodes (0 for a bundle), or `None` if it would exceed
+    /// 255.
     pub fn tree_level(&self) -> Option<u8> {
         match self.kind {
             TileKind::Entries => Some(0),
@@ -138,17 +140,17 @@ impl fmt::Display for TileId {
 /// Appends an entry, without LF, to a bundle.
 ///
 /// # Panics
-/// When it is longer than an entry can be.
+/// If the entry exceeds the maximum entry size.
 pub fn push_to_bundle(bundle: &mut Vec<u8>, entry: &[u8]) {
     let len = u16::try_from(entry.len()).expect("invariant: an entry has at most 65,535 bytes");
     bundle.extend(len.to_be_bytes());
     bundle.extend(entry);
 }
 
-/// The entries of a bundle that its name says to have so many.
+/// Splits a bundle into exactly `width` entries.
 ///
 /// # Errors
-/// When there are fewer, or bytes after them.
+/// Fails if there are fewer entries, or trailing bytes.
 pub fn bundle_entries(bundle: &[u8], width: u16) -> Result<Vec<&[u8]>, BundleError> {
     let (mut entries, mut rest) = (Vec::new(), bundle);
     let broken = |entries: &[&[u8]]| BundleError {
@@ -172,12 +174,12 @@ pub fn bundle_entries(bundle: &[u8], width: u16) -> Result<Vec<&[u8]>, BundleErr
     }
 }
 
-/// The first entry of a bundle.
+/// Returns the index of the bundle that contains an entry.
 pub fn bundle_of(seq: Seq) -> u64 {
     seq.0 / u64::from(TILE_WIDTH)
 }
 
-/// Nodes of the tile's level in a tree of this size.
+/// Returns the number of nodes at the tile's level in a tree of this size.
 fn hashes_at(kind: TileKind, size: TreeSize) -> u64 {
     match kind {
         TileKind::Entries => size.0,
@@ -188,7 +190,7 @@ fn hashes_at(kind: TileKind, size: TreeSize) -> u64 {
     }
 }
 
-/// Reads more spellings than there are; the caller compares.
+/// Also accepts non-canonical paths; the caller compares the result with the input.
 fn parse(path: &str) -> Option<TileId> {
     let (kind, rest) = path.strip_prefix("tile/")?.split_once('/')?;
     let kind = match kind {
@@ -209,7 +211,7 @@ fn parse(path: &str) -> Option<TileId> {
         let digits: u64 = group.trim_start_matches('x').parse().ok()?;
         number = number.checked_mul(INDEX_BASE)?.checked_add(digits)?;
     }
-    // No tile starts after the last entry that can be numbered.
+    // A tile cannot start beyond the last possible entry.
     number.checked_mul(u64::from(TILE_WIDTH))?;
     (width > 0).then_some(TileId {
         kind,

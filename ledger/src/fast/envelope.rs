@@ -1,4 +1,4 @@
-//! The members around the body of a lookup, a write or a record, read in one go.
+//! A single-pass parser for the fields around the body of a lookup, write or record.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::{RequestId, Seq};
 use candor_verify::time::Micros;
 
-/// Characters of a time.
+/// The length of a timestamp.
 const TIME_LEN: usize = 27;
 
-/// How many values [`Recent`] looks through.
+/// The number of values that [`Recent`] searches.
 const RECENT: usize = 8;
 
 /// A client's entry without its body.
@@ -31,20 +31,20 @@ pub(crate) struct Envelope<S = Fingerprint> {
     nonce: NonceText,
 }
 
-/// Who asked.
+/// The tenant and actor of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Asker {
     pub(crate) tenant: String,
     pub(crate) actor: String,
 }
 
-/// What neighbouring entries have in common. It is checked and held once.
+/// A cache of values that nearby entries share, so that each is validated and stored once.
 #[derive(Debug)]
 pub(super) struct Recent<T>(Vec<Arc<T>>);
 
 impl<S> Envelope<S> {
-    /// Reads from the end of the body to the end of the line. `subject` reads on from its opening
-    /// quotation mark, and `asker` is given the tenant.
+    /// Parses from the end of the body to the end of the line. `subject` is called just after the
+    /// subject's opening quote, and `asker` receives the tenant.
     #[inline]
     pub(super) fn read<'a>(
         line: &mut Line<'a>,
@@ -117,7 +117,7 @@ impl Asker {
         })
     }
 
-    /// Appends a canonical request. The members of its `args`, and its subject, come in pieces.
+    /// Appends a canonical request. The members of `args` and the subject are given as fragments.
     pub(super) fn append_request(
         &self,
         args: &[&[u8]],

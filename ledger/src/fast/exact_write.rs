@@ -1,4 +1,5 @@
-//! Writes of pattern `exact`, read in one go. After lookups, a cache's ledger has most of these.
+//! A single-pass parser for writes with pattern `exact`, a cache's most frequent entries after
+//! lookups.
 
 use core::str::from_utf8;
 use std::sync::Arc;
@@ -23,10 +24,10 @@ pub(crate) struct ExactWrite {
 /// The members of the body that many writes share.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// Its `prompt_hash` is empty.
+    /// The fingerprint fields, with an empty `prompt_hash`.
     pub(crate) fields: ExactFields,
     pub(crate) media_type: String,
-    /// As it stands in an entry, with quotation marks and escapes.
+    /// The parameters as written in an entry, with quotes and escapes.
     quoted_parameters: Vec<u8>,
 }
 
@@ -42,7 +43,7 @@ pub(crate) struct Own {
     pub(crate) told: Told,
 }
 
-/// Reads one write after the other.
+/// A parser for a sequence of writes.
 #[derive(Debug, Default)]
 pub(crate) struct ExactWrites {
     times: TimeParser,
@@ -52,7 +53,7 @@ pub(crate) struct ExactWrites {
 }
 
 impl ExactWrites {
-    /// Reads a write, and computes its fingerprint and its request digest for the caller to compare.
+    /// Parses a write, and computes its fingerprint and request digest for the caller to compare.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> Option<(ExactWrite, [[u8; 32]; 2])> {
         let line = &mut Line(bytes);
         let actor = line.after(b"{\"actor\":\"")?.text()?;
@@ -104,7 +105,7 @@ impl ExactWrite {
     }
 }
 
-/// Parts of a body as they stand in the line.
+/// Raw slices of a body.
 #[derive(Default)]
 struct RawBody<'a> {
     hardware_class: &'a [u8],
@@ -117,7 +118,7 @@ struct RawBody<'a> {
     temperature: &'a [u8],
     top_p: &'a [u8],
     before_request: &'a [u8],
-    /// Up to `version`.
+    /// The bytes after `request`, up to `version`.
     after_request: &'a [u8],
 }
 
@@ -195,7 +196,7 @@ impl<'a> RawBody<'a> {
             && self.top_p == fields.top_p.as_bytes()
     }
 
-    /// `None` unless they are valid.
+    /// Returns the shared settings, or `None` if they are invalid.
     fn settings(&self) -> Option<Settings> {
         let text = |bytes| from_utf8(bytes).ok().map(str::to_owned);
         let parameters = parse_canonical(self.quoted_parameters).ok()?;
@@ -218,7 +219,7 @@ impl<'a> RawBody<'a> {
         })
     }
 
-    /// The canonical request: its arguments are the body without `request` and `version`.
+    /// Appends the canonical request, whose arguments are the body without `request` and `version`.
     fn append_request(&self, envelope: &Envelope, bytes: &mut Vec<u8>) {
         let mut digits = hex::Buffer::<32>::new();
         let digits = digits.format(&envelope.subject.0).as_bytes();
@@ -262,7 +263,7 @@ mod tests {
             let text = ENTRY.replace("BODY", body).replace("HEX", &"5a".repeat(32));
             let line = text.replace([' ', '\n'], "").into_bytes();
             for changed in mutations(&line) {
-                // The changed line meets the settings of the original.
+                // Parse the original first, so that its settings are cached.
                 let mut writes = ExactWrites::default();
                 assert!(is_taken(&mut writes, &line));
                 is_taken(&mut writes, &changed);
@@ -270,7 +271,8 @@ mod tests {
         }
     }
 
-    /// Panics if it is taken for anything else than the general reader makes of it.
+    /// Returns whether the fast path accepts the line. Panics if it disagrees with the general
+    /// parser.
     fn is_taken(writes: &mut ExactWrites, line: &[u8]) -> bool {
         let Some((write, [fingerprint, request])) = writes.read(line) else {
             return false;

@@ -85,13 +85,13 @@ impl<'a> Scanner<'a> {
         match (self.at - start, number) {
             (0, _) => None,
             (1, 0) => (!negative).then_some(0),
-            // A zero leads.
+            // Leading zero.
             (digits, number) if digits != decimal_digits(number) => None,
             _ => Some(if negative { -number } else { number }),
         }
     }
 
-    /// Reads a string from its quotation mark on.
+    /// Reads a string, starting at its opening quote.
     fn string(&mut self) -> Option<Cow<'a, str>> {
         self.at += 1;
         let start = self.at;
@@ -112,7 +112,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Reads an escape of those that [`Value::to_text`] writes.
+    /// Reads one of the escapes that [`Value::to_text`] writes.
     fn escape(&mut self) -> Option<char> {
         let (char, len) = match self.rest() {
             [b'\\', b'"', ..] => ('"', 2),
@@ -162,8 +162,8 @@ fn decimal_digits(number: i64) -> usize {
         .saturating_add(1)
 }
 
-/// How many bytes stand before the next quotation mark, backslash or control character; `None`
-/// without one.
+/// Returns the number of bytes before the next quote, backslash or control character, or `None` if
+/// there is none.
 pub(super) fn plain_len(bytes: &[u8]) -> Option<usize> {
     let (words, rest) = bytes.as_chunks();
     for (number, word) in words.iter().enumerate() {
@@ -178,10 +178,11 @@ pub(super) fn plain_len(bytes: &[u8]) -> Option<usize> {
     Some(bytes.len() - rest.len() + within)
 }
 
-/// The highest bit of each of eight bytes that ends a plain text; exact up to the first of them.
+/// Sets the high bit of each of the eight bytes that ends a plain string. The result is exact up to
+/// the first such byte.
 ///
-/// A byte is below `n` where taking `n` away borrows from its highest bit, and equal to another
-/// where both together are below 1.
+/// A byte is below `n` if subtracting `n` borrows from its high bit, and equals another if their
+/// XOR is below 1.
 fn ends_in(word: u64) -> u64 {
     const EACH: u64 = u64::MAX / 0xff;
     let below = |word: u64, limit: u8| word.wrapping_sub(EACH * u64::from(limit)) & !word;

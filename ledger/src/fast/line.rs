@@ -6,7 +6,7 @@ use candor_verify::fingerprint::{Fingerprint, name_problem};
 use candor_verify::ids::RequestId;
 use candor_verify::text::parse_hex;
 
-/// What is left of an entry.
+/// The unread remainder of an entry.
 pub(super) struct Line<'a>(pub(super) &'a [u8]);
 
 #[expect(
@@ -14,7 +14,7 @@ pub(super) struct Line<'a>(pub(super) &'a [u8]);
     reason = "returning a digest costs as much as reading it"
 )]
 impl<'a> Line<'a> {
-    /// Steps over these very characters.
+    /// Consumes exactly these bytes.
     pub(super) fn after<const N: usize>(&mut self, expected: &[u8; N]) -> Option<&mut Self> {
         let (found, rest) = self.0.split_first_chunk()?;
         self.0 = (found == expected).then_some(rest)?;
@@ -27,7 +27,7 @@ impl<'a> Line<'a> {
         Some(part)
     }
 
-    /// A text without escapes, and the quotation mark after it.
+    /// Reads a string without escapes, and its closing quote.
     #[inline(always)]
     pub(super) fn text(&mut self) -> Option<&'a [u8]> {
         let text = self.part(plain_len(self.0)?)?;
@@ -35,7 +35,7 @@ impl<'a> Line<'a> {
         Some(text)
     }
 
-    /// A string with its quotation marks. Its escapes are stepped over, not checked.
+    /// Reads a string including its quotes. Escapes are skipped, not validated.
     pub(super) fn quoted(&mut self) -> Option<&'a [u8]> {
         let start = self.0;
         self.after(b"\"")?;
@@ -45,12 +45,12 @@ impl<'a> Line<'a> {
         self.since(start)
     }
 
-    /// What was stepped over since `start` was left.
+    /// Returns the bytes consumed since the remainder was `start`.
     pub(super) fn since(&self, start: &'a [u8]) -> Option<&'a [u8]> {
         start.get(..start.len().checked_sub(self.0.len())?)
     }
 
-    /// A SHA3-256 digest and the quotation mark after it.
+    /// Reads a SHA3-256 digest and its closing quote.
     #[inline(always)]
     pub(super) fn digest(&mut self) -> Option<[u8; 32]> {
         let digest = parse_hex(self.after(b"sha3-256:")?.part(64)?)?;
@@ -58,7 +58,7 @@ impl<'a> Line<'a> {
         Some(digest)
     }
 
-    /// A fingerprint as a subject, and the quotation mark after it.
+    /// Reads a fingerprint subject and its closing quote.
     #[inline(always)]
     pub(super) fn fingerprint(&mut self) -> Option<Fingerprint> {
         self.after(b"fingerprint:")?.digest().map(Fingerprint)
@@ -72,7 +72,7 @@ impl<'a> Line<'a> {
     #[inline(always)]
     pub(super) fn number(&mut self) -> Option<u64> {
         let (mut number, mut len) = (0, 0);
-        // One more than the greatest number has.
+        // One more digit than the largest valid number has.
         for digit in self
             .0
             .iter()
@@ -86,13 +86,13 @@ impl<'a> Line<'a> {
     }
 }
 
-/// The text, if it is a valid name.
+/// Returns the text if it is a valid name.
 pub(super) fn name(text: &[u8]) -> Option<String> {
     let name = core::str::from_utf8(text).ok()?;
     name_problem(name).is_none().then(|| name.to_owned())
 }
 
-/// The line with each of its bytes in turn left out, doubled or replaced.
+/// Returns copies of the line with each byte in turn removed, doubled or replaced.
 #[cfg(test)]
 pub(super) fn mutations(line: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     line.iter().enumerate().flat_map(move |(at, byte)| {

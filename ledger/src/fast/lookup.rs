@@ -1,4 +1,5 @@
-//! Lookups, read and written in one go: most of a ledger is these, and each kind has one shape.
+//! Single-pass parsing and encoding of lookups. They make up most of a ledger, and each kind has a
+//! fixed layout.
 
 use super::envelope::{Asker, Envelope, Recent};
 use super::json::plain_len;
@@ -8,7 +9,7 @@ use candor_verify::canonical::INT_MAX;
 use candor_verify::entry::{Body, Entry, MissReason, Op, ReadHit, ReadMiss, Subject};
 use candor_verify::ids::Seq;
 
-/// The entry of a hit, or of the miss of what was never set.
+/// A hit, or a miss with reason `absent`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lookup {
     pub(crate) envelope: Envelope,
@@ -16,7 +17,7 @@ pub(crate) struct Lookup {
     pub(crate) hit: Option<Hit>,
 }
 
-/// What a hit found.
+/// The result that a hit disclosed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hit {
     pub(crate) write_seq: Seq,
@@ -24,7 +25,7 @@ pub(crate) struct Hit {
     pub(crate) output_hash: [u8; 32],
 }
 
-/// Reads one lookup after the other.
+/// A parser for a sequence of lookups.
 #[derive(Debug, Default)]
 pub(crate) struct Lookups {
     times: TimeParser,
@@ -51,7 +52,7 @@ impl Lookups {
     }
 }
 
-/// Room for the line of a lookup.
+/// The initial buffer capacity for a lookup's line.
 const LINE_CAPACITY: usize = 768;
 
 /// Returns the same bytes as [`Entry::encode`], several times faster for a lookup.
@@ -100,7 +101,7 @@ fn encode_lookup(entry: &Entry) -> Option<Vec<u8>> {
     Some(text.0)
 }
 
-/// What is written of an entry.
+/// A partially encoded entry.
 struct Text(Vec<u8>);
 
 impl Text {
@@ -115,7 +116,7 @@ impl Text {
             .of(hex::Buffer::<32>::new().format(digest))
     }
 
-    /// `None` for one that no entry can have.
+    /// Appends a number, or returns `None` if it is too large for an entry.
     fn number(&mut self, number: u64) -> Option<&mut Self> {
         let mut left = i64::try_from(number)
             .ok()

@@ -1,8 +1,8 @@
-//! The text of a nonce, checked without decoding it: no rule reads its bits.
+//! Validation of a nonce's text without decoding it, since no rule reads its bits.
 
 use candor_verify::entry::Nonce;
 
-/// Characters of a nonce.
+/// The length of a nonce's text.
 pub(super) const TEXT_LEN: usize = 22;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,7 +12,7 @@ impl NonceText {
     pub(super) fn read(text: &[u8]) -> Option<Self> {
         let text: [u8; TEXT_LEN] = text.try_into().ok()?;
         let is_digit = |char: u8| char.is_ascii_alphanumeric() | matches!(char, b'-' | b'_');
-        // Without a branch, so that the compiler checks many characters at once.
+        // Branch-free, so that the compiler can vectorize it.
         let are_digits = text.iter().fold(true, |all, char| all & is_digit(*char));
         // The last digit has two bits of the nonce and four zeros.
         let ends_well = matches!(text, [.., b'A' | b'Q' | b'g' | b'w']);

@@ -1,4 +1,5 @@
-//! Entries of `record.add`, checked in one go and kept as text. A gateway's ledger has most of these.
+//! A single-pass parser for `record.add`, the most frequent entry in a gateway's ledger. Entries
+//! are validated and stored as text.
 
 use core::ops::Range;
 use core::str::from_utf8;
@@ -14,7 +15,7 @@ use candor_verify::entry::{
 };
 use candor_verify::fingerprint::name_problem;
 
-/// A well-formed entry with a [`candor_verify::entry::RecordAdd`], and what the rules need of it.
+/// A well-formed [`candor_verify::entry::RecordAdd`] entry, with the fields that the rules need.
 #[derive(Clone, Debug)]
 pub(crate) struct RecordLine {
     pub(crate) envelope: Envelope<SubjectKey>,
@@ -22,10 +23,10 @@ pub(crate) struct RecordLine {
     text: Box<str>,
 }
 
-/// Ranges are places in the entry's text.
+/// A record's body. The ranges index the entry's text.
 #[derive(Clone, Debug)]
 pub(crate) struct RecordBody {
-    /// Bytes of the longest content, 0 without one.
+    /// The length of the longest content in bytes, or 0 if there is none.
     pub(crate) longest_content: u64,
     pub(crate) request: [u8; 32],
     kind: Range<usize>,
@@ -33,7 +34,7 @@ pub(crate) struct RecordBody {
     schema: Range<usize>,
 }
 
-/// Reads one record after the other.
+/// A parser for a sequence of records.
 #[derive(Debug, Default)]
 pub(crate) struct RecordLines {
     times: TimeParser,
@@ -42,7 +43,7 @@ pub(crate) struct RecordLines {
 }
 
 impl RecordLines {
-    /// Reads a record's entry, and computes its request digest for the caller to compare.
+    /// Parses a record entry, and computes its request digest for the caller to compare.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> Option<(RecordLine, [u8; 32])> {
         let (text, line) = (Text(from_utf8(bytes).ok()?), &mut Line(bytes));
         let actor = line.after(b"{\"actor\":\"")?.text()?;
@@ -97,7 +98,7 @@ impl RecordLine {
     }
 }
 
-/// The whole entry, of which a [`Line`] has what is left.
+/// The complete entry, of which a [`Line`] holds the unread remainder.
 #[derive(Clone, Copy)]
 struct Text<'a>(&'a str);
 
@@ -123,7 +124,7 @@ impl<'a> Text<'a> {
             line.after(b":{\"digest\":\"")?.digest()?;
             longest = longest.max(line.after(b",\"len\":")?.number()?);
             let (media_type, _) = self.string(line.after(b",\"media_type\":\"")?)?;
-            // Names are ASCII, so the order of bytes is the canonical one.
+            // Names are ASCII, so byte order equals canonical order.
             if role <= last_role || media_type_problem(media_type).is_some() {
                 return None;
             }
@@ -148,7 +149,7 @@ impl<'a> Text<'a> {
             .filter(|(name, _)| name_problem(name).is_none())
     }
 
-    /// As [`Line::text`], with its place.
+    /// Like [`Line::text`], but also returns the range.
     fn string(self, line: &mut Line<'_>) -> Option<(&'a str, Range<usize>)> {
         let start = self.position(line);
         let range = start..start + line.text()?.len();
@@ -214,7 +215,8 @@ mod tests {
             .into_bytes()
     }
 
-    /// Panics if it is taken for anything else than the general reader makes of it.
+    /// Returns whether the fast path accepts the line. Panics if it disagrees with the general
+    /// parser.
     fn is_taken(line: &[u8]) -> bool {
         let Some((read, request)) = RecordLines::default().read(line) else {
             return false;

@@ -7,11 +7,11 @@ const FRACTION_DIGITS: usize = 6;
 /// Remembers the last second, which consecutive entries often share.
 #[derive(Debug, Default)]
 pub(super) struct TimeParser {
-    /// The last one up to its point, and its beginning.
+    /// The last timestamp's text up to the decimal point, and the start of that second.
     second: Option<([u8; SECOND_LEN], u64)>,
 }
 
-/// Characters up to the point, and it.
+/// The length of a timestamp up to and including the decimal point.
 const SECOND_LEN: usize = 20;
 
 impl TimeParser {

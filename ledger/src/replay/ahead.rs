@@ -1,4 +1,5 @@
-//! What an entry shows by itself: most of the work of an audit, in any order and on any thread.
+//! Parsing and hashing of single entries. This is most of an audit's work, and can run in any order
+//! on any thread.
 
 use std::borrow::Cow;
 
@@ -13,7 +14,7 @@ use candor_verify::ids::Seq;
 use candor_verify::time::Micros;
 use candor_verify::tree::{NodeHash, leaf_hash};
 
-/// How much optimised code an audit relies on. Both modes give the same report.
+/// The amount of optimised code that an audit relies on. Both modes give the same report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Mode {
@@ -25,16 +26,16 @@ pub enum Mode {
     Plain,
 }
 
-/// An entry that was read and hashed, and not yet held against those before it.
+/// An entry that was parsed and hashed, but not yet checked against earlier entries.
 #[derive(Debug)]
 pub struct ReadEntry(pub(super) Result<Read, EntryError>);
 
-/// What a check of its schema needs of a [`candor_verify::entry::RecordAdd`].
+/// The parts of a [`candor_verify::entry::RecordAdd`] that schema validation needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordText<'a> {
-    /// What kind of record it is.
+    /// The record's kind.
     pub kind: &'a str,
-    /// By which schema it was written.
+    /// The record's schema.
     pub schema: &'a str,
     /// The record as canonical JSON.
     pub json: Cow<'a, str>,
@@ -47,13 +48,13 @@ pub(super) struct Read {
     pub(super) said: Said,
 }
 
-/// What an entry says.
+/// An entry's contents, as returned by a fast path or by the general parser.
 #[derive(Debug)]
 pub(super) enum Said {
     Lookup(Lookup),
-    /// Its fingerprint and its request digest are right.
+    /// A write whose fingerprint and request digest are verified.
     Write(Box<ExactWrite>),
-    /// Its request digest is right.
+    /// A record whose request digest is verified.
     Record(Box<RecordLine>),
     Other(Box<(Entry, Digests)>),
 }
@@ -81,12 +82,12 @@ impl ReadEntry {
         lines.iter().map(read).map(Self).collect()
     }
 
-    /// The entry, if it is well-formed. Most are built anew by each call.
+    /// Returns the entry if it is well-formed. Fast-path entries are rebuilt on each call.
     pub fn entry(&self) -> Option<Cow<'_, Entry>> {
         self.0.as_ref().ok().map(Read::entry)
     }
 
-    /// Its operation, if it is well-formed.
+    /// Returns the entry's operation if it is well-formed.
     #[inline]
     pub fn op(&self) -> Option<Op> {
         Some(match &self.0.as_ref().ok()?.said {
@@ -167,7 +168,7 @@ impl Read {
         }
     }
 
-    /// Its position, the hash of the entry before and its time, as it says.
+    /// Returns the entry's claimed position, previous hash and time.
     pub(super) fn place(&self) -> (Seq, ChainHash, Micros) {
         fn of<S>(envelope: &Envelope<S>) -> (Seq, ChainHash, Micros) {
             (envelope.seq, envelope.prev, envelope.time)

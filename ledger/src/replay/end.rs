@@ -1,4 +1,4 @@
-//! The end of an audit: what is missing, and the three verdicts.
+//! The final step of an audit: missing data and the three verdicts.
 
 use super::Replay;
 use candor_verify::digest::ChainHash;
@@ -9,42 +9,42 @@ use candor_verify::verify::{
     Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Tests, Verdict,
 };
 
-/// Everything that a full audit gave.
+/// The result of a full audit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LedgerReport {
-    /// What the whole comes to.
+    /// The overall outcome.
     pub outcome: Outcome,
     /// The log's name, from its genesis.
     pub origin: Option<String>,
-    /// Entries replayed.
+    /// The number of entries replayed.
     pub size: TreeSize,
-    /// Root of the tree over them.
+    /// The root of the tree over the replayed entries.
     pub root: NodeHash,
-    /// Hash of the last of them.
+    /// The hash of the last replayed entry.
     pub head: ChainHash,
-    /// Time of the last of them.
+    /// The time of the last replayed entry.
     pub time: Option<Micros>,
-    /// The newest kept checkpoint.
+    /// The newest stored checkpoint.
     pub newest: Option<NoteReport>,
-    /// How many kept checkpoints were checked.
+    /// The number of stored checkpoints that were checked.
     pub checkpoints: u64,
-    /// How many seals there are.
+    /// The number of seals.
     pub seals: u64,
-    /// Entries after the newest checkpoint, of which nothing is proved.
+    /// The number of entries after the newest checkpoint. These are not proved.
     pub unsealed: u64,
-    /// The entry at which the replay stopped, when it did.
+    /// The entry at which the replay stopped, if it did.
     pub stopped: Option<Seq>,
     /// The three tests.
     pub tests: Tests,
-    /// What is wrong, in the order found.
+    /// The findings, in the order of detection.
     pub findings: Vec<Finding>,
-    /// What the verdicts rest on and do not say.
+    /// Assumptions and limits of the verdicts.
     pub caveats: Vec<String>,
 }
 
 impl Replay<'_> {
-    /// Takes the note of a checkpoint whose size the entries do not reach: they were there when
-    /// it was signed. Call it after the last entry.
+    /// Checks a checkpoint that covers more entries than were replayed, which proves that entries
+    /// are missing. Call this after the last entry.
     pub fn push_beyond(&mut self, place: &str, note: &[u8]) {
         let checked = self.check(place, note);
         self.checkpoints += 1;
@@ -61,7 +61,7 @@ impl Replay<'_> {
         self.findings.push(finding.but(checkpoint.size, size));
     }
 
-    /// Ends the audit. A known root that was not met is reported as a rollback.
+    /// Finishes the audit. A known root that was never reached is reported as a rollback.
     pub fn finish(mut self) -> LedgerReport {
         self.majority_is_due();
         let open = self.trust.end();
@@ -106,7 +106,7 @@ impl Replay<'_> {
         }
     }
 
-    /// A root known for a size that no checkpoint here covers: an older ledger was put in place.
+    /// Reports a rollback if the auditor knows a root for a size that no checkpoint covers.
     pub(super) fn check_rollback(&mut self) {
         let (size, sealed) = (self.size(), self.sealed());
         let Some(known) = self.known_newest.take().filter(|known| known.size > sealed) else {
@@ -122,7 +122,7 @@ impl Replay<'_> {
         self.findings.push(finding.but(expected, sealed));
     }
 
-    /// The newest checkpoint is as young as the auditor demands.
+    /// Checks that the newest checkpoint is as recent as the auditor requires.
     pub(super) fn check_age(&mut self) {
         let newest = self.newest.as_ref().map(|(newest, _)| newest.sealed);
         if let (Some(until), Some(sealed)) = (self.sealed_until, newest)
@@ -148,9 +148,9 @@ impl Replay<'_> {
         }
     }
 
-    /// Every seal has a kept checkpoint, for a log seals only after it kept the one before. Two
-    /// kinds may be missing: that of the last seal, which may be under way, and old ones, which are
-    /// thinned out.
+    /// Checks that every seal has a stored checkpoint, because the log stores each checkpoint
+    /// before it seals again. Only the last seal's, which may be in progress, and old, pruned ones
+    /// may be missing.
     fn check_kept(&mut self) {
         let last = self
             .log()
@@ -188,8 +188,8 @@ impl Replay<'_> {
         }
     }
 
-    /// INV-10: starts from "not proved"; "proved" needs a replay to the end of what an accepted
-    /// checkpoint covers, without a finding that contradicts or could not be checked.
+    /// INV-10: defaults to "not proved". "Proved" requires a replay to the end of an accepted
+    /// checkpoint, with no finding of tampering and none that prevented a check.
     fn tamper_evident(&self) -> Judgement {
         if let Some(judgement) = Judgement::of_gravest(&self.findings) {
             return judgement;

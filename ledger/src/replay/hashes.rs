@@ -1,7 +1,7 @@
-//! A tree rebuilt from its leaf hashes alone, for an auditor who may not see entries.
+//! Rebuilding the tree from leaf hashes alone, for an auditor who may not read entries.
 //!
-//! It shows that the log still has the tree that was signed, and that the tree continues those that
-//! the auditor knows. It shows nothing about what the entries say.
+//! This proves that the log still has the signed tree, and that the tree is consistent with the
+//! roots that the auditor knows. It proves nothing about the entries' contents.
 
 use super::{LedgerReport, Replay};
 use candor_verify::ids::{Seq, TreeSize};
@@ -10,8 +10,8 @@ use candor_verify::verify::notes::check_note;
 use candor_verify::verify::{Fault, Finding, Judgement, Outcome, Tests, Verdict};
 
 impl Replay<'_> {
-    /// Takes the checkpoint whose tree is to be rebuilt, before the first hash. Returns its size,
-    /// if it can be read.
+    /// Sets the checkpoint whose tree will be rebuilt, and returns its size if it can be parsed.
+    /// Call this before the first hash.
     pub fn begin_hashes(&mut self, place: &str, note: &[u8]) -> Option<TreeSize> {
         let checked = check_note(place.to_owned(), note, self.policy, &mut self.findings);
         let checkpoint = checked.checkpoint?;
@@ -22,13 +22,13 @@ impl Replay<'_> {
         Some(size)
     }
 
-    /// Takes the next leaf's hash, and reports every node of the tree that it completes.
+    /// Appends the next leaf hash, and reports every tree node that it completes.
     pub fn push_hash(&mut self, leaf: NodeHash, completed: &mut impl FnMut(u8, u64, NodeHash)) {
         self.tree.push_with(leaf, completed);
         self.check_known_roots();
     }
 
-    /// Ends the rebuilding, and compares the root with the one that was signed.
+    /// Finishes the tree and compares its root with the signed root.
     ///
     /// The outcome is never "proved", for no entry was checked (INV-10).
     pub fn finish_hashes(mut self) -> LedgerReport {

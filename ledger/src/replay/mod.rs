@@ -1,4 +1,4 @@
-//! A full audit: every entry from the first on, replayed as the cluster must have made it.
+//! A full audit: replays every entry from the first and checks it against the rules.
 //!
 //! ```text
 //! for each entry       canonical form, position, chain, then all rules (`evolve`)
@@ -6,12 +6,11 @@
 //! at the end           every known root was met, nothing that was signed is missing
 //! ```
 //!
-//! The caller brings the bytes: entries in their order, and a kept checkpoint when its size is
-//! reached. Nothing is read here and nothing is asked, so that the same audit runs over a folder,
-//! an archive or a stream. Memory holds the state of the rules, and one hash for each level of the
-//! tree.
+//! The caller supplies the entries in order, and each stored checkpoint when its size is reached.
+//! This module does no I/O, so the same audit runs over a directory, an archive or a stream. It
+//! keeps the state of the rules and one hash per tree level in memory.
 //!
-//! A full replay rests on both hash families: SHA3-256 through the chain, SHA-256 through the
+//! A full replay relies on both hash functions: SHA3-256 through the chain and SHA-256 through the
 //! tree. It is the only check that proves completeness, as of the newest checkpoint.
 
 use std::collections::VecDeque;
@@ -43,32 +42,32 @@ pub use end::LedgerReport;
 use state::State;
 use trust::Trust;
 
-/// An audit under way.
+/// An audit in progress.
 #[derive(Debug)]
 pub struct Replay<'p> {
     policy: &'p Policy,
     trust: Trust,
-    /// The log as its entries have it, once there is a genesis.
+    /// The log's state; `None` before genesis.
     log: Option<LogState>,
     state: State,
     tree: Frontier,
     head: ChainHash,
-    /// Roots that the auditor knows already, by ascending size, until they were met.
+    /// The auditor's known roots that have not been reached yet, by ascending size.
     known: VecDeque<KnownRoot>,
-    /// The greatest of them, met or not.
+    /// The largest known root, whether reached or not.
     known_newest: Option<KnownRoot>,
-    /// Whether one of them was met.
+    /// Whether any known root was reached and compared.
     compared: bool,
-    /// Where the last entry was a seal: what its checkpoint must copy.
+    /// The values that the checkpoint must match, if the last entry was a seal.
     seal: Option<SealFacts>,
-    /// A good checkpoint for which not enough members have vouched so far.
+    /// A valid checkpoint that still lacks cosignatures from a majority of members.
     waiting: Option<Waiting>,
     newest: Option<(Checkpoint, NoteReport)>,
     checkpoints: u64,
     seals: u64,
-    /// Seals whose checkpoint was not brought, though they are too young for it to be thinned out.
+    /// Seals whose checkpoint was not supplied, although it is too recent to have been pruned.
     unkept: VecDeque<(TreeSize, Micros)>,
-    /// The shortest time after which checkpoints were ever thinned out.
+    /// The lowest pruning age that was ever in force.
     thinned_after_ms: u64,
     /// See [`Replay::excuse_unkept`].
     unkept_excused: bool,
@@ -83,7 +82,7 @@ pub struct Replay<'p> {
     watcher: Option<Watcher<'p>>,
 }
 
-/// Who else is shown the entries.
+/// A callback that receives the replayed entries.
 struct Watcher<'p> {
     show: Box<dyn FnMut(&Entry) + 'p>,
     lookups: bool,
@@ -96,13 +95,13 @@ impl fmt::Debug for Watcher<'_> {
     }
 }
 
-/// A root from the auditor's own hand.
+/// A root supplied by the auditor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KnownRoot {
     origin: String,
     size: TreeSize,
     root: NodeHash,
-    /// Where it comes from, such as `--since`.
+    /// The root's source, such as `--since`.
     source: String,
 }
 
@@ -113,7 +112,7 @@ struct SealFacts {
     time: Micros,
 }
 
-/// A note that the log's keys have signed.
+/// A note with valid log signatures.
 #[derive(Debug)]
 struct Waiting {
     note: Note,
@@ -123,8 +122,8 @@ struct Waiting {
 }
 
 impl<'p> Replay<'p> {
-    /// An audit of the ledger that this policy is about, from the first entry on. The policy's
-    /// pins are roots that must be met.
+    /// Starts an audit, from the first entry, of the ledger that this policy describes. The ledger
+    /// must match the policy's pins.
     pub fn new(policy: &'p Policy) -> Self {
         Self::with_mode(policy, Mode::Fast)
     }
@@ -167,7 +166,7 @@ impl<'p> Replay<'p> {
         replay
     }
 
-    /// Shows each entry that holds to whoever asks more of it than the rules do.
+    /// Passes each valid entry to `watcher`, for checks beyond the rules.
     #[must_use]
     pub fn watched(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
         self.watcher = Some(Watcher {
@@ -178,8 +177,8 @@ impl<'p> Replay<'p> {
         self
     }
 
-    /// As [`Replay::watched`], but for most lookups: they are most of a ledger, and to show them
-    /// takes time.
+    /// Like [`Replay::watched`], but skips most lookups, which make up most of a ledger and are
+    /// costly to pass on.
     #[must_use]
     pub fn watched_but_lookups(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
         self.watcher = Some(Watcher {
@@ -190,7 +189,7 @@ impl<'p> Replay<'p> {
         self
     }
 
-    /// As [`Replay::watched_but_lookups`], and without most writes of results too.
+    /// Like [`Replay::watched_but_lookups`], but also skips most cache writes.
     #[must_use]
     pub fn watched_but_lookups_and_writes(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
         self.watcher = Some(Watcher {
@@ -201,8 +200,8 @@ impl<'p> Replay<'p> {
         self
     }
 
-    /// Takes a checkpoint that the auditor kept from before: the ledger must continue it. Call it
-    /// before the first entry.
+    /// Adds a checkpoint that the auditor saved earlier; the ledger must be consistent with it.
+    /// Call this before the first entry.
     pub fn since(&mut self, place: &str, note: &[u8]) {
         let checked = self.check(place, note);
         if let Some(checkpoint) = checked.checkpoint.filter(|_| checked.accepted) {
@@ -220,70 +219,70 @@ impl<'p> Replay<'p> {
         self.state.mode()
     }
 
-    /// The entries taken so far.
+    /// The number of entries replayed so far.
     pub fn size(&self) -> TreeSize {
         self.tree.size()
     }
 
-    /// Whether the last entry was a seal, so that a checkpoint may stand here.
+    /// Whether the last entry was a seal, so that a checkpoint can exist at this size.
     pub fn is_sealed_here(&self) -> bool {
         self.seal.is_some()
     }
 
-    /// The entry at which the audit stopped, if it did: no more are taken.
+    /// The entry at which the audit stopped, if it did. No further entries are accepted.
     pub fn stopped(&self) -> Option<Seq> {
         self.stopped
     }
 
-    /// The log's state in force, once there is a genesis.
+    /// The log's current state; `None` before genesis.
     pub fn log(&self) -> Option<LogState> {
         self.log.clone()
     }
 
-    /// Adds a finding of the caller.
+    /// Adds a finding made by the caller.
     pub fn report(&mut self, finding: Finding) {
         self.findings.push(finding);
     }
 
-    /// Adds to what the report says besides verdicts.
+    /// Adds a caveat to the report.
     pub fn remark(&mut self, caveat: String) {
         self.caveats.push(caveat);
     }
 
-    /// The size that the newest kept checkpoint covers, 0 without one.
+    /// The size of the newest stored checkpoint, or 0 if there is none.
     pub fn sealed(&self) -> TreeSize {
         let newest = self.newest.as_ref();
         newest.map_or(TreeSize(0), |(checkpoint, _)| checkpoint.size)
     }
 
-    /// Finds no fault with checkpoints that are not brought: they are asked for one by one from a
-    /// log that goes on meanwhile, and thins out its older ones. Those that are brought are
-    /// checked.
+    /// Reports missing checkpoints as a caveat instead of a finding. Use this when fetching them
+    /// one by one from a running log, which prunes old ones meanwhile. Supplied checkpoints are
+    /// still checked.
     pub fn excuse_unkept(&mut self) {
         self.unkept_excused = true;
     }
 
-    /// Demands a checkpoint that was sealed then or later. A log seals at least every
-    /// `max_silence`, so that an old one means a log that stands still, or a server that answers
-    /// with the past.
+    /// Requires a checkpoint sealed at or after this time. A log seals at least every
+    /// `max_silence`, so an older one means that the log has stalled or the server returns stale
+    /// data.
     pub fn require_sealed_since(&mut self, time: Micros) {
         self.sealed_since = Some(time);
     }
 
-    /// Demands that no checkpoint was sealed after this time. One from the future would meet every
-    /// demand for a recent one, however long ago it was made.
+    /// Requires that no checkpoint was sealed after this time. A postdated checkpoint would satisfy
+    /// every freshness requirement, however old it really is.
     pub fn require_sealed_until(&mut self, time: Micros) {
         self.sealed_until = Some(time);
     }
 
-    /// Stops the audit here: what follows could not be read.
+    /// Stops the audit at the current position, because the following entries could not be read.
     pub fn stop(&mut self) {
         self.stopped.get_or_insert(Seq(self.size().0));
     }
 
-    /// Takes the next entry, without LF, and reports every node of the tree that it completes.
+    /// Replays the next entry, without its LF, and reports every tree node that it completes.
     ///
-    /// `false` when it cannot follow: the audit stops here, and the finding says why.
+    /// Returns `false` if the entry is invalid here. The audit then stops, and a finding says why.
     pub fn push_entry(
         &mut self,
         line: &[u8],
@@ -306,7 +305,7 @@ impl<'p> Replay<'p> {
         self.state.prefetch(next);
     }
 
-    /// As [`Replay::push_entry`], of an entry that was read ahead.
+    /// Like [`Replay::push_entry`], for an entry that was parsed in advance.
     pub fn push_read(
         &mut self,
         read: &ReadEntry,
@@ -330,7 +329,7 @@ impl<'p> Replay<'p> {
         }
     }
 
-    /// Takes the note of a kept checkpoint; call it when [`Replay::size`] is its size.
+    /// Checks a stored checkpoint. Call this when [`Replay::size`] equals the checkpoint's size.
     pub fn push_checkpoint(&mut self, place: &str, note: &[u8]) {
         let checked = self.check(place, note);
         self.checkpoints += 1;
@@ -342,14 +341,14 @@ impl<'p> Replay<'p> {
             self.count_members(place, note, checkpoint);
             self.learn_members(&checked);
         }
-        // The newest one counts, accepted or not: the findings say what it lacks.
+        // Track the newest checkpoint even if it was rejected; the findings say why.
         let newest = self.newest.as_ref().map(|(checkpoint, _)| checkpoint.size);
         if Some(checkpoint.size) > newest {
             self.newest = Some((checkpoint.clone(), checked.report));
         }
     }
 
-    /// Takes the changes of an entry in.
+    /// Checks an entry's position, chain hash and rules, and applies it to the state.
     fn follow<'r>(&mut self, read: &'r ReadEntry) -> Result<&'r Read, Box<Finding>> {
         let seq = Seq(self.size().0);
         let read = read.0.as_ref();
@@ -368,7 +367,7 @@ impl<'p> Replay<'p> {
         Ok(read)
     }
 
-    /// What an entry that was taken means for the audit, and for whoever watches it.
+    /// Updates the audit's own state after an entry was applied, and notifies the watcher.
     fn note(&mut self, read: &Read) {
         self.seal = None;
         let is_shown = match &read.said {
@@ -402,7 +401,7 @@ impl<'p> Replay<'p> {
         }
     }
 
-    /// The first key set must be one that the auditor trusts: all later ones follow from it.
+    /// Checks that the auditor trusts the first key set, from which all later ones derive.
     fn check_genesis(&mut self, genesis: &Genesis) {
         self.thinned_after_ms = genesis.params.thin_minute_after_ms;
         self.keep_known_of(&genesis.origin);
@@ -434,7 +433,8 @@ impl<'p> Replay<'p> {
         }
     }
 
-    /// Pins may be of several logs; a checkpoint that was brought is meant for this one.
+    /// Keeps only this log's known roots. Pins may belong to other logs, but a supplied checkpoint
+    /// must belong to this one.
     fn keep_known_of(&mut self, origin: &str) {
         let of_others = |known: &&KnownRoot| known.origin != origin;
         let of_pin = |known: &&KnownRoot| self.policy.pins().iter().any(|p| p.root == known.root);
@@ -469,7 +469,7 @@ impl<'p> Replay<'p> {
         }
     }
 
-    /// Compares what is signed with what was replayed, line by line.
+    /// Compares each signed line of the checkpoint with the replayed state.
     fn agrees(&mut self, place: &str, checkpoint: &Checkpoint) -> bool {
         let size = self.size();
         let Some(seal) = self.seal.clone().filter(|_| checkpoint.size == size) else {
@@ -508,9 +508,9 @@ impl<'p> Replay<'p> {
         agrees
     }
 
-    /// A majority of the members that the ledger names must have vouched. They may change between
-    /// the checkpoint and the next seal, and only the Raft log tells which of these sets the nodes
-    /// counted. So any of them will do.
+    /// Requires cosignatures from a majority of the ledger's members. Membership can change between
+    /// the checkpoint and the next seal, and only the Raft log shows which set the nodes counted,
+    /// so any set from that interval is accepted.
     fn count_members(&mut self, place: &str, note: &[u8], checkpoint: &Checkpoint) {
         let keys = self
             .policy
@@ -554,7 +554,7 @@ impl<'p> Replay<'p> {
         }
     }
 
-    /// The members that the ledger names by now.
+    /// Returns the current members according to the ledger.
     fn cosigners(&self) -> Vec<CosignerPublic> {
         let log = self.log();
         let members = log.iter().flat_map(|log| {
@@ -564,7 +564,8 @@ impl<'p> Replay<'p> {
         members.collect()
     }
 
-    /// The next seal is there, or the end.
+    /// Reports a checkpoint that still lacks a majority at the next seal or at the end of the
+    /// audit.
     fn majority_is_due(&mut self) {
         if let Some(Waiting {
             place, checkpoint, ..

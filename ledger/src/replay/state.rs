@@ -5,7 +5,7 @@ use candor_verify::entry::Entry;
 use super::ahead::{Mode, Read, ReadEntry, Said};
 use crate::rules::{CompactState, EvolveError, LogState, MemoryState, advance};
 
-/// All records but that of the log.
+/// All state records except the log's own.
 #[derive(Debug)]
 pub(super) enum State {
     Compact(Box<CompactState>),

@@ -1,9 +1,9 @@
-//! Whom the audit believes while members come and go.
+//! The trusted members during an audit, as the membership changes.
 //!
-//! A checkpoint that the trusted members signed covers all entries below it, and so each change of
-//! members among them. From there on the members that the ledger names stand in the policy for
-//! those that it named. Checkpoints from before, which others signed, are excused by the same
-//! signatures; without such a checkpoint they stay findings.
+//! A checkpoint signed by the trusted members covers all entries below it, including membership
+//! changes. From there on, the ledger's members replace those in the policy. The same signatures
+//! excuse earlier checkpoints that other members signed; without such a checkpoint, those remain
+//! findings.
 
 use super::Replay;
 use candor_verify::checkpoint::CosignerPublic;
@@ -13,13 +13,14 @@ use candor_verify::verify::{Finding, Verdict};
 
 #[derive(Debug)]
 pub(super) struct Trust {
-    /// Whom the policy trusts by now; `None` when its quorum cannot follow the members.
+    /// The currently trusted members; `None` if the policy's quorum cannot follow membership
+    /// changes.
     members: Option<Vec<CosignerPublic>>,
-    /// The given policy with them, once they are others.
+    /// The policy with the current members, once they differ from the original ones.
     grown: Option<Policy>,
     /// Unmet quorums of checkpoints that no accepted one covers yet.
     open: Vec<Finding>,
-    /// Checkpoints by others than the members of the policy that an accepted one covers.
+    /// The number of checkpoints signed by other members and covered by an accepted checkpoint.
     excused: usize,
 }
 
@@ -33,7 +34,7 @@ impl Trust {
         }
     }
 
-    /// A checkpoint over entries that name these members was accepted, and agrees with the ledger.
+    /// Adopts the members under a checkpoint that was accepted and matches the ledger.
     fn grow(&mut self, given: &Policy, members: Vec<CosignerPublic>) {
         self.excused += self.open.len();
         self.open.clear();
@@ -43,13 +44,14 @@ impl Trust {
         }
     }
 
-    /// Takes back what was said of a checkpoint that the ledger's members did not sign either.
+    /// Removes and returns the pending finding for a checkpoint that the ledger's members did not
+    /// sign either.
     pub(super) fn take_open(&mut self, place: &str) -> Option<Finding> {
         let at = self.open.iter().position(|finding| finding.place == place);
         at.map(|at| self.open.remove(at))
     }
 
-    /// What nothing excused.
+    /// Returns the findings that were never excused.
     pub(super) fn end(&mut self) -> Vec<Finding> {
         core::mem::take(&mut self.open)
     }
@@ -76,9 +78,9 @@ impl Trust {
 }
 
 impl Replay<'_> {
-    /// Judges a note by the policy as it has grown, then as it was given. One that lacks nothing
-    /// but the quorum counts as accepted until it is known whether a later one covers it; its
-    /// report says what it is by itself.
+    /// Checks a note against the updated policy, then against the original. A note that lacks only
+    /// the quorum is accepted provisionally, until it is known whether a later one covers it. Its
+    /// report still describes the note by itself.
     pub(super) fn check(&mut self, place: &str, note: &[u8]) -> CheckedNote {
         let mut found = Vec::new();
         let grown = self.trust.grown.as_ref();
@@ -97,7 +99,7 @@ impl Replay<'_> {
         checked
     }
 
-    /// Learns the members from a checkpoint that agrees with the ledger.
+    /// Updates the trusted members from a checkpoint that matches the ledger.
     pub(super) fn learn_members(&mut self, checked: &CheckedNote) {
         if checked.report.judgement.verdict == Verdict::Proved {
             let members = self.cosigners();

@@ -1,5 +1,5 @@
-//! What a state allows: the questions that `decide` asks before it appends, and that `evolve` asks
-//! again of what was appended.
+//! The checks of what a state allows. `decide` runs them before it appends an entry, and `evolve`
+//! runs them again on the appended entry.
 
 use super::operation::Change;
 use super::outcome::ChangeError;
@@ -20,7 +20,7 @@ use candor_verify::time::Micros;
 /// The first version of the rules.
 pub const RULES_V1: u32 = 1;
 
-/// The version that brought records of decisions, and erasure.
+/// The version that introduced decision records and erasure.
 pub const RULES_V2: u32 = 2;
 
 /// The newest version that this program can apply.
@@ -29,7 +29,7 @@ pub const RULES_NEWEST: u32 = RULES_V2;
 /// Every version of the rules that this program can apply.
 pub const RULES_KNOWN: [u32; 2] = [RULES_V1, RULES_V2];
 
-/// How many successors are followed to find out whether a new one closes a circle.
+/// Maximum number of successors that are followed to detect a cycle.
 pub const SUCCESSORS_MAX: usize = 64;
 
 /// The state of a fingerprint at a certain time.
@@ -37,20 +37,20 @@ pub const SUCCESSORS_MAX: usize = 64;
 pub enum Effective {
     /// Nothing was ever set.
     Absent,
-    /// It may be served.
+    /// The result may be served.
     Active(Held),
-    /// Its bytes were erased.
+    /// The result's value was erased.
     Erased(Held),
-    /// Its deadline has passed, whether an entry says so already or not.
+    /// The result's deadline has passed, whether or not an entry has recorded that.
     Expired(Held),
-    /// It was revoked.
+    /// The result was revoked.
     Revoked,
-    /// It gave way, or its model did.
+    /// The result or its model was superseded.
     Superseded(Subject),
 }
 
 impl Effective {
-    /// The word in entries.
+    /// Returns the state as named in entries.
     pub fn state(&self) -> SubjectState {
         match self {
             Self::Absent => SubjectState::Absent,
@@ -62,7 +62,7 @@ impl Effective {
         }
     }
 
-    /// Why a lookup finds nothing; `None` when it finds something.
+    /// Returns the reason that a lookup misses, or `None` for a hit.
     pub fn miss(&self) -> Option<MissReason> {
         Some(match self {
             Self::Absent => MissReason::Absent,
@@ -75,8 +75,8 @@ impl Effective {
     }
 }
 
-/// The state of a fingerprint at a time: its standing, but superseded from the moment its model
-/// is, erased once its bytes are, and expired from its deadline on.
+/// Returns a fingerprint's state at a time. This is its stored status, except that it is superseded
+/// once its model is, erased once its value is, and expired from its deadline on.
 ///
 /// # Errors
 /// [`ViewError`] when the state cannot be read.
@@ -86,7 +86,7 @@ pub fn effective<V: StateView>(
     record: &ResultRecord,
     time: Micros,
 ) -> Result<Effective, ViewError> {
-    // Only where it matters, for it is one more record to read.
+    // Look up the model only if needed, because that costs another read.
     let successor = match &record.standing {
         Standing::Active(_) | Standing::Expired(_) => {
             model_successor(view, tenant, record.model())?
@@ -104,7 +104,7 @@ pub fn effective<V: StateView>(
     })
 }
 
-/// As [`effective`], where it is known what the result's model gave way to, if it did.
+/// Like [`effective`], given the successor of the result's model, if any. Ignores erasure.
 pub(super) fn effective_given(
     record: &ResultRecord,
     model_successor: Option<Subject>,
@@ -129,7 +129,8 @@ pub(super) fn effective_given(
     }
 }
 
-/// The state of a subject that is no fingerprint: ACTIVE, except for a model that gave way.
+/// Returns the state of a subject that is not a fingerprint: ACTIVE unless it is a superseded
+/// model.
 pub(super) fn state_of<V: StateView>(
     view: &V,
     tenant: &str,
@@ -143,20 +144,20 @@ pub(super) fn state_of<V: StateView>(
     })
 }
 
-/// What becomes of a set that its fields do not forbid already.
+/// The outcome of a set whose fields are allowed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SetVerdict {
-    /// Other bytes are held.
+    /// A different value is stored.
     Conflict(Held),
-    /// It makes this new version.
+    /// The set creates this new version.
     New(u64),
-    /// It is refused.
+    /// The set is refused.
     Refuse(Refusal),
-    /// The same bytes are held, under this version: a new deadline.
+    /// This version already stores the same value, and gets a new deadline.
     Renew(u64),
 }
 
-/// Why the fields of a set forbid it, whatever is held.
+/// Returns the refusal that a set's fields cause, regardless of the stored result.
 pub(super) fn refuse_fields<V: StateView>(
     view: &V,
     tenant: &str,
@@ -175,7 +176,7 @@ pub(super) fn refuse_fields<V: StateView>(
     refuse_model(view, tenant, model_of(fields).as_ref())
 }
 
-/// Why nothing may be set or reinstated for a model: it gave way.
+/// Returns a refusal if the model is superseded, which forbids setting and reinstating.
 pub(super) fn refuse_model<V: StateView>(
     view: &V,
     tenant: &str,
@@ -188,7 +189,7 @@ pub(super) fn refuse_model<V: StateView>(
     }))
 }
 
-/// Why bytes may not be set or reinstated, whatever is held: they were erased.
+/// Returns a refusal if the value was erased, which forbids setting and reinstating it.
 pub(super) fn refuse_erased<V: StateView>(
     view: &V,
     tenant: &str,
@@ -198,8 +199,8 @@ pub(super) fn refuse_erased<V: StateView>(
     Ok(erased.then_some(Refusal::OutputErased { output_hash }))
 }
 
-/// What becomes of a set of this output. A revoked one is refused even where other bytes are
-/// held; a `result-only` one is always a new record.
+/// Decides a set of this output. A revoked output is refused even if a different value is stored; a
+/// `result-only` set always creates a new record.
 pub(super) fn judge_set(
     record: &ResultRecord,
     effective: &Effective,
@@ -227,7 +228,7 @@ pub(super) fn judge_set(
     }
 }
 
-/// The version that gives way, or why none can.
+/// Returns the version to supersede, or the refusal.
 pub(super) fn judge_supersede<V: StateView>(
     view: &V,
     tenant: &str,
@@ -243,7 +244,7 @@ pub(super) fn judge_supersede<V: StateView>(
     Ok(refusal.map_or(Ok(held.version), Err))
 }
 
-/// The version that is revoked, or why none can be.
+/// Returns the version to revoke, or the refusal.
 pub(super) fn judge_revoke(effective: &Effective, output_hash: [u8; 32]) -> Result<u64, Refusal> {
     let held = standing_result(effective)?;
     if held.output_hash == output_hash {
@@ -253,7 +254,7 @@ pub(super) fn judge_revoke(effective: &Effective, output_hash: [u8; 32]) -> Resu
     }
 }
 
-/// The result that is reinstated, or why none can be.
+/// Returns the result to reinstate, or the refusal.
 pub(super) fn judge_reinstate<V: StateView>(
     view: &V,
     tenant: &str,
@@ -288,7 +289,7 @@ pub(super) fn judge_reinstate<V: StateView>(
     })
 }
 
-/// Why one model cannot give way to the other.
+/// Returns a refusal if `to` cannot supersede `from`.
 pub(super) fn refuse_model_supersede<V: StateView>(
     view: &V,
     tenant: &str,
@@ -312,7 +313,7 @@ pub(super) fn refuse_model_supersede<V: StateView>(
     Ok(Some(Refusal::SuccessorChainTooLong { successor }))
 }
 
-/// Whether a change of the log changes anything: not when it is in force already.
+/// Validates a change to the log. Returns `false` if it is already in force.
 pub(super) fn judge_change(log: &LogState, change: &Change) -> Result<bool, ChangeError> {
     match change {
         Change::Keys(keys) => judge_keys(log, keys),
@@ -334,7 +335,7 @@ pub(super) fn judge_change(log: &LogState, change: &Change) -> Result<bool, Chan
     }
 }
 
-/// The keys of a genesis, or what is wrong with it. The caller checks its rules.
+/// Validates a genesis and returns its keys. The caller checks its rules version.
 pub(super) fn check_genesis(genesis: &Genesis) -> Result<KeySet, String> {
     genesis.params.check().map_err(|error| error.to_string())?;
     let mut members = genesis.members.iter();
@@ -359,7 +360,7 @@ fn former_problem(genesis: &Genesis) -> Option<String> {
         .map(|problem| format!("a field of `former` {problem}"))
 }
 
-/// The version of the model that the fields name.
+/// Returns the model version in the fields.
 pub(super) fn model_version_of(fields: &FingerprintFields) -> &str {
     match fields {
         FingerprintFields::Exact(fields) | FingerprintFields::Semantic(fields) => {
@@ -369,7 +370,7 @@ pub(super) fn model_version_of(fields: &FingerprintFields) -> &str {
     }
 }
 
-/// The model that the fields name; `result-only` fields do not.
+/// Returns the model in the fields; `None` for `result-only`, which names no model.
 pub fn model_of(fields: &FingerprintFields) -> Option<Model> {
     match fields {
         FingerprintFields::Exact(fields) | FingerprintFields::Semantic(fields) => Some(Model {
@@ -380,7 +381,7 @@ pub fn model_of(fields: &FingerprintFields) -> Option<Model> {
     }
 }
 
-/// The result that can be superseded or revoked: one that is neither already.
+/// Returns the result that can be superseded or revoked, or a refusal if there is none.
 fn standing_result(effective: &Effective) -> Result<&Held, Refusal> {
     match effective {
         Effective::Absent => Err(Refusal::Absent),
@@ -404,7 +405,7 @@ fn model_successor<V: StateView>(
     Ok(superseded.map(|superseded| Subject::Model(superseded.to)))
 }
 
-/// Successors exist, are not the subject, and close no circle.
+/// Checks that the successor exists, is not the subject, and creates no cycle.
 fn refuse_successor<V: StateView>(
     view: &V,
     tenant: &str,

@@ -1,8 +1,8 @@
-//! Each state-changing request takes effect once.
+//! Request deduplication: each state-changing request takes effect once.
 //!
-//! Per tenant the last requests are remembered, by request id and actor. Above the window the
-//! smallest id is forgotten, and `floor` becomes the greatest id ever forgotten. An unknown id
-//! above the floor was never seen; of one at or below it nobody can say.
+//! The most recent requests are remembered per tenant, by request id and actor. When the window is
+//! full the smallest id is evicted, and `floor` becomes the greatest id ever evicted. An unknown id
+//! above the floor is new; for one at or below the floor, that cannot be determined.
 
 use super::outcome::{Answered, Outcome};
 use super::state::{
@@ -12,7 +12,7 @@ use super::state::{
 use candor_verify::ids::RequestId;
 use candor_verify::time::Micros;
 
-/// Who asked under which name.
+/// The identity of a request, for deduplication.
 #[derive(Clone, Copy)]
 pub(super) struct Asker<'a> {
     pub(super) tenant: &'a str,
@@ -20,20 +20,20 @@ pub(super) struct Asker<'a> {
     pub(super) request_id: RequestId,
 }
 
-/// Whether a request may take effect.
+/// The deduplication status of a request.
 pub(super) enum Seen {
-    /// It was never seen.
+    /// The request is new.
     Never,
-    /// It took effect, or was refused, earlier.
+    /// The request already took effect or was refused.
     Known(RequestRecord),
-    /// Its id is more than `max_skew` after the time.
+    /// The id's timestamp is more than `max_skew` ahead of ledger time.
     Ahead,
-    /// Nobody knows whether it was seen.
+    /// The id is at or below this floor, so the request may or may not be new.
     Stale(RequestId),
 }
 
 impl Asker<'_> {
-    /// Looks the request up at a time.
+    /// Returns the request's deduplication status at a time.
     pub(super) fn seen<V: StateView>(
         &self,
         view: &V,
@@ -56,7 +56,7 @@ impl Asker<'_> {
         })
     }
 
-    /// Remembers the request, and forgets the smallest above the window; that may be this one.
+    /// Remembers the request, and evicts the smallest ids beyond the window, possibly this one.
     pub(super) fn remember<V: StateView>(
         &self,
         view: &V,
@@ -73,7 +73,7 @@ impl Asker<'_> {
             if floor.count <= log.params.dedup_window {
                 break;
             }
-            // The view does not hold this request yet, so it is compared with those that it holds.
+            // The view does not contain this request yet, so compare it separately.
             let known = view.next(&within, after.as_ref())?.map(|(key, _)| key);
             let own_first = match (&known, &own) {
                 (Some(known), Some(own)) => own.to_bytes() < known.to_bytes(),
@@ -105,7 +105,7 @@ impl Asker<'_> {
 }
 
 impl Seen {
-    /// What is answered without an entry; `None` when the request may take effect.
+    /// Returns the outcome that needs no entry, or `None` if the request may take effect.
     pub(super) fn outcome(self, digest: [u8; 32], ledger_time: Micros) -> Option<Outcome> {
         Some(match self {
             Self::Never => return None,

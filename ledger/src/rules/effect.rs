@@ -1,7 +1,7 @@
-//! What an entry makes of a result, where the rules allow it.
+//! The effect of an allowed entry on a result.
 //!
-//! [`super::evolve`] asks this after it has found that they do. [`super::past`] asks this alone, of
-//! entries that are known to be the ledger's.
+//! [`super::evolve`] applies it after checking the rules. [`super::past`] applies it without
+//! checks, to entries that are known to be in the ledger.
 
 use super::state::{Held, Lifecycle, ResultKind, ResultRecord, Standing};
 use crate::rules::allowed::model_of;
@@ -11,7 +11,7 @@ use candor_verify::entry::{
 use candor_verify::fingerprint::Pattern;
 use candor_verify::time::Micros;
 
-/// Whether the rules let an entry of this kind change nothing of a result but that there is one more.
+/// Returns whether an entry of this kind changes only a result's lifecycle.
 pub(super) fn is_only_counted(body: &Body) -> bool {
     match body {
         Body::ReadMiss(body) => body.reason != MissReason::Expired,
@@ -25,7 +25,7 @@ pub(super) fn is_only_counted(body: &Body) -> bool {
     }
 }
 
-/// The record after an entry about it; `None` where the rules could not have allowed the entry.
+/// Returns the record after an entry, or `None` if the rules could not have allowed the entry.
 pub(super) fn effect(before: &ResultRecord, entry: &Entry) -> Option<ResultRecord> {
     let mut after = before.clone();
     after.lifecycle = Lifecycle {
@@ -34,7 +34,7 @@ pub(super) fn effect(before: &ResultRecord, entry: &Entry) -> Option<ResultRecor
     };
     match &entry.body {
         Body::Expire(_) => expire(&mut after)?,
-        // An overdue result is EXPIRED by the first lookup that finds it so.
+        // The first lookup of an overdue result marks it EXPIRED.
         Body::ReadMiss(body) if body.reason == MissReason::Expired => expire(&mut after)?,
         Body::Reinstate(body) => reinstate(&mut after, body, entry.time)?,
         Body::Revoke(_) => revoke(&mut after)?,
@@ -54,10 +54,10 @@ fn write(after: &mut ResultRecord, body: &Write, entry: &Entry) {
     });
     after.version_max = after.version_max.max(body.version);
     if pattern == Pattern::ResultOnly {
-        // Equal outputs are not the same result here, so revoking one forbids no other.
+        // Equal outputs are distinct results here, so revoking one does not forbid another.
         after.revoked.clear();
     }
-    // A renewal is proved by its own entry, which has time and ttl.
+    // A renewal is proved by its own entry, which has the time and TTL.
     after.standing = Standing::Active(Held {
         version: body.version,
         write_seq: entry.seq,
@@ -82,7 +82,7 @@ fn revoke(after: &mut ResultRecord) -> Option<()> {
     Some(())
 }
 
-/// The result comes back with the deadline that it had.
+/// Restores a revoked result with its original deadline.
 fn reinstate(after: &mut ResultRecord, body: &Revocation, time: Micros) -> Option<()> {
     let held = after.revoked(body.output_hash)?.clone();
     after.revoked.retain(|other| *other != held);

@@ -1,51 +1,51 @@
-//! The rules by name, and how an entry can break them.
+//! The names of the rules, and the errors for breaking them.
 
 use super::state::ViewError;
 use candor_verify::ids::Seq;
 use candor_verify::words;
 
-/// Why an entry could not be taken into the state.
+/// An error from applying an entry to the state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvolveError {
-    /// The cluster appended what the rules do not allow there.
+    /// The cluster appended an entry that the rules do not allow.
     #[error(
         "rule broken by the cluster at seq `{seq}`: {rule}: expected {expected}, found {found}"
     )]
     Broken {
-        /// Where the entry stands, whatever position it claims.
+        /// The entry's actual position, whatever `seq` it claims.
         seq: Seq,
-        /// Which rule.
+        /// The broken rule.
         rule: Rule,
-        /// What the rules allow there.
+        /// The value that the rules allow.
         expected: String,
-        /// What the entry says.
+        /// The value in the entry.
         found: String,
     },
-    /// The entry rests on something that this version does not know: it could not be checked.
+    /// The entry depends on something that this version does not know, so it could not be checked.
     #[error("could not check seq `{seq}`: {what}")]
     NotUnderstood {
-        /// The entry.
+        /// The entry's position.
         seq: Seq,
-        /// What is unknown.
+        /// A description of the unknown feature.
         what: String,
     },
-    /// The state could not be read; no fault of the entry.
+    /// The state could not be read, which is not the entry's fault.
     #[error(transparent)]
     View(#[from] ViewError),
 }
 
 words! {
-    /// A rule of the ledger, by what it is about.
+    /// A rule of the ledger.
     pub enum Rule {
-        /// Who may do what: `log` the log's own operations, clients all others.
+        /// The actor `log` performs the log's own operations, and clients all others.
         Actor = "actor",
-        /// A question about the past names a moment that is past.
+        /// A point-in-time lookup does not refer to the future.
         AsOf = "as of",
-        /// What a supersession by the log follows from.
+        /// A supersession by the log refers to the `model.supersede` that caused it.
         Cause = "cause",
-        /// Changes of the log change something, and only to what is allowed.
+        /// A change to the log changes something, and is valid.
         Change = "change",
-        /// Only what is overdue expires.
+        /// Only overdue results expire.
         Deadline = "deadline",
         /// The subject is the fingerprint of the fields.
         Fingerprint = "fingerprint",
@@ -53,43 +53,43 @@ words! {
         Genesis = "genesis",
         /// Seals name the keys in force.
         Keyset = "keyset",
-        /// Ordinal and predecessor within the lifecycle.
+        /// `n` and `subject_prev` continue the subject's lifecycle.
         Lifecycle = "lifecycle",
         /// Numbers stay within the ledger's parameters.
         Limit = "limit",
-        /// The rules in force have the operation.
+        /// The operation exists in the rules version in force.
         Operation = "operation",
-        /// What the log does by itself has an order.
+        /// The log appends its own entries in the prescribed order.
         Order = "order",
-        /// Which bytes a result has.
+        /// An entry names the result's actual output.
         Output = "output",
-        /// The hash of the entry before.
+        /// `prev` is the hash of the previous entry.
         Prev = "prev",
-        /// Which seal came before.
+        /// `prev_seal` is the position of the previous seal.
         PrevSeal = "prev_seal",
-        /// A lookup's miss says why.
+        /// A miss gives the correct reason.
         Reason = "reason",
-        /// What the state forbids is refused, and nothing else.
+        /// Exactly the operations that the state forbids are refused.
         Refusal = "refusal",
-        /// The request's digest is that of what the entry says.
+        /// The request digest matches the entry's contents.
         RequestDigest = "request digest",
         /// A request id takes effect once, and not when it is too old or too new.
         RequestId = "request id",
-        /// Lookups by similarity say how, others do not.
+        /// Semantic lookups carry a similarity, and others do not.
         Semantic = "semantic",
         /// Positions have no gaps.
         Seq = "seq",
         /// An attestation carries its auditor's signature.
         Signature = "signature",
-        /// What the subject's state allows.
+        /// The subject's state allows the operation.
         State = "state",
-        /// Which subjects an operation may be about, and whose.
+        /// The subject and tenant are valid for the operation.
         Subject = "subject",
-        /// Time does not go back.
+        /// Time does not go backwards.
         Time = "time",
-        /// Versions count up by one, and an entry names the one that it is about.
+        /// Versions increase by one, and an entry names the version that it concerns.
         Version = "version",
-        /// Which write a result rests on.
+        /// `write_seq` is the position of the result's newest write.
         WriteSeq = "write_seq",
     }
 }

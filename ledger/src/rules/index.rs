@@ -1,15 +1,15 @@
-//! Under which names entries are found again: what nodes look entries up by, and no rule reads.
+//! Secondary indexes, by which nodes look up entries. No rule reads them.
 
 use candor_verify::entry::{Body, Entry, Model, RecordAdd, Subject};
 use candor_verify::fingerprint::name_problem;
 use candor_verify::words;
 
 words! {
-    /// What a name is of.
+    /// A secondary index.
     pub enum Index {
-        /// Who recorded it.
+        /// The actor that recorded the entry.
         Actor = "actor",
-        /// The decision that it is about or served.
+        /// The decision that the entry is about, or that used its result.
         Decision = "decision",
         /// The kind of the record.
         Kind = "kind",
@@ -17,12 +17,12 @@ words! {
         Model = "model",
         /// The person concerned, by a pseudonym.
         Person = "person",
-        /// The trace that it belongs to.
+        /// The trace that the entry belongs to.
         Trace = "trace",
     }
 }
 
-/// The names of an entry; none for operations that nobody looks for.
+/// Returns the names under which an entry is indexed. Only records and writes have any.
 pub fn names(entry: &Entry) -> Vec<(Index, String)> {
     match &entry.body {
         Body::RecordAdd(body) => names_of_record(entry, body),
@@ -69,13 +69,13 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
     names
 }
 
-/// A model's name as it stands in [`Index::Model`], whatever its version.
+/// Returns a model's name as stored in [`Index::Model`], without a version.
 pub fn model_name(name: &str) -> String {
     candor_verify::entry::escape(name)
 }
 
 impl Index {
-    /// Reads the word.
+    /// Parses an index's name.
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|by| by.as_str() == word)
     }

@@ -1,14 +1,14 @@
-//! Every rule of the product: from commands to entries, and from entries to state.
+//! The rules of the ledger: from commands to entries, and from entries to state.
 //!
-//! [`decide`] answers what is asked of the state and composes the entries that say so. [`evolve`]
-//! takes one entry into the state, and refuses what `decide` could not have appended there. A node
-//! calls `decide`, which calls `evolve` for each entry. An auditor calls `evolve` alone, and so
-//! finds the entry at which a cluster broke the rules, however well it is signed. [`past`] tells
-//! what stood at an earlier moment.
+//! [`decide`] runs requests against the state and builds the entries that record them. [`evolve`]
+//! applies one entry to the state, and rejects any entry that `decide` could not have appended
+//! there. A node calls `decide`, which calls `evolve` for each entry. An auditor calls only
+//! `evolve`, and so finds the entry at which a cluster broke the rules, even if it is validly
+//! signed. [`past`] reconstructs a result's state at an earlier point in time.
 //!
-//! All of it is pure: time and randomness come with the command ([`Stamp`]), everything else from
-//! the records of a [`StateView`], which are themselves a function of the entries before. There is
-//! no clock, no random number, no float, no map without order, no configuration.
+//! All of this is pure. Time and randomness come with the command ([`Stamp`]); everything else
+//! comes from the records of a [`StateView`], which are a function of the earlier entries. There is
+//! no clock, random number generator, floating point, unordered map or configuration.
 
 mod allowed;
 mod decide;

@@ -1,4 +1,4 @@
-//! What may be asked, and what a command carries.
+//! Requests, and the items that a command carries.
 
 use core::fmt;
 
@@ -12,102 +12,103 @@ use candor_verify::entry::{
     SemanticMatch, Subject, SupersedeBy, Told, Verdict, Write, contents_problem,
     media_type_problem, number_problem, record_problem, text_problem,
 };
-/// A request that no state could make good: the caller's fault.
+/// A request that is invalid in every state; the caller's error.
 pub use candor_verify::fingerprint::FieldError as RequestError;
 use candor_verify::fingerprint::{Fingerprint, FingerprintFields, Pattern, name_problem};
 use candor_verify::ids::{RequestId, Seq, TreeSize};
 use candor_verify::time::Micros;
 
-/// What the leader puts on a command, once for all its items.
+/// The values that the leader assigns to a command, shared by all its items.
 #[derive(Clone, Copy)]
 pub struct Stamp {
     /// The leader's wall clock; entries take the later of this and the last entry's time.
     pub time: Micros,
-    /// Fresh random bytes, secret: nonces come from them.
+    /// Fresh, secret random bytes from which nonces are derived.
     pub seed: [u8; 32],
-    /// The rules that the leader takes to be in force.
+    /// The rules version that the leader believes to be in force.
     pub rules: u32,
 }
 
-/// What a command may hold; see [`super::decide`].
+/// One item of a command; see [`super::decide`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// An operator's change of the log.
+    /// An operator's change to the log.
     Admin(Box<Admin>),
     /// A client's request.
     Client(Request),
     /// The first entry.
     Genesis(Box<Genesis>),
-    /// What time brings: results that follow their model, then results that are overdue.
+    /// Time-driven work: superseding the results of superseded models, then expiring overdue
+    /// results.
     Tick,
 }
 
-/// An operator's change of the log. A change that is in force already makes no entry, so retries
-/// need no id; one that is given stands on the entry.
+/// An operator's change to the log. A change that is already in force appends no entry, so retries
+/// need no request id; if one is given, the entry records it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admin {
     /// The authenticated principal.
     pub actor: String,
-    /// The operator's name for the request.
+    /// The operator's request id.
     pub request_id: Option<RequestId>,
-    /// What is to change.
+    /// The requested change.
     pub change: Change,
 }
 
-/// A change of the log.
+/// A change to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Other keys from the seal after the next.
+    /// New keys, effective from the seal after the next one.
     Keys(KeysChange),
     /// A member joins or has left.
     Member(MemberChange),
-    /// Other numbers.
+    /// New parameters.
     Params(ParamsChange),
-    /// Other rules.
+    /// A new rules version.
     Rules(RulesChange),
 }
 
-/// A client's request, with what the node knows about the client.
+/// A client's request, with the client's authenticated identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Whose results; from the principal.
+    /// The tenant, taken from the principal.
     pub tenant: String,
-    /// Who asks; from the principal, never from the request.
+    /// The actor, taken from the principal and never from the request.
     pub actor: String,
-    /// The client's name for the request.
+    /// The client's request id.
     pub request_id: RequestId,
-    /// What is asked.
+    /// The requested operation.
     pub operation: Operation,
 }
 
-/// What a client may ask.
+/// An operation that a client can request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Record what a caller says about a decision or a model.
+    /// Add a record about a decision or a model.
     AddRecord(Box<AddRecord>),
-    /// Record an auditor's signed finding.
+    /// Record an auditor's signed verdict.
     Attest(Box<Attest>),
-    /// Have bytes go from every node.
+    /// Erase a value on all nodes.
     Erase(Box<EraseValue>),
-    /// Look a result up: decided anew each time.
+    /// Look up a result. Lookups are not deduplicated.
     Get(Get),
-    /// Have all results of a model version give way.
+    /// Supersede all results of a model version.
     ModelSupersede(Box<ModelSupersede>),
-    /// Ask what a lookup met in the past; decided anew each time, as a lookup.
+    /// Look up a result at an earlier point in time. Not deduplicated.
     ReadAsOf(ReadAsOf),
-    /// Disclose the content of a record; decided anew each time, as a lookup.
+    /// Disclose a record's content. Not deduplicated.
     ReadContent(Box<ReadContent>),
     /// Allow a revoked output again.
     Reinstate(Revoke),
     /// Forbid an output.
     Revoke(Revoke),
-    /// Keep a result.
+    /// Store a result.
     Set(Box<Set>),
-    /// Have a result give way to another.
+    /// Supersede a result with another.
     Supersede(Supersede),
 }
 
-/// Arguments of a record. The bytes of its contents travel beside it, in the order of their roles.
+/// Arguments of a record. The contents' bytes are sent separately, in role order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddRecord {
     /// A decision or a model.
@@ -118,18 +119,18 @@ pub struct AddRecord {
     pub schema: String,
     /// See [`entry::RecordAdd::record`].
     pub record: Object,
-    /// By their roles; each at most [`Params::value_len_max`] bytes long.
+    /// The contents by role, each at most [`Params::value_len_max`] bytes.
     pub content: BTreeMap<String, Content>,
 }
 
-/// Arguments of a disclosure. The caller has looked the content up in the record.
+/// Arguments of a content disclosure. The caller has already found the content in the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadContent {
-    /// The record's.
+    /// The record's subject.
     pub subject: Subject,
-    /// The `record.add`.
+    /// The position of the `record.add`.
     pub seq: Seq,
-    /// The role that the bytes have there.
+    /// The content's role in the record.
     pub role: String,
     /// SHA3-256 of the bytes.
     pub digest: [u8; 32],
@@ -138,113 +139,114 @@ pub struct ReadContent {
 /// Arguments of an erasure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EraseValue {
-    /// Whose lifecycle tells of it; not `ledger`.
+    /// The subject whose lifecycle records the erasure; not `ledger`.
     pub subject: Subject,
     /// SHA3-256 of the bytes.
     pub digest: [u8; 32],
-    /// Why, a name.
+    /// The reason; must be a valid name.
     pub reason: String,
-    /// Who approved it, a name.
+    /// The approver; must be a valid name.
     pub approver: String,
 }
 
 /// Arguments of a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Get {
-    /// Of the computation, recomputed from its fields where the client gave them.
+    /// The computation's fingerprint, recomputed from its fields if the client sent them.
     pub fingerprint: Fingerprint,
-    /// How the asker's prompt led to the canonical one; exactly for pattern `semantic`.
+    /// The match between the caller's prompt and the canonical prompt. Present if and only if the
+    /// pattern is `semantic`.
     pub semantic: Option<SemanticMatch>,
 }
 
-/// Arguments of a question about the past.
+/// Arguments of a point-in-time lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadAsOf {
-    /// Of the computation.
+    /// The computation's fingerprint.
     pub fingerprint: Fingerprint,
-    /// The moment; see [`entry::ReadAsOf`].
+    /// The point in time; see [`entry::ReadAsOf`].
     pub moment: entry::ReadAsOf,
 }
 
-/// Arguments of a set. The value's bytes travel beside it.
+/// Arguments of a set. The value's bytes are sent separately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Set {
-    /// What was computed.
+    /// The fields that identify the computation.
     pub fields: FingerprintFields,
     /// SHA3-256 of the value.
     pub output_hash: [u8; 32],
     /// Length of the value in bytes, at most [`Params::value_len_max`].
     pub output_len: u64,
-    /// What kind of bytes the value is; printable ASCII.
+    /// The value's media type, in printable ASCII.
     pub media_type: String,
-    /// How long it may be served, from 1 to [`Params::ttl_ms_max`].
+    /// The time to live, from 1 to [`Params::ttl_ms_max`].
     pub ttl_ms: u64,
-    /// What else the client told.
+    /// Optional metadata from the client.
     pub told: Told,
-    /// As [`Get::semantic`].
+    /// See [`Get::semantic`].
     pub semantic: Option<SemanticMatch>,
 }
 
 /// Arguments of a supersession.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Supersede {
-    /// The result that gives way.
+    /// The result to supersede.
     pub fingerprint: Fingerprint,
-    /// The result that takes its place.
+    /// The replacement result.
     pub successor: Fingerprint,
-    /// Why; 1 to [`REASON_LEN_MAX`] bytes.
+    /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
     pub reason: String,
 }
 
-/// Arguments of a revocation or reinstatement. The output is named, so that nobody revokes what
-/// was set a moment ago in place of what was looked at.
+/// Arguments of a revocation or reinstatement. The output is explicit, so that a concurrent set
+/// cannot cause the wrong value to be revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revoke {
-    /// Under which the output was set.
+    /// The fingerprint under which the output was set.
     pub fingerprint: Fingerprint,
     /// SHA3-256 of the output.
     pub output_hash: [u8; 32],
-    /// Why; 1 to [`REASON_LEN_MAX`] bytes.
+    /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
     pub reason: String,
 }
 
 /// Arguments of a model's supersession.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModelSupersede {
-    /// The model that gives way.
+    /// The model to supersede.
     pub from: Model,
-    /// The model that takes its place; it needs no results yet.
+    /// The replacement model, which need not have results yet.
     pub to: Model,
-    /// Why; 1 to [`REASON_LEN_MAX`] bytes.
+    /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
     pub reason: String,
 }
 
 /// Arguments of an attestation; see [`Attestation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attest {
-    /// What was verified; not `ledger`.
+    /// The verified subject; not `ledger`.
     pub subject: Subject,
-    /// What was found.
+    /// The auditor's verdict.
     pub result: Verdict,
-    /// Size of the ledger that was looked at.
+    /// The ledger size that the auditor examined.
     pub size: TreeSize,
     /// Root of the tree at that size.
     pub root: [u8; 32],
     /// The auditor's Ed25519 key.
     pub auditor: [u8; 32],
-    /// Over [`Attestation::statement`].
+    /// The signature over [`Attestation::statement`].
     pub signature: [u8; ATTEST_SIGNATURE_LEN],
 }
 
 impl Request {
-    /// Checks everything that does not depend on the state of a result. Admission calls it, to
-    /// answer without a command, and [`super::decide`] again, for a command may come from a node
-    /// that did not.
+    /// Checks everything that does not depend on a result's state. Admission calls this to reject a
+    /// request without a command. [`super::decide`] calls it again, because the proposing node may
+    /// not have.
     ///
     /// Cost: linear in the request; 0.05 ms for the signature of an attestation.
     ///
     /// # Errors
-    /// [`RequestError`] names the first field that is wrong.
+    /// [`RequestError`] names the first invalid field.
     pub fn validate(&self, origin: &str, params: &Params) -> Result<(), RequestError> {
         check("tenant", name_problem(&self.tenant))?;
         check("actor", name_problem(&self.actor))?;
@@ -267,7 +269,7 @@ impl Request {
         }
     }
 
-    /// What it is about.
+    /// Returns the request's subject.
     pub fn subject(&self) -> Subject {
         match &self.operation {
             Operation::AddRecord(add) => add.subject.clone(),
@@ -285,16 +287,17 @@ impl Request {
         }
     }
 
-    /// Digest of the canonical request, for every operation but a lookup: SHA3-256 of the canonical
-    /// JSON of `{"actor":..,"args":..,"op":..,"subject":..,"tenant":..}`, where `op` and `args` are
-    /// operation and body of the entry that accepts it, the body without `request` and `version`.
+    /// Returns the digest of the canonical request, or `None` for a lookup. It is the SHA3-256 of
+    /// the canonical JSON of `{"actor":..,"args":..,"op":..,"subject":..,"tenant":..}`, where `op`
+    /// is the operation of the entry that accepts the request and `args` is its body without
+    /// `request` and `version`.
     pub fn digest(&self) -> Option<[u8; 32]> {
         let (subject, body) = (self.subject(), self.draft()?);
         Some(request_digest(&self.actor, &self.tenant, &subject, &body))
     }
 
-    /// The body of the entry that accepts it, but for `version` and `request`, which are zero;
-    /// `None` for a lookup.
+    /// Returns the body of the entry that would accept the request, with `version` and `request`
+    /// zeroed, or `None` for a lookup.
     pub(super) fn draft(&self) -> Option<Body> {
         Some(match &self.operation {
             Operation::AddRecord(add) => Body::RecordAdd(Box::new(add.to_body())),
@@ -324,7 +327,7 @@ impl Request {
 }
 
 impl Operation {
-    /// The first version of the rules that has it.
+    /// Returns the rules version that introduced the operation.
     pub fn rules(&self) -> u32 {
         match self {
             Self::AddRecord(_) | Self::Erase(_) | Self::ReadContent(_) => 2,
@@ -486,7 +489,7 @@ impl ModelSupersede {
 }
 
 impl Attest {
-    /// What the auditor signs; see [`Attestation::statement`].
+    /// Returns the statement that the auditor signs; see [`Attestation::statement`].
     pub fn statement(&self, origin: &str, tenant: &str) -> String {
         self.to_body().statement(origin, tenant, &self.subject)
     }
@@ -504,7 +507,7 @@ impl Attest {
 }
 
 impl fmt::Debug for Stamp {
-    /// Without the seed, which is secret.
+    /// Omits the seed, which is secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Stamp({}, rules {})", self.time, self.rules)
     }
@@ -530,7 +533,7 @@ pub(super) fn request_digest(
     sha3_256(&Value::Object(object).to_bytes())
 }
 
-/// Pattern `semantic` needs a similarity, and no other pattern has one.
+/// Checks that a similarity is present if and only if the pattern is `semantic`.
 pub(super) fn check_semantic(
     pattern: Pattern,
     semantic: Option<&SemanticMatch>,
@@ -545,7 +548,7 @@ pub(super) fn check_semantic(
     }
 }
 
-/// A subject that records are about.
+/// Checks that a subject can have records.
 fn check_recorded(subject: &Subject) -> Result<(), RequestError> {
     match subject {
         Subject::Decision(_) | Subject::Model(_) => check_tenants(subject),
@@ -556,7 +559,7 @@ fn check_recorded(subject: &Subject) -> Result<(), RequestError> {
     }
 }
 
-/// A subject that has a tenant.
+/// Checks that a subject is valid and belongs to a tenant.
 fn check_tenants(subject: &Subject) -> Result<(), RequestError> {
     match subject {
         Subject::Decision(id) => check("subject", name_problem(id)),

@@ -1,4 +1,4 @@
-//! What a command's items are answered.
+//! The outcomes of a command's items.
 
 use super::operation::RequestError;
 use super::state::{Answer, Held};
@@ -6,34 +6,35 @@ use candor_verify::entry::{MissReason, ParamsError};
 use candor_verify::ids::{NodeId, RequestId, Seq};
 use candor_verify::time::Micros;
 
-/// What one item of a command is answered. Every variant has an entry but those that say so.
+/// The outcome of one item of a command. Every variant has an entry unless noted otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// No entry: the ledger has its genesis already.
+    /// No entry: the ledger already has a genesis.
     AlreadyInitialised,
     /// A state-changing request took effect or was refused, now or when it was first made.
     Answered(Answered),
-    /// No entry: the log cannot be changed so.
+    /// No entry: the change to the log is not allowed.
     ChangeRefused(ChangeError),
-    /// The content of a record may be disclosed: its entry is made.
+    /// The entry was appended, so the record's content may be disclosed.
     ContentRead(PastRead),
-    /// The log was changed; without a position, it was so already and there is no entry.
+    /// The log was changed. Without a position, the change was already in force and there is no
+    /// entry.
     Done {
         /// The entry.
         seq: Option<Seq>,
     },
     /// A lookup found a result that may be disclosed.
     Hit(Hit),
-    /// No entry: the request breaks a limit or a rule of form; admission should have said so.
+    /// No entry: the request is invalid or exceeds a limit. Admission should have rejected it.
     Malformed(RequestError),
     /// A lookup found nothing that may be disclosed.
     Miss(Miss),
-    /// No entry: nothing but a genesis can be first.
+    /// No entry: the first entry must be a genesis.
     NotInitialised,
-    /// A question about the past may be answered: its entry is made.
+    /// The entry was appended, so the point-in-time lookup may be served.
     PastRead(PastRead),
-    /// No entry: the id's time is more than `max_skew` after ledger time. If it was sent once only,
-    /// the request did nothing and may be made again under another id.
+    /// No entry: the id's timestamp is more than `max_skew` ahead of ledger time. If the request
+    /// was sent only once, it had no effect and can be retried with a new id.
     RequestIdAhead {
         /// Ledger time.
         ledger_time: Micros,
@@ -45,12 +46,12 @@ pub enum Outcome {
         /// The entry of the other request.
         seq: Seq,
     },
-    /// No entry: the id is not above what was forgotten, so that nobody can say whether the request
-    /// took effect earlier. If it was sent once only, it did nothing.
+    /// No entry: the id is at or below the deduplication floor, so it is unknown whether the
+    /// request took effect earlier. If it was sent only once, it had no effect.
     RequestIdStale {
         /// Ledger time.
         ledger_time: Micros,
-        /// The greatest id that was forgotten.
+        /// The greatest id that was evicted.
         floor: RequestId,
     },
     /// No entry: the command was stamped with rules that are not in force; propose it again.
@@ -58,82 +59,82 @@ pub enum Outcome {
         /// The rules in force.
         in_force: u32,
     },
-    /// What a tick did; no entry where it counts none.
+    /// The work done by a tick; no entry if its counts are zero.
     Ticked(Ticked),
 }
 
-/// A value may be disclosed once a checkpoint covers its `write_seq`.
+/// A lookup hit. The value may be disclosed once a checkpoint covers its `write_seq`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hit {
     /// The `cache.read_hit`.
     pub seq: Seq,
     /// Its time.
     pub time: Micros,
-    /// What is disclosed.
+    /// The disclosed result.
     pub held: Held,
 }
 
-/// Nothing may be disclosed.
+/// A lookup miss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Miss {
     /// The `cache.read_miss`.
     pub seq: Seq,
     /// Its time.
     pub time: Micros,
-    /// Why.
+    /// The reason for the miss.
     pub reason: MissReason,
 }
 
-/// A question about the past is in the ledger. Its answer is told from the entries: the state
-/// that decides is that of the present.
+/// The entry of a point-in-time lookup or a content disclosure. The caller derives the response
+/// from the entries, because the state only describes the present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastRead {
-    /// The `cache.read_as_of`.
+    /// The entry's position.
     pub seq: Seq,
     /// Its time.
     pub time: Micros,
 }
 
-/// The answer to a state-changing request, with the entry that recorded it.
+/// The response to a state-changing request, with the entry that recorded it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answered {
     /// The entry.
     pub seq: Seq,
     /// Its time.
     pub time: Micros,
-    /// Whether the entry was made for an earlier try of the same request.
+    /// Whether the entry was appended by an earlier attempt of the same request.
     pub replayed: bool,
-    /// What it says.
+    /// The response.
     pub answer: Answer,
 }
 
-/// What a tick did.
+/// The work done by a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ticked {
-    /// Results that followed their superseded model.
+    /// The number of results superseded because their model was.
     pub superseded: u64,
-    /// Results whose deadline had passed.
+    /// The number of results expired.
     pub expired: u64,
-    /// Whether there is more to do than one tick may.
+    /// Whether work remains for the next tick.
     pub more: bool,
 }
 
-/// Why the log cannot be changed so; the operator's fault.
+/// The reason that an operator's change to the log was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// The name of who asked is no name, or the log's own.
+    /// The actor's name is invalid or reserved for the log.
     #[error("the actor {0}")]
     Actor(String),
     /// Another member has this key.
     #[error("node `{0}` has the same cosigner key")]
     CosignerUsed(NodeId),
-    /// The first entry of a ledger cannot say this.
+    /// The genesis is invalid.
     #[error("invalid genesis: {0}")]
     Genesis(String),
-    /// A rotation is under way; the next seal ends it.
+    /// A key rotation is in progress; the next seal completes it.
     #[error("the keys changed since the last seal: try again after the next one")]
     KeysPending,
-    /// The bytes are no keys of the suite.
+    /// The bytes are not valid keys for the suite.
     #[error("invalid keys: {0}")]
     KeysUnusable(String),
     /// A log has at least one member.
@@ -145,7 +146,7 @@ pub enum ChangeError {
     /// A log has at most [`candor_verify::entry::MEMBERS_MAX`] members.
     #[error("the cluster already has the maximum of `{0}` members")]
     MembersMax(usize),
-    /// A node id is used once, and is at most 2^53 - 1; a machine that comes back gets a new one.
+    /// A node id cannot be reused or exceed 2^53 - 1. A machine that rejoins gets a new one.
     #[error("node id `{node}` must be greater than `{node_max}`, the highest ever used, and less \
          than 2^53")]
     NodeIdUnusable {
@@ -154,13 +155,13 @@ pub enum ChangeError {
         /// The greatest id that any member ever had.
         node_max: NodeId,
     },
-    /// A number is out of its range.
+    /// A parameter is out of range.
     #[error(transparent)]
     Params(#[from] ParamsError),
-    /// The reason is none.
+    /// The reason is empty or too long.
     #[error("the reason {0}")]
     Reason(String),
-    /// Rules that this version does not know, or that are older than those in force.
+    /// The rules version is unknown, or older than the one in force.
     #[error("rules version `{0}` is unknown or older than the version in force")]
     Rules(u32),
 }

@@ -1,4 +1,4 @@
-//! The state while a command is decided: what its entries changed, over what was before.
+//! The state while a command is decided: its entries' changes, layered over the previous state.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,16 +9,17 @@ use super::state::{
 };
 use candor_verify::entry::Model;
 
-/// Changes over a view. What was read is kept: a rule, its entry and its check ask for the same
-/// records, and the view may read a disk.
+/// Changes layered over a view. Reads are cached, because deciding, building and checking an entry
+/// read the same records, and the view may be on disk.
 pub(super) struct Overlay<'a, V> {
     below: &'a V,
     changes: Changes,
     read: RefCell<BTreeMap<Vec<u8>, Option<Record>>>,
-    /// For each prefix that was walked: every key below, up to and with this one, is changed here.
-    /// Without it a tick that forgets 1,000 deadlines would walk past them 1,000 times.
+    /// For each scanned prefix, a key up to and including which all underlying keys are overridden
+    /// here. Without it, a tick that removes 1,000 deadlines would scan past them 1,000 times.
     passed: RefCell<BTreeMap<Vec<u8>, Key>>,
-    /// The tenant's model that was asked about last, and to what it gave way: commands mostly hold lookups of one.
+    /// The last tenant and model that were looked up, and the model's supersession. Most lookups in
+    /// a command are for one model.
     model: RefCell<Option<(String, Model, Option<ModelSuperseded>)>>,
 }
 
@@ -51,7 +52,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
         self.changes
     }
 
-    /// The first key below that is not changed here.
+    /// Returns the first underlying key that is not overridden here.
     fn next_below(
         &self,
         within: &Prefix,

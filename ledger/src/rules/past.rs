@@ -1,7 +1,7 @@
-//! What stood at an earlier moment, told from entries alone.
+//! Point-in-time lookups: a result's earlier state, reconstructed from entries alone.
 //!
-//! A node keeps the state of the newest size only. What a lookup would have met as of `size`, which
-//! is directly after entry `size - 1` and at that entry's time, follows from
+//! A node stores only the current state. The result of a lookup as of `size`, meaning directly
+//! after entry `size - 1` and at that entry's time, depends only on:
 //!
 //! ```text
 //! the events of the fingerprint before `size`, from the first on
@@ -9,9 +9,8 @@
 //! the time of entry `size - 1`
 //! ```
 //!
-//! and from nothing else. Each of the three can be shown with a receipt, so nobody has to believe
-//! the answer. That no event before `size` was left out shows in the next event after it, which
-//! names the one before.
+//! A receipt can prove each of the three, so the response need not be trusted. The first event
+//! after `size` links to the previous one, which proves that no earlier event was omitted.
 
 use std::collections::BTreeSet;
 
@@ -22,52 +21,53 @@ use candor_verify::entry::{Body, Entry, Model, Subject};
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::time::Micros;
 
-/// What stood as of a size.
+/// A fingerprint's state as of a ledger size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Past {
-    /// What was remembered of the fingerprint; `None` before its first event.
+    /// The fingerprint's record; `None` before its first event.
     pub record: Option<ResultRecord>,
-    /// What a lookup met.
+    /// The state that a lookup would have found.
     pub state: Effective,
 }
 
-/// Entries from which the past cannot be told.
+/// The reason that an earlier state cannot be reconstructed from the given entries.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PastError {
-    /// An event is missing, or stands twice, or in another order.
+    /// An event is missing, duplicated or out of order.
     #[error("event {n} is missing or out of order: found entry {found} instead")]
     Hole {
-        /// Which event is wanted, from 1.
+        /// The expected event's ordinal, from 1.
         n: u64,
-        /// The entry that stands there.
+        /// The entry that was found instead.
         found: Seq,
     },
-    /// It is about something else.
+    /// The entry is about a different subject.
     #[error("entry {0} is not about the requested computation or its model")]
     Foreign(Seq),
-    /// It stands after the moment that was asked about.
+    /// The entry comes after the requested point in time.
     #[error("entry {seq} is after the requested point in time (ledger size {size})")]
     Late {
         /// The entry.
         seq: Seq,
-        /// The size that was asked about.
+        /// The requested size.
         size: TreeSize,
     },
-    /// The rules do not allow it there: a full replay names the rule.
+    /// The rules do not allow the entry at its position. A full replay names the rule.
     #[error("entry {0} is not allowed by the rules at its position")]
     Impossible(Seq),
 }
 
-/// What a lookup of a fingerprint would have met when the ledger had `size` entries.
+/// Returns the state that a lookup of a fingerprint would have found when the ledger had `size`
+/// entries.
 ///
-/// `events` are all of that fingerprint's before `size`, oldest first; none means that there was
-/// none. `gave_way` is the `model.supersede` from its model, where one stood before `size`. `time`
-/// is that of entry `size - 1`. The caller has verified each of them.
+/// `events` are all of the fingerprint's events before `size`, oldest first, and may be empty.
+/// `gave_way` is the `model.supersede` of its model, if there is one before `size`. `time` is the
+/// time of entry `size - 1`. The caller must have verified all of them.
 ///
 /// Cost: linear in the events.
 ///
 /// # Errors
-/// [`PastError`] where these entries cannot be what was asked for.
+/// [`PastError`] if the entries do not meet these conditions.
 pub fn past(
     size: TreeSize,
     time: Micros,
@@ -81,7 +81,7 @@ pub fn past(
     teller.end(gave_way)
 }
 
-/// As [`past`], for a caller who holds one event at a time.
+/// An incremental form of [`past`], for callers that hold one event at a time.
 #[derive(Clone, Debug)]
 pub struct PastTeller {
     size: TreeSize,
@@ -89,11 +89,11 @@ pub struct PastTeller {
     so_far: Option<SoFar>,
 }
 
-/// What the events so far make.
+/// The state after the events so far.
 #[derive(Clone, Debug)]
 struct SoFar {
-    /// Outputs that these events erased. One that an event of another subject erased is not among
-    /// them: its bytes are gone all the same.
+    /// Outputs erased by these events. An output erased under another subject is not included,
+    /// although its bytes are also gone.
     erased: BTreeSet<[u8; 32]>,
     tenant: String,
     subject: Subject,
@@ -101,7 +101,7 @@ struct SoFar {
 }
 
 impl PastTeller {
-    /// Before the first event.
+    /// Creates a builder with no events.
     pub fn new(size: TreeSize, time: Micros) -> Self {
         Self {
             size,
@@ -110,10 +110,10 @@ impl PastTeller {
         }
     }
 
-    /// Takes the next event in.
+    /// Applies the next event.
     ///
     /// # Errors
-    /// [`PastError`] when it cannot be the next.
+    /// [`PastError`] if the entry cannot be the next event.
     pub fn event(&mut self, entry: &Entry) -> Result<(), PastError> {
         let seq = entry.seq;
         let so_far = self.so_far.get_or_insert_with(|| SoFar {
@@ -139,15 +139,15 @@ impl PastTeller {
         Ok(())
     }
 
-    /// The model whose results the events are about: whether it gave way matters at the end.
+    /// Returns the results' model, whose supersession the caller must pass to [`Self::end`].
     pub fn model(&self) -> Option<&Model> {
         self.so_far.as_ref()?.record.model()
     }
 
-    /// After the last event; `gave_way` as for [`past`].
+    /// Returns the state after the last event. See [`past`] for `gave_way`.
     ///
     /// # Errors
-    /// [`PastError`] when `gave_way` is no such entry.
+    /// [`PastError`] if `gave_way` is not an earlier supersession of the results' model.
     pub fn end(self, gave_way: Option<&Entry>) -> Result<Past, PastError> {
         let Some(so_far) = self.so_far else {
             let state = Effective::Absent;

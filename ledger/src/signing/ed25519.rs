@@ -5,7 +5,7 @@ use zeroize::Zeroizing;
 
 use super::Signer;
 
-/// Bytes of the stored form, the RFC 8032 seed.
+/// The length of the stored form, the RFC 8032 seed.
 pub(super) const SEED_LEN: usize = 32;
 
 pub(super) fn from_seed(seed: &[u8]) -> Option<Box<dyn Signer>> {

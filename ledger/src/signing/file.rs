@@ -1,4 +1,4 @@
-//! The one text form of secret keys: a versioned first line, fields, secrets.
+//! The text format of secret key files: a versioned header, fields and secrets.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use zeroize::Zeroizing;
@@ -7,30 +7,30 @@ use super::Signer;
 use candor_verify::signature::Algorithm;
 use candor_verify::signature::KeySetError;
 
-/// A key file that cannot be read. Says where, never what stands there.
+/// An error from parsing a key file. It gives the location, but never the contents.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFileError {
-    /// The public half of the keys is refused.
+    /// The public keys are invalid.
     #[error("invalid key file: {0}")]
     Keys(#[from] KeySetError),
-    /// A line is not what belongs there.
+    /// A line is malformed.
     #[error("line {line} of the key file: expected {want}")]
     Line {
-        /// From 1.
+        /// The line number, from 1.
         line: usize,
-        /// What belongs there.
+        /// A description of the expected line.
         want: String,
     },
-    /// The lines are readable, but spelt in another way than they are written.
+    /// The lines can be parsed, but are not in canonical form.
     #[error("the key file is not in canonical form: expected single spaces, LF line endings and \
          canonical base64")]
     NotCanonical,
-    /// The bytes are no secret key of this family, or its halves do not belong together.
+    /// The bytes are not a secret key of this algorithm, or its parts do not match.
     #[error("line {line} of the key file is not a valid `{algorithm}` secret key")]
     Secret {
-        /// From 1.
+        /// The line number, from 1.
         line: usize,
-        /// The family.
+        /// The key's algorithm.
         algorithm: Algorithm,
     },
 }
@@ -44,7 +44,7 @@ pub(super) fn render(
     let public = fields
         .iter()
         .map(|(name, value)| name.len() + value.len() + 2);
-    // Room for everything from the start: growing would leave copies behind.
+    // Allocate once: reallocating would leave copies of the secrets in memory.
     let capacity = header.len() + 1 + public.sum::<usize>() + secrets.len() * SECRET_LINE_LEN_MAX;
     let mut text = Zeroizing::new(String::with_capacity(capacity));
     text.push_str(header);
@@ -67,7 +67,7 @@ pub(super) fn render(
 /// `secret `, a name of up to 17, a space, 88 characters of base64, LF.
 const SECRET_LINE_LEN_MAX: usize = 7 + 17 + 1 + 88 + 1;
 
-/// A key file while it is read.
+/// A key file parser.
 pub(super) struct SecretFile<'a> {
     whole: &'a str,
     lines: core::str::Lines<'a>,
@@ -113,7 +113,7 @@ impl<'a> SecretFile<'a> {
         decode(&bytes).ok_or_else(refused)
     }
 
-    /// Compares the file with what its keys are written as.
+    /// Checks that the file equals the canonical rendering of its keys.
     pub(super) fn close(self, rendered: &str) -> Result<(), KeyFileError> {
         if self.whole == rendered {
             Ok(())

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::Signer;
 
-/// Bytes of the stored form, the FIPS 204 seed.
+/// The length of the stored form, the FIPS 204 seed.
 pub(super) const SEED_LEN: usize = 32;
 
 pub(super) fn from_seed(seed: &[u8]) -> Option<Box<dyn Signer>> {
@@ -19,7 +19,8 @@ pub(super) fn from_seed(seed: &[u8]) -> Option<Box<dyn Signer>> {
     }))
 }
 
-/// The seed, and what it expands to: expanding costs 0.2 ms each time. Both are wiped.
+/// The seed and its expanded key, which is cached because expansion takes 0.2 ms. Both are wiped on
+/// drop.
 struct Secret {
     seed: Zeroizing<Vec<u8>>,
     expanded: Box<ExpandedSigningKey<MlDsa65>>,
@@ -34,8 +35,8 @@ impl Signer for Secret {
         self.seed.clone()
     }
 
-    /// Takes 32 bytes from `fill`. `None` when rejection sampling found nothing within the
-    /// crate's bound, which fresh randomness repairs.
+    /// Takes 32 bytes from `fill`. Returns `None` if rejection sampling reaches the crate's limit;
+    /// a retry with fresh randomness fixes that.
     fn sign(&self, message: &[u8], fill: &mut dyn FnMut(&mut [u8])) -> Option<Vec<u8>> {
         let signature = self
             .expanded
@@ -44,7 +45,7 @@ impl Signer for Secret {
     }
 }
 
-/// The caller's randomness in the shape that the crate asks for.
+/// Adapts the caller's randomness to the crate's RNG traits.
 struct Supplied<'a>(&'a mut dyn FnMut(&mut [u8]));
 
 impl TryRng for Supplied<'_> {

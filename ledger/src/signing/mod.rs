@@ -1,8 +1,8 @@
-//! Secret keys: the log's three, a node's cosigner key, an auditor's attest key.
+//! Secret keys: the log's three keys, a node's cosigner key and an auditor's attestation key.
 //!
-//! No type here implements `Debug`, `Display` or `Clone`, every secret is wiped when dropped, and
-//! no error repeats what stood in a key file. Each key signs one kind of statement: as signatures
-//! have no context, nothing else keeps two uses of a key apart.
+//! No type here implements `Debug`, `Display` or `Clone`, every secret is wiped on drop, and no
+//! error quotes a key file. Each key signs only one kind of statement: signatures have no context
+//! string, so nothing else provides domain separation.
 //!
 //! Randomness comes from the caller: `fill` must fill its whole argument with fresh bytes from a
 //! cryptographic generator. The order and number of its calls are part of each function's
@@ -24,28 +24,28 @@ pub use file::KeyFileError;
 use file::{SecretFile, render};
 use zeroize::Zeroizing;
 
-/// Why nothing was signed.
+/// An error from signing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignError {
-    /// The algorithm found no signature within its bound; with fresh randomness it will.
+    /// The algorithm reached its retry limit. Signing again with fresh randomness will succeed.
     #[error("`{0}` signing reached its retry limit: try again")]
     Exhausted(Algorithm),
-    /// The fresh signature does not verify: faulty hardware or corrupted memory. It is withheld,
-    /// for it might give the key away.
+    /// The new signature does not verify, which indicates faulty hardware or corrupted memory. It
+    /// is withheld because it might leak the key.
     #[error("a new `{0}` signature failed verification: this machine may have a hardware fault")]
     Faulty(Algorithm),
-    /// The text is none that this key may sign.
+    /// The text is not a checkpoint.
     #[error("a log key signs only checkpoints: {0}")]
     NotACheckpoint(#[from] CheckpointError),
-    /// The bytes are no attestation.
+    /// The text is not an attestation statement.
     #[error("an attestation key signs only statements that start with `{ATTEST_CONTEXT}`")]
     NotAnAttestation,
     /// A checkpoint of another log, or of another key set of this log.
     #[error("the checkpoint belongs to `{origin}` with key set `{keyset}`, not to this key")]
     NotOurs {
-        /// The checkpoint's.
+        /// The checkpoint's origin.
         origin: String,
-        /// The checkpoint's, hex.
+        /// The checkpoint's key set id, in hex.
         keyset: String,
     },
 }
@@ -57,8 +57,8 @@ pub struct SigningKeys {
 }
 
 impl SigningKeys {
-    /// Makes three independent keys: 32 bytes from `fill` for Ed25519, 32 for ML-DSA-65, 48 for
-    /// SLH-DSA-SHA2-128f, in this order.
+    /// Generates three independent keys, taking 32 bytes from `fill` for Ed25519, 32 for ML-DSA-65
+    /// and 48 for SLH-DSA-SHA2-128f, in this order.
     ///
     /// # Errors
     /// [`KeySetError::Origin`].
@@ -118,18 +118,19 @@ impl SigningKeys {
         render(LOG_KEYS, &fields, &secrets)
     }
 
-    /// The public half.
+    /// The public keys.
     pub fn key_set(&self) -> &KeySet {
         &self.key_set
     }
 
-    /// Signs a checkpoint text three ways and checks each signature before returning it.
+    /// Signs a checkpoint text with all three keys, and verifies each signature before returning
+    /// it.
     ///
     /// Takes 32 bytes from `fill` for ML-DSA-65, then 16 for SLH-DSA-SHA2-128f; signing again
     /// gives other bytes. Cost: about 12 ms.
     ///
     /// # Errors
-    /// [`SignError`]; nothing is signed that is no checkpoint of this log under these keys.
+    /// [`SignError`]. Only checkpoints of this log and key set are signed.
     pub fn sign(
         &self,
         text: &[u8],
@@ -163,7 +164,7 @@ pub struct CosignerKey {
 }
 
 impl CosignerKey {
-    /// Makes a key of 32 bytes from `fill`.
+    /// Generates a key from 32 bytes of `fill`.
     ///
     /// # Errors
     /// [`KeySetError::Origin`].
@@ -204,12 +205,12 @@ impl CosignerKey {
         render(COSIGNER_KEY, &[("name", &self.public.name)], &[secret])
     }
 
-    /// The public half, as genesis or a `ledger.member` entry names it.
+    /// The public key, as recorded in the genesis or a `ledger.member` entry.
     pub fn public(&self) -> &CosignerPublic {
         &self.public
     }
 
-    /// The public half as a C2SP verifier key, for policies.
+    /// The public key as a C2SP verifier key, for policies.
     pub fn verifier_key(&self) -> &VerifierKey {
         &self.verifier
     }
@@ -218,7 +219,7 @@ impl CosignerKey {
     /// signature before returning it. The same text and time give the same bytes.
     ///
     /// # Errors
-    /// [`SignError`]; nothing is signed that is no checkpoint of this node's log.
+    /// [`SignError`]. Only checkpoints of this node's log are signed.
     pub fn sign(&self, text: &[u8], time_unix_s: u64) -> Result<NoteSignature, SignError> {
         let checkpoint = parse_checkpoint(text)?;
         let origin = parse_cosigner_name(&self.public.name).map(|(origin, _)| origin);
@@ -253,10 +254,10 @@ pub struct AttestKey {
 }
 
 impl AttestKey {
-    /// Makes a key of 32 bytes from `fill`.
+    /// Generates a key from 32 bytes of `fill`.
     ///
     /// # Errors
-    /// [`KeyError`] for bytes that make no usable key, which random ones do not.
+    /// [`KeyError`] if the bytes give an invalid key, which does not happen with random bytes.
     pub fn generate(fill: &mut dyn FnMut(&mut [u8])) -> Result<Self, KeyError> {
         Self::of(fresh_ed25519(fill)?)
     }
@@ -284,7 +285,7 @@ impl AttestKey {
         render(ATTEST_KEY, &[], &[secret])
     }
 
-    /// The public half.
+    /// The public key.
     pub fn public_key(&self) -> &PublicKey {
         &self.public
     }
@@ -293,7 +294,7 @@ impl AttestKey {
     /// signature before returning its 64 bytes.
     ///
     /// # Errors
-    /// [`SignError`]; other bytes than an attestation are refused.
+    /// [`SignError`]. Only attestation statements are signed.
     pub fn sign(&self, statement: &str) -> Result<[u8; 64], SignError> {
         if statement.lines().next() != Some(ATTEST_CONTEXT) {
             return Err(SignError::NotAnAttestation);
@@ -314,17 +315,17 @@ impl AttestKey {
     }
 }
 
-/// What every family does with a secret key. Implementors wipe it when dropped, and implement
-/// neither `Debug` nor any form of serialisation.
+/// A secret key of any algorithm. Implementors wipe it on drop, and implement neither `Debug` nor
+/// any form of serialisation.
 trait Signer: Send + Sync {
-    /// The raw public key as its standard encodes it.
+    /// The raw public key in its standard encoding.
     fn public_bytes(&self) -> Vec<u8>;
 
     /// The stored form of the secret key.
     fn secret_bytes(&self) -> Zeroizing<Vec<u8>>;
 
-    /// Signs in pure mode with an empty context; hedged with fresh bytes from `fill` where the
-    /// family knows hedging. `None` when the algorithm gave up.
+    /// Signs in pure mode with an empty context, hedged with fresh bytes from `fill` if the
+    /// algorithm supports that. Returns `None` if the algorithm reaches its retry limit.
     fn sign(&self, message: &[u8], fill: &mut dyn FnMut(&mut [u8])) -> Option<Vec<u8>>;
 }
 

@@ -5,14 +5,14 @@ use zeroize::Zeroizing;
 
 use super::Signer;
 
-/// Bytes that make a key: SK.seed, SK.prf and PK.seed, 16 each.
+/// The length of the seed: SK.seed, SK.prf and PK.seed, 16 bytes each.
 pub(super) const SEED_LEN: usize = 48;
-/// Bytes of the stored form, the FIPS 205 private key: the seed, then PK.root, 16.
+/// The length of the stored form, the FIPS 205 private key: the seed, then 16 bytes of PK.root.
 pub(super) const SECRET_LEN: usize = 64;
 /// Bytes of hedging randomness, n of the parameter set.
 const HEDGE_LEN: usize = 16;
 
-/// Makes a key of 48 random bytes. Cost: 0.3 ms.
+/// Derives a key from 48 random bytes. Cost: 0.3 ms.
 pub(super) fn from_seed(seed: &[u8]) -> Option<Box<dyn Signer>> {
     let seed: &[u8; SEED_LEN] = seed.try_into().ok()?;
     let (sk_seed, rest) = seed.split_at(16);
@@ -21,7 +21,8 @@ pub(super) fn from_seed(seed: &[u8]) -> Option<Box<dyn Signer>> {
     Some(Box::new(Secret(Box::new(key))))
 }
 
-/// Reads the stored form. PK.root is computed again: `None` when it is not the stored one.
+/// Decodes the stored form. Recomputes PK.root, and returns `None` if it differs from the stored
+/// one.
 pub(super) fn from_secret(secret: &[u8]) -> Option<Box<dyn Signer>> {
     let secret: &[u8; SECRET_LEN] = secret.try_into().ok()?;
     let key = from_seed(secret.get(..SEED_LEN)?)?;

@@ -13,9 +13,10 @@
 //! rules is the job of `candor-ledger`.
 //!
 //! To check one entry start with [`receipt`], an evidence file with [`verify`], and a range with
-//! [`export`]. To read the source, take the folders in this order; each uses only those before it:
+//! [`export`]. To read the source, take the directories in this order; each uses only those before
+//! it:
 //!
-//! | folder | holds |
+//! | directory | contents |
 //! | --- | --- |
 //! | `format` | encodings: canonical JSON, digests, numbers, times, fingerprints |
 //! | `tree` | the Merkle tree of RFC 6962, with inclusion and consistency proofs |

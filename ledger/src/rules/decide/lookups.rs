@@ -1,8 +1,7 @@
-//! Lookups of one command, which are most of what clients ask: what stands of a result is read once for all of
-//! them, and changed once.
+//! A fast path for the lookups in one command, which are the most frequent requests. Each result's
+//! record is read once and updated once for all of them.
 //!
-//! Only those with a plain outcome are decided here: a hit, or the miss of what was never set. All others are
-//! left to the rules for every item.
+//! Only hits and `absent` misses are decided here. All other lookups take the general path.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Place;
@@ -17,23 +16,25 @@ use candor_verify::entry::{Body, MissReason, ReadMiss};
 use candor_verify::fingerprint::{Fingerprint, Pattern};
 use candor_verify::ids::Seq;
 
-/// What the lookups since the last other item have found. Nothing else changes meanwhile, not even the time.
+/// The results read by the current run of lookups. Nothing else changes during a run, not even the
+/// time.
 #[derive(Default)]
 pub(super) struct Lookups {
-    /// Tenant and actor whose lookups are known to be well-formed.
+    /// The tenant and actor whose lookups were already validated.
     asker: Option<(String, String)>,
     results: BTreeMap<Fingerprint, Found>,
 }
 
 struct Found {
-    /// With the entries so far.
+    /// The record, including the lookups so far.
     record: ResultRecord,
-    /// What may be served; `None` where nothing was ever set.
+    /// The result to serve; `None` if nothing was ever set.
     held: Option<Held>,
 }
 
 impl Lookups {
-    /// Decides an item, if it is such a lookup. Before any other, [`Lookups::settle`] has to be called.
+    /// Decides the item if it is such a lookup. Call [`Lookups::settle`] before deciding any other
+    /// item.
     pub(super) fn decide<V: StateView>(
         &mut self,
         transaction: &mut Transaction<'_, V>,
@@ -81,7 +82,7 @@ impl Lookups {
         }))
     }
 
-    /// Brings what was found up to date in the state.
+    /// Writes the updated lifecycles back to the state.
     pub(super) fn settle<V: StateView>(&mut self, transaction: &mut Transaction<'_, V>) {
         let Self { asker, results } = std::mem::take(self);
         let Some((tenant, _)) = asker else {
@@ -92,8 +93,8 @@ impl Lookups {
         }
     }
 
-    /// Whether the rules in force are those of the command, and the request is well-formed. Of a request that is not,
-    /// others say why.
+    /// Returns whether the command's rules version is in force and the request is well-formed. The
+    /// general path reports the error otherwise.
     fn admits<V: StateView>(
         &mut self,
         transaction: &mut Transaction<'_, V>,

@@ -1,4 +1,4 @@
-//! From a command to its entries and answers. Nodes need this; checking a ledger does not.
+//! Deciding a command's entries and responses. Nodes need this; verifying a ledger does not.
 
 use super::allowed::{
     Effective, RULES_KNOWN, SetVerdict, check_genesis, effective, judge_change, judge_reinstate,
@@ -30,18 +30,18 @@ pub use ruling::{DecideError, Ruling, SealDue, ValueName};
 use lookups::Lookups;
 use transaction::{Appended, Author, Transaction};
 
-/// Decides the items of one command, one after the other, each over the state that those before it
-/// left; and seals after them if the command closes its group.
+/// Decides the items of one command in order, each against the state that the previous ones left.
+/// Appends a seal if the command closes its group.
 ///
-/// Pure: the same view, stamp and items bring the same entries on every node. Without a genesis
-/// there are no entries but one; items stamped with other rules than those in force get no entry,
-/// and then there is no seal either.
+/// This is a pure function: the same view, stamp and items produce the same entries on every node.
+/// An empty ledger accepts only a genesis. A command stamped with a rules version that is not in
+/// force produces no entries and no seal.
 ///
 /// Cost: per item a few records read, one to three hashes of an entry, and up to
 /// `entries_per_operation_max` entries for a tick or a model's supersession.
 ///
 /// # Errors
-/// [`DecideError`]: nothing was decided, and the node has to stop or to read its state anew.
+/// [`DecideError`]: nothing was decided, and the node must stop or reload its state.
 pub fn decide<V: StateView>(
     view: &V,
     stamp: &Stamp,
@@ -190,17 +190,17 @@ fn decide_request<V: StateView>(
     case.change(draft, digest)
 }
 
-/// One request before the state that it meets.
+/// A request together with the state that it is decided against.
 struct Case<'t, 'a, V> {
     transaction: &'t mut Transaction<'a, V>,
     request: &'t Request,
     log: &'t LogState,
     subject: Subject,
-    /// Of the entry that will be made.
+    /// The time of the entry to append.
     time: Micros,
-    /// What is remembered of the subject, if it is a fingerprint.
+    /// The subject's record, if the subject is a fingerprint.
     record: ResultRecord,
-    /// Its state at that time.
+    /// The subject's state at that time.
     now: Effective,
 }
 
@@ -255,8 +255,8 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
         }
     }
 
-    /// The entry alone. What a lookup met at that moment is told from the entries before it: the
-    /// state does not keep them.
+    /// Only appends the entry. The response is derived from earlier entries, because the state
+    /// holds no history.
     fn read_as_of(&mut self, moment: entry::ReadAsOf) -> Result<Outcome, DecideError> {
         let pattern = self.record.pattern();
         if let Err(problem) = check_past(pattern, moment, self.log.size, self.time) {
@@ -266,7 +266,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
         Ok(Outcome::PastRead(PastRead { seq, time }))
     }
 
-    /// The entry alone: whoever asks for it has found the content in the record.
+    /// Only appends the entry. The caller has already found the content in the record.
     fn read_content(&mut self, read: &ReadContent) -> Result<Outcome, DecideError> {
         let (view, tenant) = (self.transaction.view(), self.request.tenant.as_str());
         let problem = if !self.log.size.covers(read.seq) {
@@ -285,7 +285,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
         Ok(Outcome::Malformed(problem))
     }
 
-    /// A request that takes effect once: an entry says what it did, or why it could not.
+    /// Decides a state-changing request, and appends an entry for its effect or refusal.
     fn change(&mut self, draft: Body, request: [u8; 32]) -> Result<Outcome, DecideError> {
         let asked = draft.op();
         let body = match self.judge(draft, request)? {
@@ -313,7 +313,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
         }))
     }
 
-    /// The body of the entry that does what is asked, or why it is refused.
+    /// Returns the body of the entry that fulfils the request, or the refusal.
     fn judge(
         &mut self,
         draft: Body,
@@ -433,7 +433,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
         Ok(Ok(Body::Write(body)))
     }
 
-    /// What was erased before stays so.
+    /// Schedules a record's contents for storage. Contents that were erased stay erased.
     fn need_contents(&mut self, body: &RecordAdd) -> Result<(), DecideError> {
         let tenant = self.request.tenant.as_str();
         for content in body.content.values() {
@@ -450,7 +450,8 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
         Ok(())
     }
 
-    /// The request has brought bytes that were erased, so they lie where requests lie.
+    /// Erases a value again, because the request carried a copy that is now stored with the
+    /// requests.
     fn forget_again(&mut self, digest: [u8; 32]) {
         self.transaction.erase(&self.request.tenant, digest);
     }
@@ -479,7 +480,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
     }
 }
 
-/// What the entry of a lookup says of the result that it found.
+/// Returns the body of a hit on this result.
 fn read_hit(held: &Held, semantic: Option<SemanticMatch>) -> Body {
     Body::ReadHit(ReadHit {
         write_seq: held.write_seq,
@@ -489,7 +490,7 @@ fn read_hit(held: &Held, semantic: Option<SemanticMatch>) -> Body {
     })
 }
 
-/// Whether a lookup makes sense, given what the fingerprint is of.
+/// Checks that a lookup is valid for the fingerprint's pattern.
 fn check_lookup(pattern: Option<Pattern>, get: &Get) -> Result<(), RequestError> {
     check_pattern(pattern)?;
     pattern.map_or(Ok(()), |pattern| {
@@ -497,7 +498,7 @@ fn check_lookup(pattern: Option<Pattern>, get: &Get) -> Result<(), RequestError>
     })
 }
 
-/// Whether a question about the past makes sense: what is asked about has to be past.
+/// Checks that a point-in-time lookup is valid and does not refer to the future.
 fn check_past(
     pattern: Option<Pattern>,
     moment: entry::ReadAsOf,
@@ -518,7 +519,7 @@ fn check_past(
     }
 }
 
-/// `result-only` records answer no lookup, neither now nor about the past.
+/// Rejects `result-only` records, which allow neither current nor point-in-time lookups.
 fn check_pattern(pattern: Option<Pattern>) -> Result<(), RequestError> {
     if pattern != Some(Pattern::ResultOnly) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! What the rules decide about one command.
+//! The result of deciding one command.
 
 use crate::rules::error::EvolveError;
 use crate::rules::outcome::Outcome;
@@ -8,23 +8,23 @@ use candor_verify::entry::Entry;
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::time::Micros;
 
-/// What the rules decide about one command: entries to append, answers to give, records to keep.
+/// The result of deciding one command: entries to append, responses to send and state to store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ruling {
     /// The entries in their order, each with its bytes.
     pub entries: Vec<(Entry, Vec<u8>)>,
-    /// One answer for each item.
+    /// One outcome per item.
     pub outcomes: Vec<Outcome>,
-    /// What the entries do to the state.
+    /// The entries' changes to the state.
     pub changes: Changes,
     /// The seal at the end, when the command closes its group.
     pub seal: Option<SealDue>,
-    /// The values that results became ACTIVE with, and the contents of records: to be kept beside
-    /// the ledger.
+    /// The values to store outside the ledger: those of results that became ACTIVE, and the
+    /// contents of records.
     pub values: Vec<ValueName>,
-    /// Whose bytes go from there, by their SHA3-256, after the others were kept.
+    /// The tenant and SHA3-256 of each value to erase, after `values` are stored.
     pub erased: Vec<(String, [u8; 32])>,
-    /// Size of the ledger with the entries.
+    /// The ledger size including the entries.
     pub size: TreeSize,
     /// Hash of the last entry.
     pub head: ChainHash,
@@ -33,7 +33,7 @@ pub struct Ruling {
 /// A seal that waits for its checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealDue {
-    /// Size of the ledger with the seal.
+    /// The ledger size including the seal.
     pub size: TreeSize,
     /// Time of the seal.
     pub time: Micros,
@@ -43,10 +43,10 @@ pub struct SealDue {
     pub keyset_seq: Seq,
 }
 
-/// A value beside the ledger.
+/// A reference to a value that is stored outside the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ValueName {
-    /// Whose.
+    /// The owning tenant.
     pub tenant: String,
     /// SHA3-256 of the value.
     pub output_hash: [u8; 32],
@@ -54,13 +54,13 @@ pub struct ValueName {
     pub output_len: u64,
 }
 
-/// Why nothing was decided. A node that meets one stops before it applies anything.
+/// An error from deciding a command. The node must stop before it applies anything.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecideError {
-    /// A rule was decided that its own check refuses: a fault of this program.
+    /// A decided entry failed the rules' own check, which is a bug in this program.
     #[error("bug: a decided entry breaks a rule: {0}")]
     Bug(String),
-    /// The command was stamped with rules that this version does not know: a newer one is needed.
+    /// The command uses an unknown rules version, so a newer build is needed.
     #[error("rules version `{0}` is not supported by this build")]
     UnknownRules(u32),
     /// The state could not be read.

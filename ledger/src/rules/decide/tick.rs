@@ -1,4 +1,5 @@
-//! What time brings: results that follow a superseded model, then results that are overdue.
+//! Time-driven entries: supersession of a superseded model's results, then expiry of overdue
+//! results.
 
 use super::ruling::DecideError;
 use super::transaction::{Author, Transaction};
@@ -10,8 +11,9 @@ use candor_verify::entry::{Body, Expire, Subject, Supersede, SupersedeBy};
 use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
 
-/// Lets results follow their models, the oldest supersession first and by fingerprint; then expires
-/// what is overdue, the earliest deadline first. At most `entries_max` entries in all.
+/// Supersedes the results of superseded models, oldest supersession first and then by fingerprint.
+/// Then expires overdue results, earliest deadline first. Appends at most `entries_max` entries in
+/// total.
 pub(super) fn decide_tick<V: StateView>(
     transaction: &mut Transaction<'_, V>,
     entries_max: u64,
@@ -38,7 +40,7 @@ pub(super) fn decide_tick<V: StateView>(
     Ok(ticked)
 }
 
-/// Lets at most `left` results follow one supersession of their model, and says how many did.
+/// Supersedes at most `left` results for one `model.supersede`, and returns how many.
 pub(super) fn follow_cause<V: StateView>(
     transaction: &mut Transaction<'_, V>,
     cause: Seq,
@@ -76,7 +78,8 @@ pub(super) fn follow_cause<V: StateView>(
     Ok(followed)
 }
 
-/// Whose result is overdue longest, if any is at the time of the next entry.
+/// Returns the tenant and fingerprint of the longest overdue result at the next entry's time, if
+/// any.
 fn first_overdue<V: StateView>(
     transaction: &Transaction<'_, V>,
 ) -> Result<Option<(String, Fingerprint)>, DecideError> {

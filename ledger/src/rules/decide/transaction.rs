@@ -1,5 +1,5 @@
-//! A command on its way: entries appended one after the other, each over the state that the one
-//! before left.
+//! A command in progress: entries appended one by one, each against the state that the previous one
+//! left.
 
 use super::ruling::{DecideError, Ruling, SealDue, ValueName};
 use crate::fast;
@@ -19,7 +19,7 @@ use candor_verify::time::Micros;
 
 /// The entries of one command so far, and the state after them.
 pub(super) struct Transaction<'a, V> {
-    /// All records but that of the log, which every entry changes.
+    /// All records except the log's own, which every entry changes.
     view: Overlay<'a, V>,
     log: Option<LogState>,
     stamp: &'a Stamp,
@@ -28,13 +28,13 @@ pub(super) struct Transaction<'a, V> {
     erased: Vec<(String, [u8; 32])>,
 }
 
-/// Whose entry it is, and what about.
+/// The tenant, subject, actor and request id of a new entry.
 pub(super) struct Author<'a> {
     pub(super) tenant: &'a str,
     pub(super) subject: Subject,
     pub(super) actor: &'a str,
     pub(super) request_id: Option<RequestId>,
-    /// The subject's entries so far, where the caller has read that; none has `n` 0.
+    /// The subject's lifecycle, if the caller has already read it; `n` is 0 if it has no entries.
     pub(super) before: Option<Lifecycle>,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Appended {
 }
 
 impl<'a> Author<'a> {
-    /// The log, about itself.
+    /// The author of the log's entries about itself.
     pub(super) fn log() -> Self {
         Self {
             tenant: "",
@@ -57,7 +57,7 @@ impl<'a> Author<'a> {
         }
     }
 
-    /// The log, about a tenant's subject.
+    /// The author of the log's entries about a tenant's subject.
     pub(super) fn log_about(tenant: &'a str, subject: Subject) -> Self {
         Self {
             tenant,
@@ -79,7 +79,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
         })
     }
 
-    /// The state after the entries so far, but for the log.
+    /// Returns the state after the entries so far, except for the log's own record.
     pub(super) fn view(&self) -> &Overlay<'a, V> {
         &self.view
     }
@@ -89,24 +89,24 @@ impl<'a, V: StateView> Transaction<'a, V> {
         self.log.as_ref()
     }
 
-    /// The time that the next entry will have: it never goes back.
+    /// Returns the next entry's time, which never goes backwards.
     pub(super) fn time(&self) -> Micros {
         let last = self.log.as_ref().map_or(Micros(0), |log| log.time);
         self.stamp.time.max(last).min(Micros::MAX)
     }
 
-    /// A value that has to be kept beside the ledger.
+    /// Schedules a value for storage outside the ledger.
     pub(super) fn need_value(&mut self, value: ValueName) {
         self.values.push(value);
     }
 
-    /// Bytes that go from beside the ledger.
+    /// Schedules a stored value for erasure.
     pub(super) fn erase(&mut self, tenant: &str, digest: [u8; 32]) {
         self.erased.push((tenant.to_owned(), digest));
     }
 
-    /// Composes the next entry, and has `evolve` take it into the state: what it would refuse in an
-    /// audit can never be appended.
+    /// Builds the next entry and applies it with `evolve`, so an entry that an audit would reject
+    /// can never be appended.
     pub(super) fn append(
         &mut self,
         author: Author<'_>,
@@ -123,8 +123,9 @@ impl<'a, V: StateView> Transaction<'a, V> {
         Ok(Appended { seq, time, answer })
     }
 
-    /// Appends the entry of a lookup. Whoever calls has read what it finds, and brings what changes by [`Self::count`].
-    /// `evolve` is not asked here, as it would read all that again for each; tests replay such commands with it.
+    /// Appends a lookup's entry. The caller has read the result, and must record the new lifecycle
+    /// with [`Self::count`]. This skips `evolve`, which would repeat those reads for each lookup;
+    /// tests replay such commands through it.
     pub(super) fn append_lookup(
         &mut self,
         request: &Request,
@@ -150,7 +151,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
         Appended { seq, time, answer }
     }
 
-    /// Notes how many entries there are about a result that is otherwise as it was.
+    /// Stores a result's record in which only the lifecycle changed.
     pub(super) fn count(&mut self, tenant: &str, fingerprint: Fingerprint, result: ResultRecord) {
         let mut edits = Edits::default();
         let lifecycle = result.lifecycle;
@@ -186,7 +187,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
         (entry, encoded)
     }
 
-    /// What stands of the subject before its next entry.
+    /// Returns the subject's lifecycle before its next entry.
     fn before(&self, author: &Author<'_>) -> Result<Option<Lifecycle>, ViewError> {
         match (author.before, &author.subject) {
             (Some(before), _) => Ok(Some(before).filter(|before| before.n > 0)),
@@ -245,8 +246,9 @@ impl<'a, V: StateView> Transaction<'a, V> {
     }
 }
 
-/// An entry that cannot be read would stop every auditor. What clients ask was validated by the
-/// functions that read entries; the log's own entries are few, and are read again here.
+/// Checks that an entry can be parsed, since an unreadable one would stop every auditor. Client
+/// requests were validated by the parser's own functions; the log's own entries are rare, so they
+/// are parsed again here.
 fn check_form(entry: &Entry, encoded: &[u8]) -> Result<(), DecideError> {
     if encoded.len() > ENTRY_LEN_MAX {
         let len = encoded.len();

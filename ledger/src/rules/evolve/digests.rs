@@ -1,19 +1,18 @@
-//! Hashes that follow from an entry alone, whatever stands before it.
+//! Hashes that depend only on the entry itself.
 
 use crate::rules::operation::request_digest;
 use candor_verify::digest::ChainHash;
 use candor_verify::entry::{Body, Entry};
 use candor_verify::fingerprint::Fingerprint;
 
-/// The hashes that the rules compare an entry with. What is `None` here is computed when it is
-/// needed.
+/// The hashes that the rules compare an entry with. A `None` is computed on demand.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Digests {
-    /// Of the entry's bytes.
+    /// The hash of the entry's bytes.
     pub(crate) head: ChainHash,
-    /// Of the fields of a `cache.write`.
+    /// The fingerprint of a `cache.write`'s fields.
     pub(crate) fingerprint: Option<Fingerprint>,
-    /// Of the canonical request, where the entry repeats it.
+    /// The digest of the canonical request, if the entry contains the request.
     pub(crate) request: Option<[u8; 32]>,
 }
 
@@ -32,7 +31,7 @@ impl Digests {
         }
     }
 
-    /// The chain's hash alone.
+    /// Wraps only the chain hash.
     pub(crate) fn of_chain(head: ChainHash) -> Self {
         Self {
             head,
@@ -42,7 +41,8 @@ impl Digests {
     }
 }
 
-/// Conflicts and refusals do not repeat what was asked, so theirs cannot be recomputed.
+/// Returns whether the request digest can be recomputed. Conflicts and refusals do not contain the
+/// request.
 pub(super) fn repeats_request(entry: &Entry) -> bool {
     let of_another = matches!(entry.body, Body::Refused(_) | Body::WriteConflict(_));
     !of_another && entry.body.request().is_some()

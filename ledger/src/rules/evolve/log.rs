@@ -10,7 +10,7 @@ use candor_verify::entry::{Body, Entry, Genesis, LOG_ACTOR, MemberChange, Seal};
 use candor_verify::ids::{NodeId, Seq, TreeSize};
 use candor_verify::signature::KeySet;
 
-/// The entry of an empty ledger.
+/// Checks the first entry and returns the initial state of the log.
 pub(super) fn first(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveError> {
     let Body::Genesis(genesis) = &entry.body else {
         return Err(broken(
@@ -77,7 +77,7 @@ fn initial(entry: &Entry, genesis: &Genesis, keys: &KeySet, head: ChainHash) -> 
     }
 }
 
-/// What follows under rules that this version does not know cannot be checked.
+/// Fails for an unknown rules version, because the following entries could not be checked.
 fn check_rules(entry: &Entry, rules: u32) -> Result<(), EvolveError> {
     if RULES_KNOWN.contains(&rules) {
         return Ok(());
@@ -131,7 +131,8 @@ impl<V: StateView> Step<'_, V> {
         }
     }
 
-    /// The seal after a rotation still names the old keys; those after it, the new ones.
+    /// Applies a seal. The first seal after a key rotation still names the old keys; later ones
+    /// name the new keys.
     fn seal(&self, seal: &Seal, log: &mut LogState) -> Result<(), EvolveError> {
         self.require_digest(Rule::Keyset, log.keyset.id, seal.keyset)?;
         self.require_seq(Rule::PrevSeal, log.last_seal, seal.prev_seal)?;
@@ -146,7 +147,7 @@ impl<V: StateView> Step<'_, V> {
 fn change_members(log: &mut LogState, change: &MemberChange) {
     match change {
         MemberChange::Join(member) => {
-            // Ids only grow, so the newest member is the last.
+            // Ids only increase, so the newest member sorts last.
             log.node_max = member.node;
             log.members.push(member.clone());
         }

@@ -1,4 +1,4 @@
-//! From an entry to the state after it, or to the rule that it breaks.
+//! Applying an entry to the state, or reporting the rule that it breaks.
 
 use core::fmt::Display;
 
@@ -25,16 +25,16 @@ mod result;
 
 pub(crate) use digests::Digests;
 
-/// Takes one entry into the state before it.
+/// Checks one entry against the rules and returns its changes to the state.
 ///
-/// `encoded` are the entry's bytes, which become the head of the chain. The caller sees to it that
-/// both are the same entry.
+/// `encoded` holds the entry's bytes, whose hash becomes the head of the chain. The caller must
+/// ensure that it matches `entry`.
 ///
 /// Cost: a handful of records; 0.05 ms more for an attestation's signature.
 ///
 /// # Errors
-/// [`EvolveError::Broken`] for whatever [`super::decide`] could not have appended here,
-/// [`EvolveError::NotUnderstood`] where an entry rests on rules or keys of a newer version.
+/// [`EvolveError::Broken`] for any entry that [`super::decide`] could not have appended here;
+/// [`EvolveError::NotUnderstood`] if the entry depends on rules or keys of a newer version.
 pub fn evolve<V: StateView>(
     view: &V,
     entry: &Entry,
@@ -49,11 +49,10 @@ pub fn evolve<V: StateView>(
     Ok(edits.into_iter().collect())
 }
 
-/// Takes entries in, one after the other, and says what they change together: a record that each of
-/// them changes is changed once.
+/// Applies entries in order and returns their combined changes, with one change per key.
 ///
 /// # Errors
-/// As [`evolve`], of the first entry that is refused.
+/// The same as [`evolve`], for the first rejected entry.
 pub fn evolve_all<'e, V: StateView>(
     view: &V,
     entries: impl IntoIterator<Item = (&'e Entry, &'e [u8])>,
@@ -69,7 +68,7 @@ pub fn evolve_all<'e, V: StateView>(
 /// The effects of an entry on everything but the log's own record.
 #[derive(Default)]
 pub(crate) struct Effects {
-    /// All changes but that of [`Key::Log`].
+    /// All changes except that of [`Key::Log`].
     pub(crate) edits: Edits,
     /// The response to a state-changing request, now and on every retry.
     pub(super) answer: Option<Answer>,
@@ -113,7 +112,7 @@ pub(crate) fn advance<V: StateView>(
     Ok(effects)
 }
 
-/// One entry before the state that it meets.
+/// An entry together with the state that it is checked against.
 struct Step<'a, V> {
     view: &'a V,
     log: &'a LogState,
@@ -122,7 +121,8 @@ struct Step<'a, V> {
 }
 
 impl<V: StateView> Step<'_, V> {
-    /// Position, chain, time and lifecycle: INV-2. Returns what stands of a fingerprint.
+    /// Checks position, chain, time and lifecycle (INV-2). Returns the subject's record if the
+    /// subject is a fingerprint.
     fn check_place(&self) -> Result<Option<ResultRecord>, EvolveError> {
         let (log, entry) = (self.log, self.entry);
         self.require(Rule::Seq, &log.size.0, &entry.seq.0)?;
@@ -156,8 +156,8 @@ impl<V: StateView> Step<'_, V> {
         Err(self.broken(Rule::Operation, expected, op))
     }
 
-    /// The log does what time and groups bring, under its own name; clients do the rest under
-    /// theirs, and name their requests.
+    /// Checks the actor and request id. The log appends time-driven entries and seals under its own
+    /// name; clients append the rest under theirs, with a request id.
     fn check_author(&self) -> Result<(), EvolveError> {
         let by_log = match &self.entry.body {
             Body::Expire(_) | Body::Genesis(_) | Body::Seal(_) => true,
@@ -206,7 +206,7 @@ impl<V: StateView> Step<'_, V> {
         }
     }
 
-    /// Entries about a tenant's subjects.
+    /// Applies an entry about a tenant's subject.
     fn change_tenant(
         &self,
         before: Option<ResultRecord>,
@@ -250,7 +250,7 @@ impl<V: StateView> Step<'_, V> {
         Ok(answer)
     }
 
-    /// Keeps the indexes of ACTIVE results: by deadline, and by model.
+    /// Updates the indexes of ACTIVE results by deadline and by model.
     fn index(
         &self,
         fingerprint: Fingerprint,
@@ -287,7 +287,8 @@ impl<V: StateView> Step<'_, V> {
         }
     }
 
-    /// INV-7: a state-changing request takes effect once, under the digest of what it asked.
+    /// Records the request for deduplication. INV-7: a state-changing request takes effect once,
+    /// under the digest of its contents.
     fn remember(&self, answer: Option<&Answer>, changes: &mut Edits) -> Result<(), EvolveError> {
         let (Some(digest), Some(answer)) = (self.entry.body.request(), answer) else {
             return Ok(());
@@ -358,7 +359,7 @@ impl<V: StateView> Step<'_, V> {
         }
     }
 
-    /// As in entries, where nothing is `null`.
+    /// Like `require` for optional positions, printing `None` as `null` as entries do.
     fn require_seq(
         &self,
         rule: Rule,
@@ -387,7 +388,7 @@ impl<V: StateView> Step<'_, V> {
     }
 }
 
-/// `seq` is the position at which the entry stands, whatever it says itself.
+/// Builds the error. `seq` is the entry's actual position, whatever it claims.
 fn broken(seq: Seq, rule: Rule, expected: impl Display, found: impl Display) -> EvolveError {
     EvolveError::Broken {
         seq,

@@ -9,7 +9,7 @@ use crate::rules::state::{
 use candor_verify::entry::{Attestation, Body, ModelSupersede};
 
 impl<V: StateView> Step<'_, V> {
-    /// An entry whose subject is no fingerprint.
+    /// Applies an entry whose subject is not a fingerprint.
     pub(super) fn change_other(&self, changes: &mut Edits) -> Result<Option<Answer>, EvolveError> {
         match &self.entry.body {
             Body::Erase(body) => Ok(Some(self.erase(body, changes))),
@@ -22,8 +22,8 @@ impl<V: StateView> Step<'_, V> {
         }
     }
 
-    /// From here on lookups find the model's results superseded. Their own entries follow one by
-    /// one, see [`Cascade`].
+    /// Marks a model as superseded, which lookups of its results see at once. The results' own
+    /// entries follow one by one; see [`Cascade`].
     fn model_supersede(
         &self,
         body: &ModelSupersede,
@@ -51,7 +51,8 @@ impl<V: StateView> Step<'_, V> {
         Ok(Answer::ModelSuperseded)
     }
 
-    /// The root cannot be checked here: the state holds no tree.
+    /// Checks an attestation's size and signature. Its root cannot be checked, because the state
+    /// holds no tree.
     pub(super) fn attested(&self, attestation: &Attestation) -> Result<Answer, EvolveError> {
         let (size, seq) = (attestation.size.0, self.entry.seq.0);
         if size > seq {

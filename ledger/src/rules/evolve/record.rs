@@ -7,8 +7,8 @@ use crate::rules::state::{Answer, Edits, Key, Record, StateView};
 use candor_verify::entry::{Erase, RecordAdd, RecordRead};
 
 impl<V: StateView> Step<'_, V> {
-    /// Nothing stands against a record. What it says of a content that was erased is kept, and the
-    /// bytes are not.
+    /// Applies a record, which no state refuses. A reference to an erased content is kept, but the
+    /// bytes are not stored again.
     pub(super) fn record_add(
         &self,
         body: &RecordAdd,
@@ -30,7 +30,8 @@ impl<V: StateView> Step<'_, V> {
         Ok(Answer::Recorded)
     }
 
-    /// The record that is named is not read again: evidence shows both.
+    /// Checks a content disclosure. The record itself is not re-read; evidence contains both
+    /// entries.
     pub(super) fn record_read(&self, body: &RecordRead) -> Result<Option<Answer>, EvolveError> {
         if body.seq >= self.entry.seq {
             let expected = "an earlier entry";
@@ -42,7 +43,7 @@ impl<V: StateView> Step<'_, V> {
         Ok(None)
     }
 
-    /// The first erasure is remembered; another of the same bytes is one more entry.
+    /// Marks a value as erased. Erasing it again is allowed and appends another entry.
     pub(super) fn erase(&self, body: &Erase, changes: &mut Edits) -> Answer {
         let (tenant, digest) = (self.entry.tenant.clone(), body.digest);
         changes.forget(Key::Content {
@@ -56,7 +57,7 @@ impl<V: StateView> Step<'_, V> {
         Answer::Erased
     }
 
-    /// Has the entry found again by what it names.
+    /// Indexes the entry by its names.
     pub(super) fn index_names(&self, changes: &mut Edits) {
         if !self.view.finds_again() {
             return;

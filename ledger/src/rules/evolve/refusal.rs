@@ -1,4 +1,4 @@
-//! Refusals must be right: what the state allows may not be refused.
+//! Checks of refusals: an operation that the state allows must not be refused.
 
 use super::Step;
 use crate::rules::allowed::{
@@ -11,12 +11,12 @@ use candor_verify::entry::{Op, Refusal, Refused, Subject, SubjectState};
 use candor_verify::fingerprint::{Fingerprint, Pattern};
 
 impl<V: StateView> Step<'_, V> {
-    /// Nothing stands against what was done.
+    /// Fails if the entry's operation should have been refused.
     pub(super) fn refuse_none(&self, refusal: Option<Refusal>) -> Result<(), EvolveError> {
         self.allowed(refusal.map_or(Ok(()), Err))
     }
 
-    /// What was done is what the rules allow.
+    /// Unwraps a verdict, or fails because the entry's operation should have been refused.
     pub(super) fn allowed<T>(&self, verdict: Result<T, Refusal>) -> Result<T, EvolveError> {
         verdict.map_err(|refusal| {
             let expected = format!("`cache.refused` for `{refusal}`");
@@ -24,8 +24,8 @@ impl<V: StateView> Step<'_, V> {
         })
     }
 
-    /// A refusal about a fingerprint: what the rules say to the same question, as far as the entry
-    /// repeats it.
+    /// Checks a refusal about a fingerprint by deciding the request again, as far as the entry
+    /// records it.
     pub(super) fn refused_result(
         &self,
         fingerprint: Fingerprint,
@@ -53,7 +53,7 @@ impl<V: StateView> Step<'_, V> {
         self.require_refusal(expected, refused)
     }
 
-    /// A refusal about a model or decision.
+    /// Checks a refusal about a model or decision.
     pub(super) fn refused_other(&self, refused: &Refused) -> Result<Answer, EvolveError> {
         let (view, tenant) = (self.view, self.entry.tenant.as_str());
         let state = state_of(view, tenant, &self.entry.subject)?;
@@ -72,7 +72,7 @@ impl<V: StateView> Step<'_, V> {
                     successor: Subject::Model(to),
                 },
             ) => refuse_model_supersede(view, tenant, model, to)?,
-            // That the model gave way already is found before its named successor is looked at.
+            // An already superseded model is refused before its requested successor is examined.
             (Op::ModelSupersede, _) if state == SubjectState::Superseded => {
                 refuse_model_supersede(view, tenant, model, model)?
             }
@@ -81,7 +81,8 @@ impl<V: StateView> Step<'_, V> {
         self.require_refusal(expected, refused)
     }
 
-    /// The entry does not repeat the fields that were to be set, only what the refusal rests on.
+    /// Recomputes the refusal of a write. The entry records only the refusal's details, not the
+    /// write's fields.
     fn refused_write(
         &self,
         record: &ResultRecord,
@@ -148,8 +149,8 @@ impl<V: StateView> Step<'_, V> {
     }
 }
 
-/// The output that the refusal names. One that names none does not rest on an output, so any will
-/// do.
+/// Returns the output that the refusal names. Other refusals do not depend on the output, so a
+/// placeholder is returned.
 fn output_of(refusal: &Refusal) -> [u8; 32] {
     match refusal {
         Refusal::NotRevoked { output_hash }
@@ -161,7 +162,7 @@ fn output_of(refusal: &Refusal) -> [u8; 32] {
     }
 }
 
-/// The successor that the refusal names; as [`output_of`].
+/// Returns the successor that the refusal names, like [`output_of`].
 fn successor_of(refusal: &Refusal) -> Fingerprint {
     match refusal.successor() {
         Some(Subject::Fingerprint(successor)) => successor,

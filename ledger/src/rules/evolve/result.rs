@@ -18,7 +18,7 @@ use candor_verify::fingerprint::{Fingerprint, Pattern};
 use candor_verify::ids::TreeSize;
 
 impl<V: StateView> Step<'_, V> {
-    /// Whether the rules allow the entry here.
+    /// Checks an entry about a result against the rules.
     pub(super) fn check_result(
         &self,
         fingerprint: Fingerprint,
@@ -128,7 +128,7 @@ impl<V: StateView> Step<'_, V> {
         Ok(Some(answer))
     }
 
-    /// INV-6: only what is ACTIVE at this place is disclosed.
+    /// INV-6: only a result that is ACTIVE at this position is disclosed.
     fn read_hit(
         &self,
         before: &ResultRecord,
@@ -166,8 +166,8 @@ impl<V: StateView> Step<'_, V> {
         Ok(None)
     }
 
-    /// That the moment is past. What a lookup met as of then is not checked: anyone can tell it
-    /// from the entries, see [`crate::rules::past`].
+    /// Checks that the requested point is not in the future. The response is not checked, because
+    /// anyone can derive it from the entries; see [`crate::rules::past`].
     fn read_as_of(
         &self,
         before: &ResultRecord,
@@ -211,7 +211,7 @@ impl<V: StateView> Step<'_, V> {
         Ok(Some(Answer::Superseded { version }))
     }
 
-    /// Results follow their model one by one, in the order of fingerprints.
+    /// Checks that a superseded model's results are superseded one by one, in fingerprint order.
     fn follow_model(
         &self,
         fingerprint: Fingerprint,
@@ -250,8 +250,8 @@ impl<V: StateView> Step<'_, V> {
         Ok(None)
     }
 
-    /// Ticks let results follow their models first, and then expire what is overdue, the earliest
-    /// deadline first.
+    /// Checks an expiry. Ticks finish model supersessions first, and then expire overdue results,
+    /// earliest deadline first.
     fn expire(
         &self,
         fingerprint: Fingerprint,
@@ -280,7 +280,7 @@ impl<V: StateView> Step<'_, V> {
         Ok(None)
     }
 
-    /// The entry is about the result that an index has first.
+    /// Checks that the entry is about the first result in an index.
     fn require_first(&self, first: Option<Key>, own: &Key) -> Result<(), EvolveError> {
         let first = match first {
             Some(first) if first == *own => return Ok(()),

@@ -2,15 +2,15 @@
 
 use candor_verify::digest::sha3_256_parts;
 
-/// The digest of a set of records, independent of order and of how they came to be:
+/// The digest of a set of records, independent of their order and history:
 ///
 /// ```text
 /// sum over all records, modulo 2^256, of SHA3-256( u32 length of key || key || record )
 /// ```
 ///
-/// with big-endian numbers. It finds states that differ by a fault. A sum of hashes does not
-/// withstand somebody who may choose millions of records, so nothing but a node's own state rests
-/// on it.
+/// Numbers are big-endian. The digest detects accidental differences between states. A sum of
+/// hashes does not resist an attacker who can choose millions of records, so it is used only for a
+/// node's own state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateDigest(pub [u8; 32]);
 
@@ -19,12 +19,12 @@ pub struct StateDigest(pub [u8; 32]);
 pub struct StateHasher(StateDigest);
 
 impl StateDigest {
-    /// Takes a record in.
+    /// Adds a record.
     pub fn add(&mut self, key: &[u8], record: &[u8]) {
         self.add_all(Self(record_hash(key, record)));
     }
 
-    /// Takes in all records of another digest.
+    /// Adds all records of another digest.
     pub fn add_all(&mut self, other: Self) {
         let mut carry = 0;
         for (sum, byte) in self.0.iter_mut().zip(other.0).rev() {
@@ -33,7 +33,7 @@ impl StateDigest {
         }
     }
 
-    /// Takes changes in, each a key with its record before and after.
+    /// Applies changes, each given as a key with its old and new record.
     pub fn change_all<'r>(
         &mut self,
         changes: impl IntoIterator<Item = (&'r [u8], [Option<&'r [u8]>; 2])>,
@@ -48,7 +48,7 @@ impl StateDigest {
         }
     }
 
-    /// Takes a record out that was taken in.
+    /// Removes a record that was added earlier.
     pub fn subtract(&mut self, key: &[u8], record: &[u8]) {
         let mut borrow = false;
         for (sum, byte) in self.0.iter_mut().zip(record_hash(key, record)).rev() {
@@ -60,7 +60,7 @@ impl StateDigest {
 }
 
 impl StateHasher {
-    /// Takes a record in.
+    /// Adds a record.
     pub fn add(&mut self, key: &[u8], record: &[u8]) {
         self.0.add(key, record);
     }

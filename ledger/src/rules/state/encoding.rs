@@ -1,4 +1,4 @@
-//! The byte form of records: [`RECORD_VERSION`], one byte for the kind, then the fields in their
+//! The binary encoding of records: [`RECORD_VERSION`], one byte for the kind, then the fields in
 //! order.
 
 use super::records::{
@@ -11,11 +11,11 @@ use candor_verify::entry::{ClusterId, Member, Model, Params, Refusal, Subject, S
 use candor_verify::fingerprint::Pattern;
 use candor_verify::ids::{NodeId, RequestId, Seq, TreeSize};
 
-/// Version of the byte form of records, its first byte.
+/// The version of the record encoding, stored in its first byte.
 pub const RECORD_VERSION: u8 = 1;
 
 impl Record {
-    /// The byte form.
+    /// Encodes the record.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut writer = Writer::default();
         let w = writer.u8(RECORD_VERSION);
@@ -44,10 +44,10 @@ impl Record {
         writer.finish()
     }
 
-    /// Reads the byte form.
+    /// Decodes a record.
     ///
     /// # Errors
-    /// [`Malformed`] for all other bytes, another version's included.
+    /// [`Malformed`] for any other bytes, including those of another version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new("record", bytes);
         let r = &mut reader;
@@ -263,7 +263,8 @@ impl Answer {
                 w.u64(*version).u64(write_seq.0)
             }
             Self::ModelSuperseded => w.u8(2),
-            // The refusal as entries have it: there are many, and one spelling is enough.
+            // Reuse the refusal's JSON from entries, instead of a second encoding for its many
+            // variants.
             Self::Refused { state, refusal } => {
                 w.u8(3).text(state.as_str()).text(&refusal.to_text())
             }

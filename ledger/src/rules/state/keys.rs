@@ -1,4 +1,4 @@
-//! Names of records, with bytes whose order is the order in which ranges are walked.
+//! Keys of state records. Their byte order is the order in which ranges are scanned.
 
 use crate::codec::{Malformed, Reader, Writer};
 use crate::rules::index::Index;
@@ -20,96 +20,95 @@ const REQUEST: u8 = 0x30;
 const DEDUP_FLOOR: u8 = 0x31;
 const INDEXED: u8 = 0x40;
 
-/// Room for a key whose names are short.
+/// The initial buffer capacity, enough for a key with short names.
 const KEY_LEN_USUAL: usize = 96;
 
-/// Name of a record.
+/// The key of a state record.
 ///
-/// Byte form: one byte for the kind, then the fields in their order: names and subjects end in a
-/// zero byte, which they never hold; all else has its length by its type, numbers big-endian. So
-/// the bytes of keys of one kind compare field by field.
+/// Encoding: one byte for the kind, then the fields in order. Names and subjects end in a zero
+/// byte, which they never contain; all other fields have a fixed length, with big-endian numbers.
+/// Keys of one kind therefore compare field by field.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Key {
     /// 0x01, the one [`super::LogState`].
     Log,
     /// 0x10, a [`super::ResultRecord`].
     Result {
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
         /// The computation.
         fingerprint: Fingerprint,
     },
     /// 0x11, the [`super::Lifecycle`] of a model or decision.
     Subject {
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
         /// Neither a fingerprint nor `ledger`.
         subject: Subject,
     },
     /// 0x12, a [`super::ModelSuperseded`].
     ModelSuperseded {
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
-        /// The model that gave way.
+        /// The superseded model.
         model: Model,
     },
     /// 0x13, the content of a record; the record is [`super::Record::Present`].
     Content {
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
         /// SHA3-256 of the bytes.
         digest: [u8; 32],
     },
     /// 0x14, bytes that were erased; the record is [`super::Record::Erased`].
     Erased {
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
         /// SHA3-256 of the bytes.
         digest: [u8; 32],
     },
     /// 0x20, an ACTIVE result by its deadline; the record is [`super::Record::Present`].
     Deadline {
-        /// From when on the result is overdue.
+        /// The time from which the result is overdue.
         deadline: Micros,
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
         /// The computation.
         fingerprint: Fingerprint,
     },
     /// 0x21, an ACTIVE result by its model; the record is [`super::Record::Present`].
     ByModel {
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
         /// The result's model.
         model: Model,
         /// The computation.
         fingerprint: Fingerprint,
     },
-    /// 0x22, a [`super::Cascade`]: a `model.supersede` that results still have to follow.
+    /// 0x22, a [`super::Cascade`]: a `model.supersede` with results still to supersede.
     Cascade {
         /// The `model.supersede`.
         cause: Seq,
     },
     /// 0x30, a [`super::RequestRecord`].
     Request {
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
-        /// The client's name for its request.
+        /// The client's request id.
         request_id: RequestId,
-        /// Who asked.
+        /// The actor that made the request.
         actor: String,
     },
     /// 0x31, a [`super::DedupFloor`].
     DedupFloor {
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
     },
-    /// 0x40, an entry by a name that it is looked for by, the newest first; the record is
-    /// [`super::Record::Present`].
+    /// 0x40, an entry in a secondary index, newest first; the record is [`super::Record::Present`].
     Indexed {
-        /// Whose.
+        /// The owning tenant.
         tenant: String,
-        /// What the name is of.
+        /// The index.
         by: Index,
         /// The name.
         name: String,
@@ -122,7 +121,7 @@ pub enum Key {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prefix(Vec<u8>);
 
-/// Ranges that may be held apart.
+/// Kinds of ranges, which a view may store separately.
 pub(super) enum Kind {
     Deadlines,
     Models,
@@ -145,19 +144,19 @@ impl Prefix {
         Self(vec![CONTENT])
     }
 
-    /// What was erased of all tenants, by tenant and digest.
+    /// The erased values of all tenants, by tenant and digest.
     pub fn erased() -> Self {
         Self(vec![ERASED])
     }
 
-    /// The entries that a name is given by, the newest first.
+    /// The entries that are indexed under a name, newest first.
     pub fn indexed(tenant: &str, by: Index, name: &str) -> Self {
         let mut writer = Writer::default();
         writer.u8(INDEXED).name(tenant).u8(code_of(by)).name(name);
         Self(writer.finish())
     }
 
-    /// The supersessions of models that results still have to follow, oldest first.
+    /// The model supersessions with results still to supersede, oldest first.
     pub fn cascades() -> Self {
         Self(vec![CASCADE])
     }
@@ -191,7 +190,7 @@ impl Prefix {
         &self.0
     }
 
-    /// What is in the range.
+    /// Returns the kind of range.
     pub(super) fn kind(&self) -> Kind {
         match self.0.first() {
             Some(&RESULT) => Kind::Results,
@@ -202,8 +201,7 @@ impl Prefix {
         }
     }
 
-    /// Whether rules take this range from its front again and again, forgetting what they have
-    /// taken.
+    /// Returns whether the rules use this range as a queue, repeatedly removing its first key.
     pub fn is_queue(&self) -> bool {
         matches!(
             self.0.first(),
@@ -213,27 +211,28 @@ impl Prefix {
 }
 
 impl Key {
-    /// The byte form.
+    /// Encodes the key.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut writer = Writer::with_capacity(KEY_LEN_USUAL);
         self.write(&mut writer);
         writer.finish()
     }
 
-    /// Whether the bytes name a subject other than the ledger: there is one for whatever was ever
-    /// asked, and none is ever forgotten.
+    /// Returns whether the bytes are the key of a subject other than the ledger. Every subject ever
+    /// requested has one, and none is ever deleted.
     pub fn is_subject(bytes: &[u8]) -> bool {
         matches!(bytes.first(), Some(&(RESULT | SUBJECT)))
     }
 
-    /// The entry that the bytes of a [`Key::Indexed`] name. That entry alone writes the key, and nothing changes it.
+    /// Returns the entry that an encoded [`Key::Indexed`] refers to. Only that entry writes the
+    /// key, and nothing changes it later.
     pub fn indexed_entry(bytes: &[u8]) -> Option<Seq> {
         let (rest, seq) = bytes.split_last_chunk()?;
         let is_indexed = rest.first() == Some(&INDEXED);
         is_indexed.then(|| Seq(u64::MAX - u64::from_be_bytes(*seq)))
     }
 
-    /// Reads the byte form.
+    /// Decodes a key.
     ///
     /// # Errors
     /// [`Malformed`] for all other bytes.
@@ -351,7 +350,7 @@ impl Key {
     }
 }
 
-/// In keys; never another one's.
+/// Returns the index's code in keys. Codes are stored and must never be reused.
 fn code_of(by: Index) -> u8 {
     match by {
         Index::Actor => 1,

@@ -1,4 +1,4 @@
-//! What the rules remember, how it is named and kept.
+//! The state of the rules: its records, keys and storage.
 //!
 //! Everything that a rule reads is a [`Record`] under a [`Key`]; the records at a size are a pure
 //! function of the entries below it. Rules see them through a [`StateView`], so that a node may
@@ -40,8 +40,8 @@ pub trait StateView {
     /// [`ViewError`] when it cannot be read; a missing record is no error.
     fn get(&self, key: &Key) -> Result<Option<Record>, ViewError>;
 
-    /// Of the keys that start with `within`, the first whose bytes are greater than those of
-    /// `after`, or the first of all; with its record.
+    /// Returns the first key with prefix `within` whose bytes are greater than those of `after`,
+    /// together with its record. Without `after`, returns the first key with that prefix.
     ///
     /// # Errors
     /// [`ViewError`] when it cannot be read.
@@ -51,10 +51,10 @@ pub trait StateView {
         after: Option<&Key>,
     ) -> Result<Option<(Key, Record)>, ViewError>;
 
-    /// The record of a fingerprint. A view may know it without a [`Key`] to be made.
+    /// Returns a fingerprint's record. A view can override this to avoid building a [`Key`].
     ///
     /// # Errors
-    /// As [`StateView::get`].
+    /// The same as [`StateView::get`].
     fn result(
         &self,
         tenant: &str,
@@ -63,18 +63,18 @@ pub trait StateView {
         read::result_by_key(self, tenant, fingerprint)
     }
 
-    /// Whether bytes of a tenant were erased; as [`StateView::result`].
+    /// Returns whether a tenant's value was erased. Can be overridden like [`StateView::result`].
     ///
     /// # Errors
-    /// As [`StateView::get`].
+    /// The same as [`StateView::get`].
     fn is_erased(&self, tenant: &str, digest: &[u8; 32]) -> Result<bool, ViewError> {
         read::is_erased_by_key(self, tenant, digest)
     }
 
-    /// To what a model gave way, if it did; as [`StateView::result`].
+    /// Returns a model's supersession, if any. Can be overridden like [`StateView::result`].
     ///
     /// # Errors
-    /// As [`StateView::get`].
+    /// The same as [`StateView::get`].
     fn model_superseded(
         &self,
         tenant: &str,
@@ -83,28 +83,28 @@ pub trait StateView {
         model_superseded_by_key(self, tenant, model)
     }
 
-    /// Whether it is to keep what no rule reads: [`Key::Content`] and [`Key::Indexed`], by which nodes find entries and
-    /// values again.
+    /// Returns whether the view stores the secondary indexes, [`Key::Content`] and
+    /// [`Key::Indexed`]. Nodes use them to find entries and values; no rule reads them.
     fn finds_again(&self) -> bool {
         true
     }
 }
 
-/// The state could not be read: the fault of whatever keeps it, never of an entry.
+/// The state could not be read. This is a storage error, never the fault of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the state could not be read: {0}")]
 pub struct ViewError(pub String);
 
-/// Records to keep, and keys to forget, each key once.
+/// A set of insertions and deletions, with at most one per key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes(BTreeMap<Vec<u8>, (Key, Option<Record>)>);
 
-/// The same in the order in which they were made; of several changes of one key the last holds.
+/// Insertions and deletions in the order they were made. The last change to a key wins.
 #[derive(Debug, Default)]
 pub(crate) struct Edits {
     changes: Vec<(Key, Option<Record>)>,
-    /// A result of which only the lifecycle changes, as by a lookup: by far the most frequent
-    /// change.
+    /// A result in which only the lifecycle changes, as after a lookup. This is by far the most
+    /// frequent change.
     counted: Option<Box<Counted>>,
 }
 
@@ -112,11 +112,11 @@ pub(crate) struct Edits {
 struct Counted {
     tenant: String,
     fingerprint: Fingerprint,
-    /// With the new lifecycle.
+    /// The record with its new lifecycle.
     result: ResultRecord,
 }
 
-/// All records in memory: an auditor's, a test's, or a cache's.
+/// All records in memory, for audits, tests and caches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryState {
     records: BTreeMap<Vec<u8>, Record>,
@@ -129,44 +129,44 @@ impl Changes {
         self.0.is_empty()
     }
 
-    /// How many keys change.
+    /// The number of changed keys.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// The changes, by the bytes of their keys; `None` is to forget.
+    /// Returns the changes in key byte order; `None` is a deletion.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, Option<&Record>)> {
         let changes = self.0.values();
         changes.map(|(key, record)| (key, record.as_ref()))
     }
 
-    /// The changes by the bytes of their keys, ascending; `None` is to forget.
+    /// Returns the changes with their encoded keys, in ascending order; `None` is a deletion.
     pub fn by_bytes(&self) -> impl Iterator<Item = (&[u8], Option<&Record>)> {
         let changes = self.0.iter();
         changes.map(|(key, (_, record))| (key.as_slice(), record.as_ref()))
     }
 
-    /// What becomes of a key: `None` when it does not change.
+    /// Returns the change to a key, or `None` if it is unchanged.
     pub fn get(&self, key: &Key) -> Option<Option<&Record>> {
         self.at(&key.to_bytes()).map(Option::as_ref)
     }
 
-    /// Takes later changes in, which hold where both say something.
+    /// Merges later changes, which win on conflicts.
     pub fn merge(&mut self, later: Self) {
         self.0.extend(later.0);
     }
 
-    /// Takes a later change in.
+    /// Adds a later change.
     pub(super) fn put(&mut self, key: Key, record: Option<Record>) {
         self.0.insert(key.to_bytes(), (key, record));
     }
 
-    /// As [`Changes::get`], of the key with these bytes.
+    /// Like [`Changes::get`], for an encoded key.
     pub(super) fn at(&self, key: &[u8]) -> Option<&Option<Record>> {
         self.0.get(key).map(|(_, record)| record)
     }
 
-    /// The first key that is kept, starts with `within` and is greater than `after`.
+    /// Returns the first inserted key that starts with `within` and is greater than `after`.
     pub(super) fn next_kept(
         &self,
         within: &Prefix,
@@ -190,7 +190,7 @@ impl Edits {
         self.changes.push((key, None));
     }
 
-    /// Notes one more entry about a result that is otherwise as it was.
+    /// Records a change that affects only a result's lifecycle.
     pub(super) fn count(
         &mut self,
         tenant: String,
@@ -232,7 +232,7 @@ impl IntoIterator for Edits {
 }
 
 impl FromIterator<(Key, Option<Record>)> for Changes {
-    /// Of several changes of one key the last holds.
+    /// The last change to a key wins.
     fn from_iter<I: IntoIterator<Item = (Key, Option<Record>)>>(changes: I) -> Self {
         let changes = changes.into_iter();
         Self(
@@ -249,7 +249,7 @@ impl MemoryState {
         Self::default()
     }
 
-    /// Keeps and forgets.
+    /// Applies insertions and deletions.
     pub fn apply(&mut self, changes: &Changes) {
         for (bytes, (_, record)) in &changes.0 {
             let before = match record {
@@ -265,22 +265,22 @@ impl MemoryState {
         }
     }
 
-    /// The digest of all records; kept up to date, so free.
+    /// Returns the digest of all records. It is maintained incrementally, so this is free.
     pub fn digest(&self) -> StateDigest {
         self.digest
     }
 
-    /// How many records there are.
+    /// The number of records.
     pub fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no records.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
-    /// All records, by the bytes of their keys.
+    /// Returns all records in key byte order.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &Record)> {
         let records = self.records.iter();
         records.map(|(key, record)| (key.as_slice(), record))
@@ -323,7 +323,7 @@ impl From<Malformed> for ViewError {
     }
 }
 
-/// Where a walk within a prefix starts.
+/// Returns the lower bound of a scan within a prefix.
 fn start<'a>(within: &'a [u8], after: Option<&'a [u8]>) -> Bound<&'a [u8]> {
     after.map_or(Bound::Included(within), Bound::Excluded)
 }

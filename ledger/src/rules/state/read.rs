@@ -1,4 +1,4 @@
-//! Records of one kind, read from a view.
+//! Typed reads from a view.
 
 use super::{
     Key, Lifecycle, LogState, ModelSuperseded, Prefix, Record, ResultRecord, StateView, ViewError,
@@ -18,8 +18,8 @@ pub fn get_log<V: StateView>(view: &V) -> Result<Option<LogState>, ViewError> {
     }
 }
 
-/// What is remembered of a fingerprint; [`effective`](crate::rules::effective) tells its state at a
-/// time.
+/// Returns a fingerprint's record. [`effective`](crate::rules::effective) derives its state at a
+/// given time.
 ///
 /// # Errors
 /// [`ViewError`] when the state cannot be read.
@@ -47,8 +47,8 @@ pub(super) fn result_by_key<V: StateView + ?Sized>(
     }
 }
 
-/// How many entries there are about a subject, and the newest; from there `subject_prev` leads to
-/// all others. The tenant of the ledger itself is empty.
+/// Returns the number of entries about a subject and the newest one, from which `subject_prev`
+/// leads to all others. The ledger itself has the empty tenant.
 ///
 /// # Errors
 /// [`ViewError`] when the state cannot be read.
@@ -74,7 +74,7 @@ pub fn get_lifecycle<V: StateView>(
     }
 }
 
-/// To what a model gave way, if it did.
+/// Returns a model's supersession, if any.
 pub(in crate::rules) fn get_model_superseded<V: StateView>(
     view: &V,
     tenant: &str,
@@ -105,7 +105,7 @@ pub(in crate::rules) fn wrong_kind(wanted: &str, found: &Record) -> ViewError {
 
 /// The tenant's fingerprints whose hex digits start with these, ascending, at most `limit`.
 ///
-/// Cost: the fingerprints that share all full bytes of the prefix are walked.
+/// Cost: scans the fingerprints that share all complete bytes of the prefix.
 ///
 /// # Errors
 /// [`ViewError`] when the state cannot be read.

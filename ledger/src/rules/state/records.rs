@@ -1,4 +1,4 @@
-//! What the rules remember: all that they may ever read.
+//! The state records: everything that the rules can read.
 
 use candor_verify::digest::ChainHash;
 use candor_verify::entry::{ClusterId, Member, Model, Params, Refusal, Subject, SubjectState};
@@ -6,22 +6,22 @@ use candor_verify::fingerprint::Pattern;
 use candor_verify::ids::{NodeId, RequestId, Seq, TreeSize};
 use candor_verify::time::Micros;
 
-/// One remembered thing. Which kind belongs to which [`super::Key`] is said there.
+/// A state record. [`super::Key`] documents which kind belongs to which key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// Results that have to follow their model.
+    /// A superseded model with results still to supersede.
     Cascade(Cascade),
-    /// What a tenant's remembered requests amount to.
+    /// A summary of a tenant's deduplication window.
     DedupFloor(DedupFloor),
-    /// The `value.erase` by which bytes went first.
+    /// The position of the `value.erase` that erased a value.
     Erased(Seq),
     /// Entries about a model or decision.
     Lifecycle(Lifecycle),
     /// The log.
     Log(Box<LogState>),
-    /// A model that gave way.
+    /// A superseded model.
     ModelSuperseded(ModelSuperseded),
-    /// Nothing: an index says all with its key.
+    /// An index entry, which holds all its data in the key.
     Present,
     /// A request that took effect or was refused.
     Request(Box<RequestRecord>),
@@ -29,7 +29,7 @@ pub enum Record {
     Result(Box<ResultRecord>),
 }
 
-/// The log as a whole.
+/// The state of the log itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogState {
     /// Entries so far.
@@ -56,7 +56,7 @@ pub struct LogState {
     pub keyset_next: Option<KeysetName>,
     /// Version of the rules in force.
     pub rules: u32,
-    /// The numbers of the rules.
+    /// The parameters of the rules.
     pub params: Params,
 }
 
@@ -69,66 +69,66 @@ pub struct KeysetName {
     pub seq: Seq,
 }
 
-/// Where the entries about one subject stand.
+/// A summary of the entries about one subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifecycle {
-    /// How many there are, at least 1.
+    /// The number of entries; at least 1.
     pub n: u64,
-    /// The newest.
+    /// The position of the newest entry.
     pub last: Seq,
 }
 
-/// All that is remembered of one (tenant, fingerprint).
+/// The state of one (tenant, fingerprint) pair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResultRecord {
     /// Its entries, lookups included.
     pub lifecycle: Lifecycle,
     /// Pattern and model, which the fingerprint fixes; `None` while nothing was ever set.
     pub kind: Option<ResultKind>,
-    /// The greatest version ever given, 0 before the first.
+    /// The highest version ever assigned; 0 before the first write.
     pub version_max: u64,
-    /// What became of the newest result.
+    /// The status of the newest result.
     pub standing: Standing,
     /// Revoked results, oldest first, at most [`REVOKED_MAX`]; for `result-only` at most the
     /// newest.
     pub revoked: Vec<Held>,
 }
 
-/// The most revoked outputs of one fingerprint; with as many, no further result is accepted, so
-/// that whatever is ACTIVE can always be revoked. 32 results of at most 300 bytes are below 10 KiB.
+/// Maximum number of revoked outputs per fingerprint. At this limit no further result is accepted,
+/// so an ACTIVE result can always be revoked. 32 results of at most 300 bytes take under 10 KiB.
 pub const REVOKED_MAX: usize = 32;
 
-/// What a fingerprint says about every result under it.
+/// The properties that a fingerprint fixes for all of its results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResultKind {
-    /// How results may be found again.
+    /// The cache pattern.
     pub pattern: Pattern,
-    /// Which model computes them; `None` for `result-only`, whose fields do not name it.
+    /// The model; `None` for `result-only`, whose fields do not name one.
     pub model: Option<Model>,
 }
 
-/// What became of the newest result, as entries have it: an ACTIVE result may be overdue, or its
-/// model superseded. [`crate::rules::effective`] takes both into account.
+/// The status of the newest result according to its own entries. An ACTIVE result may be overdue,
+/// or its model superseded; [`crate::rules::effective`] accounts for both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// Nothing was ever set.
     Absent,
-    /// It may be served until its deadline.
+    /// The result may be served until its deadline.
     Active(Held),
-    /// Its deadline has passed.
+    /// The result's deadline has passed.
     Expired(Held),
-    /// It was revoked, and stands in [`ResultRecord::revoked`].
+    /// The result was revoked, and is listed in [`ResultRecord::revoked`].
     Revoked,
-    /// It gave way.
+    /// The result was superseded.
     Superseded {
-        /// The result that gave way.
+        /// The superseded result.
         held: Held,
         /// A fingerprint or model.
         successor: Subject,
     },
 }
 
-/// One result: what a lookup answers.
+/// One stored result, as returned by a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
     /// Its ordinal under the fingerprint, from 1.
@@ -137,24 +137,24 @@ pub struct Held {
     pub write_seq: Seq,
     /// Time of that entry.
     pub written: Micros,
-    /// How long it may be served from then on.
+    /// The time to live, counted from `written`.
     pub ttl_ms: u64,
-    /// From when on it is overdue.
+    /// The time from which the result is overdue.
     pub deadline: Micros,
     /// SHA3-256 of the value.
     pub output_hash: [u8; 32],
     /// Length of the value in bytes.
     pub output_len: u64,
-    /// What kind of bytes the value is.
+    /// The value's media type.
     pub media_type: String,
 }
 
-/// A model version that gave way.
+/// The supersession of a model version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModelSuperseded {
     /// The `model.supersede`.
     pub seq: Seq,
-    /// To which model.
+    /// The replacement model.
     pub to: Model,
 }
 
@@ -162,13 +162,13 @@ pub struct ModelSuperseded {
 /// of [`super::Prefix::by_model`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cascade {
-    /// Whose.
+    /// The owning tenant.
     pub tenant: String,
-    /// The model that gave way.
+    /// The superseded model.
     pub model: Model,
 }
 
-/// A request that took effect or was refused, so that it does so once.
+/// A request that took effect or was refused, remembered for deduplication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestRecord {
     /// Digest of the canonical request.
@@ -177,11 +177,11 @@ pub struct RequestRecord {
     pub seq: Seq,
     /// Time of the entry.
     pub time: Micros,
-    /// What it was answered.
+    /// The response.
     pub answer: Answer,
 }
 
-/// What became of a state-changing request.
+/// The response to a state-changing request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// `cache.verify`
@@ -192,13 +192,13 @@ pub enum Answer {
     Recorded,
     /// `cache.write_conflict`: the offered value is not kept.
     Conflict {
-        /// SHA3-256 of the value that is held and stays.
+        /// SHA3-256 of the stored value, which stays in place.
         held: [u8; 32],
         /// SHA3-256 of the value that was offered.
         offered: [u8; 32],
-        /// The held result's version.
+        /// The stored result's version.
         version: u64,
-        /// The held result's newest `cache.write`.
+        /// The stored result's newest `cache.write`.
         write_seq: Seq,
     },
     /// `model.supersede`
@@ -207,7 +207,7 @@ pub enum Answer {
     Refused {
         /// The state of the subject.
         state: SubjectState,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
     /// `cache.reinstate`
@@ -231,36 +231,36 @@ pub enum Answer {
     Written {
         /// The result's version.
         version: u64,
-        /// Whether it was held already and got a new deadline.
+        /// Whether the value was already stored and only got a new deadline.
         renewed: bool,
-        /// Until when it may be served.
+        /// The time until which the result may be served.
         deadline: Micros,
     },
 }
 
-/// What a tenant's remembered requests amount to.
+/// A summary of a tenant's deduplication window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DedupFloor {
-    /// How many are remembered.
+    /// The number of remembered requests.
     pub count: u64,
-    /// The greatest id that was ever dropped.
+    /// The greatest id that was ever evicted.
     pub floor: Option<RequestId>,
 }
 
 impl DedupFloor {
-    /// How many requests a new one can push out: usually one, but two after the window was made
-    /// smaller, until the surplus is gone.
+    /// Maximum number of requests that a new one evicts. It is usually one, but two after the
+    /// window was reduced, until the surplus is gone.
     pub(crate) const FORGET_MAX: usize = 2;
 }
 
 impl LogState {
-    /// Steps over an entry whose bytes have this hash.
+    /// Advances past an entry whose bytes have this hash.
     pub(crate) fn pass(&mut self, seq: Seq, time: Micros, head: ChainHash) {
         self.size = TreeSize(seq.0.saturating_add(1));
         (self.head, self.time) = (head, time);
     }
 
-    /// Whether an entry stands after the last seal.
+    /// Returns whether there are entries after the last seal.
     pub fn is_unsealed(&self) -> bool {
         let sealed = self.last_seal.and_then(Seq::size_including);
         sealed.unwrap_or_default() < self.size
@@ -268,7 +268,7 @@ impl LogState {
 }
 
 impl ResultRecord {
-    /// Of a fingerprint under which nothing was ever set.
+    /// Creates the record of a fingerprint that has never been set.
     pub(in crate::rules) fn absent(lifecycle: Lifecycle) -> Self {
         Self {
             lifecycle,
@@ -279,7 +279,7 @@ impl ResultRecord {
         }
     }
 
-    /// The newest result, unless it was revoked or never was.
+    /// Returns the newest result, unless it was revoked or there is none.
     pub fn held(&self) -> Option<&Held> {
         match &self.standing {
             Standing::Active(held)
@@ -304,13 +304,13 @@ impl ResultRecord {
         self.kind.as_ref()?.model.as_ref()
     }
 
-    /// The revoked result of this output.
+    /// Returns the revoked result with this output.
     pub fn revoked(&self, output_hash: [u8; 32]) -> Option<&Held> {
         let mut revoked = self.revoked.iter();
         revoked.find(|held| held.output_hash == output_hash)
     }
 
-    /// The state as entries have it, without a look at deadline or model.
+    /// Returns the state according to the result's own entries, ignoring its deadline and model.
     pub fn state(&self) -> SubjectState {
         match &self.standing {
             Standing::Absent => SubjectState::Absent,

@@ -1,4 +1,4 @@
-//! What an auditor is shown, and what follows from it.
+//! The files that an auditor receives, and their verification.
 
 pub mod evidence;
 pub mod export;

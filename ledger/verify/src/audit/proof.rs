@@ -1,4 +1,4 @@
-//! An entry's place in a signed ledger, in the public C2SP form.
+//! An inclusion proof with its signed checkpoint, in the public C2SP format.
 //!
 //! ```text
 //! c2sp.org/tlog-proof@v1
@@ -8,7 +8,7 @@
 //! <checkpoint note, verbatim>
 //! ```
 //!
-//! The optional `extra` line of the specification is not used and refused: nothing signs it.
+//! The specification's optional `extra` line is rejected, because nothing signs it.
 //!
 //! Source: c2sp.org/tlog-proof at commit 5ba5ee83.
 
@@ -17,50 +17,50 @@ use crate::format::text::{base64, parse_base64_32, parse_decimal};
 use crate::tree::NodeHash;
 use crate::trust::note::{NOTE_LEN_MAX, Note, NoteParseError};
 
-/// Most hashes of a path: a tree of 2^64 - 1 entries is 64 levels high.
+/// Maximum number of hashes in a path: a tree of 2^64 - 1 entries has 64 levels.
 pub const PROOF_PATH_MAX: usize = 64;
 
-/// Longest proof in bytes: the first line (23) and the index (27), a path of 64 lines of 45, the
-/// empty line, the note.
+/// Maximum proof size in bytes: the first line (23), the index (27), 64 path lines of 45, the empty
+/// line and the note.
 pub const PROOF_LEN_MAX: usize = 23 + 27 + PROOF_PATH_MAX * 45 + 1 + NOTE_LEN_MAX;
 
 const FIRST_LINE: &str = "c2sp.org/tlog-proof@v1";
 
-/// An index, an inclusion path and the checkpoint that it leads to; none of it checked.
+/// An unverified index, inclusion path and checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlogProof {
     /// The position of the entry.
     pub index: Seq,
-    /// From the leaf's sibling up to the root's child (RFC 6962 section 2.1.1).
+    /// The hashes from the leaf's sibling up to the root's child (RFC 6962 section 2.1.1).
     pub path: Vec<NodeHash>,
     /// The checkpoint with its signatures.
     pub note: Note,
 }
 
-/// Bytes that are no proof.
+/// An error from parsing a proof.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofParseError {
-    /// A line that is not of the form.
+    /// A line is malformed.
     #[error("line {line} of the proof: expected {want}")]
     Line {
-        /// From 1.
+        /// The line number, from 1.
         line: usize,
-        /// What belongs there.
+        /// A description of the expected line.
         want: &'static str,
     },
-    /// The part after the empty line is no note.
+    /// The part after the empty line is not a valid note.
     #[error("invalid checkpoint in the proof: {0}")]
     Note(#[from] NoteParseError),
     /// Longer than [`PROOF_LEN_MAX`].
     #[error("the proof has {len} bytes, the limit is {PROOF_LEN_MAX}")]
     TooLong {
-        /// The length found.
+        /// The actual length.
         len: usize,
     },
 }
 
 impl TlogProof {
-    /// Reads a proof in its one spelling.
+    /// Parses a proof, which must be in canonical form.
     ///
     /// # Errors
     /// [`ProofParseError`] names the line.
@@ -103,7 +103,7 @@ impl TlogProof {
         })
     }
 
-    /// Writes the proof.
+    /// Encodes the proof.
     pub fn encode(&self) -> String {
         let path: String = self
             .path

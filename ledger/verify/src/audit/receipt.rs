@@ -1,4 +1,4 @@
-//! The receipt: one entry, and everything needed to show that the log holds it.
+//! A receipt: one entry and everything needed to prove that it is in the log.
 //!
 //! ```text
 //! <entry, one line of canonical JSON>
@@ -6,11 +6,12 @@
 //! ...
 //! ```
 //!
-//! The first line alone is the leaf; the rest is a C2SP tlog-proof that other tools read as well.
+//! The first line is the leaf. The rest is a C2SP tlog-proof, which other tools can also read.
 //!
-//! A receipt rests on SHA-256, as the tree does; the chain's SHA3-256 takes part in a full replay
-//! only. It shows that the entry stands at its place under a checkpoint. It does not show what the
-//! entry means, nor that no newer one exists: compare the entry with the question that was asked.
+//! Like the tree, a receipt relies on SHA-256; only a full replay uses the SHA3-256 chain. A
+//! receipt proves that the entry is included at its position under a checkpoint. It does not
+//! interpret the entry or prove that no newer one exists, so the caller must compare the entry with
+//! its request.
 
 use crate::audit::proof::{PROOF_LEN_MAX, ProofParseError, TlogProof};
 use crate::entry::ENTRY_LEN_MAX;
@@ -20,30 +21,30 @@ use crate::trust::checkpoint::Checkpoint;
 use crate::trust::note::Note;
 use crate::trust::policy::{Policy, PolicyVerdict};
 
-/// Longest receipt in bytes: the longest entry, LF, the longest proof.
+/// Maximum receipt size in bytes: the longest entry, LF and the longest proof.
 pub const RECEIPT_LEN_MAX: usize = ENTRY_LEN_MAX + 1 + PROOF_LEN_MAX;
 
-/// An entry with its proof, unchecked.
+/// An unverified entry and its proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// The entry's bytes, without LF.
     pub entry: Vec<u8>,
-    /// Where it stands, and under what.
+    /// The inclusion proof and its checkpoint.
     pub proof: TlogProof,
 }
 
-/// Bytes that are no receipt.
+/// An error from parsing a receipt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiptParseError {
-    /// No entry: the first line is missing, empty or too long.
+    /// The first line is missing, empty or too long.
     #[error("the first line of the receipt must be an entry of 1 to {ENTRY_LEN_MAX} bytes")]
     Entry,
-    /// The part after the first line is no proof. Its line numbers start after the entry.
+    /// The part after the first line is not a valid proof. Its line numbers start after the entry.
     #[error(transparent)]
     Proof(#[from] ProofParseError),
 }
 
-/// A receipt that does not hold.
+/// An error from verifying a receipt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiptError {
     /// The path does not lead from this entry to the signed root.
@@ -51,9 +52,9 @@ pub enum ReceiptError {
     Inclusion {
         /// The claimed position.
         index: Seq,
-        /// The checkpoint's.
+        /// The checkpoint's size.
         size: TreeSize,
-        /// What the tree says.
+        /// The inclusion proof's error.
         problem: ProofError,
     },
     /// The policy does not accept the checkpoint.
@@ -61,19 +62,19 @@ pub enum ReceiptError {
     Policy(Box<PolicyVerdict>),
 }
 
-/// A receipt that holds under a policy.
+/// A receipt that was verified under a policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedReceipt {
     /// The entry's position.
     pub index: Seq,
-    /// What the log signed.
+    /// The signed checkpoint.
     pub checkpoint: Checkpoint,
-    /// Who vouched and witnessed, and what the policy leaves open.
+    /// The nodes and witnesses that cosigned, and the policy's caveats.
     pub verdict: PolicyVerdict,
 }
 
 impl Receipt {
-    /// Reads a receipt in its one spelling.
+    /// Parses a receipt, which must be in canonical form.
     ///
     /// # Errors
     /// [`ReceiptParseError`].
@@ -91,7 +92,7 @@ impl Receipt {
         })
     }
 
-    /// Writes the receipt.
+    /// Encodes the receipt.
     pub fn encode(&self) -> Vec<u8> {
         [
             &self.entry,
@@ -106,12 +107,12 @@ impl Receipt {
         &self.proof.note
     }
 
-    /// Checks that the entry stands at its index under a checkpoint that the policy accepts.
+    /// Verifies that the entry is included at its index under a checkpoint that the policy accepts.
     ///
     /// Cost: that of [`Policy::check`], and one hash for each step of the path.
     ///
     /// # Errors
-    /// [`ReceiptError`] says which half does not hold.
+    /// [`ReceiptError`] says whether the policy or the inclusion proof failed.
     pub fn verify(&self, policy: &Policy) -> Result<VerifiedReceipt, ReceiptError> {
         let verdict = policy.check(&self.proof.note);
         let Some(checkpoint) = verdict.accepted().cloned() else {

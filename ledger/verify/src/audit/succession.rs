@@ -1,14 +1,14 @@
-//! Following a trust policy from the members that it names to those that came after them.
+//! Updating a trust policy through signed membership changes.
 //!
-//! A change of members is a `ledger.member` entry. Its receipt under the policy shows that a
-//! majority of the members before the change signed for it, so the policy may name the members
-//! after it. Changes are taken one by one, in their order; what the members in between did not sign
-//! is refused.
+//! A membership change is a `ledger.member` entry. If its receipt verifies under the policy, a
+//! majority of the previous members signed it, so the policy can switch to the new members. Changes
+//! are applied one by one, in order. A change that the members at that point did not sign is
+//! rejected.
 //!
-//! No proof shows that no change was left out. Leaving out those by which nodes joined would shrink
-//! the quorum to nodes of somebody's choice, so a policy is not followed to where fewer must sign
-//! than in the given one with one member less. Whoever wants to forge a checkpoint therefore needs
-//! the keys of so many nodes that were members then or later.
+//! Nothing proves that no change was omitted. By omitting joins, an attacker could shrink the
+//! quorum to nodes of their choice. The quorum is therefore never lowered below a majority of the
+//! original membership minus one member. Forging a checkpoint still takes the keys of that many
+//! original or later members.
 
 use crate::audit::receipt::{Receipt, ReceiptError};
 use crate::entry::{Body, Entry, EntryError, MemberChange};
@@ -16,67 +16,67 @@ use crate::format::ids::{NodeId, Seq, TreeSize};
 use crate::trust::checkpoint::{CosignerPublic, majority, parse_cosigner_name};
 use crate::trust::policy::Policy;
 
-/// A policy that follows the log's members.
+/// A policy that tracks the log's membership changes.
 #[derive(Clone, Debug)]
 pub struct Succession {
     policy: Policy,
     members: Vec<CosignerPublic>,
-    /// The smallest quorum that it is followed to.
+    /// The smallest quorum that a change may lead to.
     quorum_min: usize,
     last: Option<Seq>,
-    /// The members before each change, with the size of the checkpoint over it.
+    /// The members before each change, with the size of the checkpoint that covers the change.
     former: Vec<(TreeSize, Vec<CosignerPublic>)>,
 }
 
-/// A change that does not follow from the policy.
+/// The reason that a membership change cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SuccessionError {
-    /// The bytes are no entry.
+    /// The entry cannot be parsed.
     #[error(transparent)]
     Entry(#[from] EntryError),
-    /// The entry is no `ledger.member`, or its position is not the one that is proved.
+    /// The entry is not a `ledger.member`, or its `seq` differs from the proof's index.
     #[error("entry `{0}` is not a membership change")]
     NotAChange(Seq),
-    /// A later change was taken already.
+    /// The same or a later change was already applied.
     #[error("the membership change in entry `{seq}` is out of order: entry `{last}` was already \
          applied")]
     Order {
-        /// This one's position.
+        /// The position of this change.
         seq: Seq,
-        /// The last one's.
+        /// The position of the last applied change.
         last: Seq,
     },
-    /// The members before it did not sign for it, or the log does not hold it.
+    /// The previous members did not sign the change, or it is not in the log.
     #[error("the membership change in entry `{seq}` is not proved: {problem}")]
     NotProved {
-        /// Its position.
+        /// The position of the change.
         seq: Seq,
-        /// What its receipt lacks.
+        /// The receipt's verification error.
         problem: ReceiptError,
     },
-    /// Fewer nodes would have to sign than the given policy allows.
+    /// The quorum would fall below the minimum that the original policy allows.
     #[error(
         "the membership change in entry `{seq}` would lower the quorum to `{quorum}`, but \
              your policy requires at least `{min}`: get the current policy from someone you \
              trust"
     )]
     TooFew {
-        /// Its position.
+        /// The position of the change.
         seq: Seq,
-        /// Nodes that would have to sign.
+        /// The quorum after the change.
         quorum: usize,
-        /// Nodes that must.
+        /// The minimum quorum.
         min: usize,
     },
-    /// The policy has no room for the member.
+    /// The member conflicts with the rest of the policy, or exceeds one of its limits.
     #[error("cannot add node `{0}` to the policy: it conflicts with an existing line or exceeds a \
          limit")]
     NoRoom(NodeId),
 }
 
 impl Succession {
-    /// Begins with a policy from the verifier's own hand. `None` when its quorum is no majority of
-    /// nodes: then only its author can say what a change of members means for it.
+    /// Starts from the verifier's own policy. Returns `None` if its quorum is not a majority of
+    /// nodes, because only its author can adapt such a policy to a membership change.
     pub fn new(given: &Policy) -> Option<Self> {
         let members = given.members()?;
         Some(Self {
@@ -88,28 +88,28 @@ impl Succession {
         })
     }
 
-    /// The policy that names the present members, as far as changes were taken.
+    /// Returns the policy after all changes applied so far.
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
 
-    /// The same policy with a `former` line for the members before each change, so that it also
-    /// verifies evidence and exports from their time.
+    /// Returns the current policy plus a `former` line for the members before each change, so that
+    /// it also verifies older evidence and exports.
     pub fn policy_with_former(&self) -> Policy {
         let add =
             |policy: Policy, (size, members): &(_, Vec<_>)| policy.with_former(*size, members);
         self.former.iter().fold(self.policy.clone(), add)
     }
 
-    /// The entry of the last change taken.
+    /// Returns the position of the last applied change.
     pub fn last(&self) -> Option<Seq> {
         self.last
     }
 
-    /// Takes the next change; `false` when the policy knows of it already.
+    /// Applies the next change. Returns `false` if the policy already reflects it.
     ///
     /// # Errors
-    /// [`SuccessionError`]; the policy stays as it is.
+    /// [`SuccessionError`]; the policy is left unchanged.
     pub fn follow(&mut self, change: &Receipt) -> Result<bool, SuccessionError> {
         let entry = Entry::parse(&change.entry)?;
         let seq = entry.seq;

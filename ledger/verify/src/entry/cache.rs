@@ -13,51 +13,52 @@ use crate::format::text;
 use crate::format::time::Micros;
 use crate::trust::signature::{Algorithm, PublicKey};
 
-/// The longest reason of a supersession, revocation, reinstatement or key rotation, in bytes.
+/// Maximum length in bytes of the reason for a supersession, revocation, reinstatement or key
+/// rotation.
 ///
-/// A control character takes six bytes in JSON: 6 KiB of the 60 of a body.
+/// A control character takes six bytes in JSON, so a reason uses at most 6 of a body's 60 KiB.
 pub const REASON_LEN_MAX: usize = 1_024;
 
-/// Bytes of an auditor's Ed25519 signature.
+/// Length in bytes of an auditor's Ed25519 signature.
 pub const ATTEST_SIGNATURE_LEN: usize = 64;
 
-/// The first line of what an auditor signs. An attest key signs nothing that starts otherwise.
+/// The first line of an attestation statement. An attestation key signs nothing else.
 pub const ATTEST_CONTEXT: &str = "candor.attest.v1";
 
-/// `cache.read_as_of`: an auditor was answered what a lookup met at a moment of the past, with the
-/// value where one was ACTIVE then and is still kept.
+/// `cache.read_as_of`: a point-in-time lookup. It discloses the value if one was ACTIVE at that
+/// point and is still stored.
 ///
-/// What was answered is not repeated: it follows from the entries before [`ReadAsOf::as_of`].
+/// The response is not recorded, because it follows from the entries before [`ReadAsOf::as_of`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadAsOf {
-    /// The moment asked about, as a size of the ledger: from 1 to the entry's own position.
+    /// The requested point as a ledger size, from 1 to the entry's own position.
     pub as_of: TreeSize,
-    /// The same moment as a time, where it was asked for by one. Deadlines are held against it,
-    /// else against the time of entry `as_of - 1`. Not after the entry's own.
+    /// The requested point as a time, if the request gave one; never after the entry's own time.
+    /// Deadlines are compared with it, or else with the time of entry `as_of - 1`.
     pub time: Option<Micros>,
 }
 
 /// `cache.read_hit`: the value of an ACTIVE result may be disclosed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadHit {
-    /// The newest `cache.write` of this version: it proves output and deadline.
+    /// The newest `cache.write` of this version, which proves the output and deadline.
     pub write_seq: Seq,
     /// The result's version.
     pub version: u64,
     /// SHA3-256 of the value.
     pub output_hash: [u8; 32],
-    /// There exactly when the result's pattern is `semantic`.
+    /// Present if and only if the result's pattern is `semantic`.
     pub semantic: Option<SemanticMatch>,
 }
 
 /// `cache.read_miss`: there was nothing to disclose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadMiss {
-    /// Why.
+    /// The reason for the miss.
     pub reason: MissReason,
 }
 
-/// Why a lookup found nothing that it may disclose.
+/// The reason that a lookup found no result to disclose.
 ///
 /// `S` is the type of a successor: [`Subject`] in entries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,76 +71,76 @@ pub enum MissReason<S = Subject> {
     Expired,
     /// The result was revoked.
     Revoked,
-    /// The result, or all results of its model version, gave way to this fingerprint or model.
+    /// The result, or its model version, was superseded by this fingerprint or model.
     Superseded(S),
 }
 
-/// `cache.write_conflict`: other bytes were offered for an ACTIVE result.
+/// `cache.write_conflict`: a write offered a different value for an ACTIVE result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteConflict {
-    /// SHA3-256 of the value that is held and stays.
+    /// SHA3-256 of the stored value, which stays in place.
     pub held: [u8; 32],
     /// SHA3-256 of the value that was offered.
     pub offered: [u8; 32],
-    /// The held result's version.
+    /// The stored result's version.
     pub version: u64,
-    /// The held result's newest `cache.write`.
+    /// The stored result's newest `cache.write`.
     pub write_seq: Seq,
     /// Digest of the canonical request.
     pub request: [u8; 32],
 }
 
-/// `cache.supersede`: the subject's result gives way.
+/// `cache.supersede`: the subject's result is superseded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Supersede {
-    /// Version of the result that gives way.
+    /// Version of the superseded result.
     pub version: u64,
-    /// To what, and on whose word.
+    /// The successor and the cause.
     pub by: SupersedeBy,
 }
 
-/// To what a result gives way, and on whose word.
+/// The successor and the cause of a supersession.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SupersedeBy {
-    /// A client's, to another result of the tenant.
+    /// A client superseded the result with another result of the same tenant.
     Client {
-        /// The result that takes its place.
+        /// The replacement result.
         successor: Fingerprint,
-        /// Why; 1 to [`REASON_LEN_MAX`] bytes.
+        /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
         reason: String,
         /// Digest of the canonical request.
         request: [u8; 32],
     },
-    /// The log's own, following a `model.supersede`.
+    /// The log superseded the result because of a `model.supersede`.
     Model {
-        /// The entry that it follows.
+        /// The position of the `model.supersede`.
         cause: Seq,
-        /// The model that takes the place of the result's.
+        /// The replacement model.
         successor: Model,
     },
 }
 
-/// `cache.revoke` and `cache.reinstate`: an output and why.
+/// `cache.revoke` and `cache.reinstate`: the output concerned and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revocation {
     /// Version of the result that has this output.
     pub version: u64,
     /// SHA3-256 of the output.
     pub output_hash: [u8; 32],
-    /// Why; 1 to [`REASON_LEN_MAX`] bytes.
+    /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
     pub reason: String,
     /// Digest of the canonical request.
     pub request: [u8; 32],
 }
 
-/// `model.supersede`: all results of one model version give way to another model's.
+/// `model.supersede`: another model supersedes all results of a model version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModelSupersede {
-    /// The model that gives way, the entry's subject.
+    /// The superseded model, which is the entry's subject.
     pub from: Model,
-    /// The model that takes its place.
+    /// The replacement model.
     pub to: Model,
-    /// Why; 1 to [`REASON_LEN_MAX`] bytes.
+    /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
     pub reason: String,
     /// Digest of the canonical request.
     pub request: [u8; 32],
@@ -152,31 +153,31 @@ pub struct Expire {
     pub write_seq: Seq,
 }
 
-/// `cache.verify`: what an auditor found out about the subject, under the auditor's own signature.
+/// `cache.verify`: an auditor's signed verdict on the subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attestation {
-    /// What was found.
+    /// The auditor's verdict.
     pub result: Verdict,
-    /// Size of the ledger that was looked at.
+    /// The ledger size that the auditor examined.
     pub size: TreeSize,
     /// Root of the tree at that size. The rules cannot check it: their state holds no tree.
     pub root: [u8; 32],
     /// The auditor's Ed25519 key.
     pub auditor: [u8; 32],
-    /// Over [`Attestation::statement`].
+    /// The signature over [`Attestation::statement`].
     pub signature: [u8; ATTEST_SIGNATURE_LEN],
     /// Digest of the canonical request.
     pub request: [u8; 32],
 }
 
-/// The three answers of a verification; "could not check" is the third.
+/// The three possible results of a verification. "Could not check" counts as not proved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// Neither shown nor shown to be wrong.
+    /// Neither proved nor refuted.
     NotProved,
-    /// Shown.
+    /// Proved true.
     Proved,
-    /// Shown to be wrong.
+    /// Proved false.
     Refuted,
 }
 
@@ -239,11 +240,11 @@ impl ReadMiss {
 }
 
 impl<S> MissReason<S> {
-    /// The reason of a word in entries, `None` of another word; the successor is read where the
-    /// reason has one.
+    /// Parses a reason by its name in entries, calling `successor` if the reason has one. Returns
+    /// `None` for an unknown name.
     ///
     /// # Errors
-    /// Those of the successor.
+    /// Any error from `successor`.
     pub fn of_word<E>(
         word: &str,
         successor: impl FnOnce() -> Result<S, E>,
@@ -258,7 +259,7 @@ impl<S> MissReason<S> {
         }))
     }
 
-    /// The same reason with its successor written another way.
+    /// Converts the successor to another type.
     pub fn map<T>(self, write: impl FnOnce(S) -> T) -> MissReason<T> {
         match self {
             Self::Absent => MissReason::Absent,
@@ -269,7 +270,7 @@ impl<S> MissReason<S> {
         }
     }
 
-    /// The word in entries.
+    /// Returns the name used in entries.
     pub fn as_str(&self) -> &'static str {
         match self {
             Self::Absent => "absent",
@@ -435,17 +436,17 @@ impl Expire {
 }
 
 impl Attestation {
-    /// What the auditor signs:
+    /// Returns the statement that the auditor signs:
     /// `candor.attest.v1\n<origin>\n<tenant>\n<subject>\n<size>\n<base64 root>\n<result>\n`.
     ///
-    /// None of the parts holds LF: names of a ledger never do.
+    /// No part can contain LF, because names in a ledger never do.
     pub fn statement(&self, origin: &str, tenant: &str, subject: &Subject) -> String {
         let (size, root) = (self.size, text::base64(&self.root));
         let result = self.result.as_str();
         format!("{ATTEST_CONTEXT}\n{origin}\n{tenant}\n{subject}\n{size}\n{root}\n{result}\n")
     }
 
-    /// Whether the signature is the auditor's over the statement (RFC 8032, checked strictly).
+    /// Returns whether the auditor's signature over the statement is valid (strict RFC 8032).
     #[doc(hidden)]
     pub fn is_signed(&self, origin: &str, tenant: &str, subject: &Subject) -> bool {
         let statement = self.statement(origin, tenant, subject);
@@ -479,7 +480,7 @@ impl Attestation {
 }
 
 impl Verdict {
-    /// The word in entries and signed statements.
+    /// Returns the name used in entries and signed statements.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NotProved => "not-proved",
@@ -488,7 +489,7 @@ impl Verdict {
         }
     }
 
-    /// Reads the word.
+    /// Parses the name used in entries.
     pub fn parse(word: &str) -> Option<Self> {
         [Self::NotProved, Self::Proved, Self::Refuted]
             .into_iter()

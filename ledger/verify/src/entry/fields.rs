@@ -1,4 +1,4 @@
-//! Reading the members of an object until none is left.
+//! A reader that consumes the members of a JSON object and rejects leftovers.
 
 use super::EntryError;
 use super::subject::Subject;
@@ -8,12 +8,12 @@ use crate::format::digest::{DigestAlgorithm, TaggedDigest};
 use crate::format::fingerprint::name_problem;
 use crate::format::text;
 
-/// The members of an entry, of its body, or of an object inside. Each is taken out as it is read,
-/// and [`Fields::finish`] refuses what is left.
+/// The members of an entry, its body or a nested object. Reading a member removes it, and
+/// [`Fields::finish`] rejects any that remain.
 pub(super) struct Fields {
-    /// The path of this object in the entry, with a dot at its end; empty for the entry itself.
+    /// The object's path in the entry with a trailing dot; empty for the entry itself.
     place: String,
-    /// Those that were not taken, in canonical order.
+    /// The unread members, in canonical order.
     members: Vec<(String, Value)>,
 }
 
@@ -32,7 +32,7 @@ impl Fields {
     }
 
     /// # Errors
-    /// When a member is left that this version does not know.
+    /// Fails if a member remains, which means that this version does not know it.
     pub(super) fn finish(self) -> Result<(), EntryError> {
         match self.members.first() {
             None => Ok(()),
@@ -44,12 +44,12 @@ impl Fields {
         self.peek(key).is_some()
     }
 
-    /// The keys of the members that were not taken.
+    /// Returns the keys of the unread members.
     pub(super) fn keys(&self) -> impl ExactSizeIterator<Item = &str> {
         self.members.iter().map(|(key, _)| key.as_str())
     }
 
-    /// Reads members that are objects all, each with its key.
+    /// Reads every member as an object, and returns the results with their keys.
     pub(super) fn each<T>(
         mut self,
         read: impl Fn(Self) -> Result<T, EntryError>,
@@ -62,7 +62,7 @@ impl Fields {
         each.collect()
     }
 
-    /// Takes a member out, if it is there.
+    /// Removes and returns a member, if present.
     pub(super) fn take_any(&mut self, key: &str) -> Option<Value> {
         let at = self.members.iter().position(|(held, _)| held == key)?;
         Some(self.members.remove(at).1)
@@ -92,7 +92,7 @@ impl Fields {
         }
     }
 
-    /// A text of 1 to `len_max` bytes.
+    /// Reads a string of 1 to `len_max` bytes.
     pub(super) fn text_within(&mut self, key: &str, len_max: usize) -> Result<String, EntryError> {
         let text = self.text(key)?;
         match text_problem(&text, len_max) {
@@ -132,7 +132,7 @@ impl Fields {
         self.int(key).map(Some)
     }
 
-    /// A text in the one spelling that `parse` accepts.
+    /// Reads a string and converts it with `parse`.
     pub(super) fn parsed<T>(
         &mut self,
         key: &str,
@@ -157,7 +157,7 @@ impl Fields {
         self.parsed(key, |text| Subject::parse(text).ok())
     }
 
-    /// A subject that can take another's place: a result or a model.
+    /// Reads a subject that can be a successor: a fingerprint or a model.
     pub(super) fn successor(&mut self, key: &str) -> Result<Subject, EntryError> {
         match self.subject(key)? {
             found @ (Subject::Fingerprint(_) | Subject::Model(_)) => Ok(found),
@@ -165,7 +165,7 @@ impl Fields {
         }
     }
 
-    /// A model, as a subject.
+    /// Reads a subject that must be a model.
     pub(super) fn model_subject(&mut self, key: &str) -> Result<Subject, EntryError> {
         match self.subject(key)? {
             found @ Subject::Model(_) => Ok(found),
@@ -177,12 +177,12 @@ impl Fields {
         self.parsed(key, |text| Decimal::parse(text).ok())
     }
 
-    /// A digest with its tag.
+    /// Reads a tagged digest.
     pub(super) fn tagged(&mut self, key: &str) -> Result<TaggedDigest, EntryError> {
         self.parsed(key, TaggedDigest::parse_tagged)
     }
 
-    /// A SHA3-256 digest with its tag.
+    /// Reads a tagged SHA3-256 digest.
     pub(super) fn sha3(&mut self, key: &str) -> Result<[u8; 32], EntryError> {
         let digest = self.tagged(key)?;
         if digest.algorithm == DigestAlgorithm::Sha3_256 {
@@ -192,7 +192,7 @@ impl Fields {
         }
     }
 
-    /// Canonical base64 of exactly `N` bytes.
+    /// Reads canonical base64 of exactly `N` bytes.
     pub(super) fn base64<const N: usize>(&mut self, key: &str) -> Result<[u8; N], EntryError> {
         self.parsed(key, |text| text::parse_base64(text)?.try_into().ok())
     }
@@ -244,7 +244,7 @@ impl Fields {
         self.malformed(key, format!("is {found}, not {wanted}"))
     }
 
-    /// The members of `value`, which must be an object, found under `key`.
+    /// Returns a reader for `value`, which must be an object and was found under `key`.
     fn nested(&self, key: &str, value: Value) -> Result<Self, EntryError> {
         match value {
             Value::Object(object) => Ok(Self {
@@ -260,10 +260,10 @@ impl Fields {
     }
 }
 
-/// How much of what was not understood is repeated.
+/// Maximum number of characters of an unknown key or value that an error quotes.
 const FOUND_CHARS_MAX: usize = 80;
 
-/// What is wrong with a free text, if anything: continues "field `x` ...".
+/// Validates free text. An error is a phrase that completes "field `x` ...".
 #[doc(hidden)]
 pub fn text_problem(text: &str, len_max: usize) -> Option<String> {
     match text.len() {
@@ -273,21 +273,21 @@ pub fn text_problem(text: &str, len_max: usize) -> Option<String> {
     }
 }
 
-/// A number of an entry.
+/// Encodes a number for an entry.
 ///
 /// # Panics
-/// Above 2^53 - 1; no number gets there that was read from an entry or passed the limits of the
-/// rules.
+/// If the number exceeds 2^53 - 1. Numbers that were parsed from an entry or validated by the rules
+/// never do.
 pub(super) fn int(number: u64) -> Value {
     Value::try_from(number).expect("invariant: numbers of entries are at most 2^53 - 1")
 }
 
-/// A SHA3-256 digest as it stands in entries.
+/// Encodes a SHA3-256 digest for an entry.
 pub(super) fn sha3(digest: &[u8; 32]) -> Value {
     TaggedDigest::sha3(*digest).to_string().into()
 }
 
-/// Bytes as canonical base64.
+/// Encodes bytes as canonical base64.
 pub(super) fn base64(bytes: &[u8]) -> Value {
     text::base64(bytes).into()
 }

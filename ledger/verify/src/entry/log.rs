@@ -10,66 +10,66 @@ use crate::format::ids::{NodeId, Seq, TreeSize};
 use crate::format::text;
 use crate::trust::keyset::{KeySet, KeySetError, ORIGIN_LEN_MAX, SUITE_1, is_origin};
 
-/// The most members a log may have at a time: each is a cosignature line in every checkpoint.
+/// Maximum number of members at a time. Each adds a cosignature line to every checkpoint.
 pub const MEMBERS_MAX: usize = 31;
 
-/// Random name of one cluster, which no other cluster answers to.
+/// The random id that distinguishes a cluster from all others.
 ///
 /// Text form: 32 lower-case hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub [u8; 16]);
 
-/// `ledger.genesis`: everything that a ledger starts from.
+/// `ledger.genesis`: the initial configuration of a ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Genesis {
     /// The log's name, first line of every checkpoint.
     pub origin: String,
-    /// The cluster that starts it.
+    /// The cluster that initializes the ledger.
     pub cluster_id: ClusterId,
-    /// What the log signs with.
+    /// The log's public keys.
     pub keys: LogKeys,
-    /// The first members, by ascending id; 1 to [`MEMBERS_MAX`].
+    /// The initial members, by ascending id; 1 to [`MEMBERS_MAX`].
     pub members: Vec<Member>,
-    /// The rules in force from the start.
+    /// The initial rules version.
     pub rules: u32,
-    /// The numbers of the rules.
+    /// The parameters of the rules.
     pub params: Params,
-    /// The origin that this one follows, where a sealed entry of that one may be lost.
+    /// The log that this one replaces, if a sealed entry of that log may have been lost.
     pub former: Option<Former>,
 }
 
-/// The log's public keys: raw as their standards encode them, in the order of the suite.
+/// The log's raw public keys in their standard encodings, in suite order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogKeys {
-    /// Which algorithms.
+    /// The suite, which determines the algorithms.
     pub suite: u16,
     /// The keys.
     pub raw: [Vec<u8>; 3],
 }
 
-/// A node that the ledger names.
+/// A node that is a member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its number, at least 1; never used twice within one origin.
+    /// The node's id: at least 1, and never reused within an origin.
     pub node: NodeId,
-    /// Its Ed25519 key for cosignatures named `<origin>/node/<node>`.
+    /// The node's Ed25519 key for cosignatures named `<origin>/node/<node>`.
     pub cosigner: [u8; 32],
 }
 
-/// The end of an origin, as its successor names it.
+/// The final state of a replaced log, as recorded by its successor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Former {
     /// The old origin.
     pub origin: String,
-    /// Entries that the successor's operator still holds.
+    /// The number of entries that the successor's operator still has.
     pub size: TreeSize,
     /// Root of the tree of these entries.
     pub root: [u8; 32],
-    /// Why it ended; 1 to [`REASON_LEN_MAX`] bytes.
+    /// The reason that the log ended; 1 to [`REASON_LEN_MAX`] bytes.
     pub cause: String,
 }
 
-/// `ledger.seal`: the end of a group, and what its checkpoint is signed by.
+/// `ledger.seal`: closes a group of entries and names the key set that signs its checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seal {
     /// Id of the key set that signs.
@@ -78,12 +78,12 @@ pub struct Seal {
     pub prev_seal: Option<Seq>,
 }
 
-/// `ledger.member`: written before a member joins, or after it left.
+/// `ledger.member`: written before a member joins or after it leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// It becomes a member.
+    /// The node becomes a member.
     Join(Member),
-    /// It is none any more.
+    /// The node is no longer a member.
     Leave(NodeId),
 }
 
@@ -92,14 +92,14 @@ pub enum MemberChange {
 pub struct KeysChange {
     /// The new keys.
     pub keys: LogKeys,
-    /// Why; 1 to [`REASON_LEN_MAX`] bytes.
+    /// The reason; 1 to [`REASON_LEN_MAX`] bytes.
     pub reason: String,
 }
 
-/// `ledger.params`: all numbers as they are from the next entry on.
+/// `ledger.params`: the complete set of parameters from the next entry on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParamsChange {
-    /// The new numbers.
+    /// The new parameters.
     pub params: Params,
 }
 
@@ -110,27 +110,28 @@ pub struct RulesChange {
     pub rules: u32,
 }
 
-/// Every number that the rules, thinning, file layout or a verifier reads; in the ledger, so that
-/// all of them read the same. Ranges are in [`Params::check`].
+/// The parameters of the rules, checkpoint pruning, the file layout and verifiers. They are stored
+/// in the ledger so that every reader uses the same values. [`Params::check`] enforces their
+/// ranges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Params {
-    /// State-changing requests that are remembered per tenant, so that a retry takes no effect.
+    /// The number of state-changing requests remembered per tenant to deduplicate retries.
     pub dedup_window: u64,
-    /// Entries per file of entries; never changes after genesis.
+    /// The number of entries per entry file; fixed at genesis.
     pub entries_per_file: u64,
-    /// The most entries that one operation or tick makes.
+    /// Maximum number of entries that one operation or tick appends.
     pub entries_per_operation_max: u64,
-    /// A seal is due after this long without one, so that an idle log differs from a withheld one.
+    /// Maximum time between seals, so that an idle log can be told apart from a withheld one.
     pub max_silence_ms: u64,
-    /// How far clocks may differ: of nodes from each other, of request ids from the ledger.
+    /// Maximum clock skew between nodes, and between request ids and ledger time.
     pub max_skew_ms: u64,
-    /// Of checkpoints older than this, the last of each hour is kept.
+    /// The age after which only the last checkpoint of each hour is retained.
     pub thin_hour_after_ms: u64,
-    /// Of checkpoints older than this, the last of each minute is kept.
+    /// The age after which only the last checkpoint of each minute is retained.
     pub thin_minute_after_ms: u64,
-    /// The longest time that a result may be served without being set again.
+    /// Maximum time that a result may be served without being set again.
     pub ttl_ms_max: u64,
-    /// The longest value in bytes.
+    /// Maximum length of a value in bytes.
     pub value_len_max: u64,
 }
 
@@ -147,14 +148,14 @@ impl fmt::Debug for ClusterId {
 }
 
 impl ClusterId {
-    /// Reads the text form; `None` for any other spelling.
+    /// Parses the text form. Returns `None` for anything else.
     pub fn parse(text: &str) -> Option<Self> {
         text::parse_hex(text).map(Self)
     }
 }
 
 impl Genesis {
-    /// The members of the body, as `genesis.json` and the entry hold them.
+    /// Returns the body's members, as stored in `genesis.json` and in the entry.
     pub fn to_object(&self) -> Object {
         Object::from([
             ("cluster_id", self.cluster_id.to_string().into()),
@@ -168,10 +169,10 @@ impl Genesis {
         .with("former", self.former.as_ref().map(Former::to_value))
     }
 
-    /// Reads the members of the body.
+    /// Parses the body's members.
     ///
     /// # Errors
-    /// As [`super::Entry::parse`].
+    /// The same as [`super::Entry::parse`].
     pub fn from_object(object: Object) -> Result<Self, EntryError> {
         let mut fields = Fields::of_entry(Value::Object(object))?;
         let genesis = Self::read(&mut fields)?;
@@ -193,7 +194,7 @@ impl Genesis {
 }
 
 impl LogKeys {
-    /// The keys of a set.
+    /// Extracts the raw keys from a key set.
     pub fn of(set: &KeySet) -> Self {
         let raw = set
             .keys()
@@ -205,10 +206,10 @@ impl LogKeys {
         }
     }
 
-    /// The keys as one key set, decoded.
+    /// Decodes the keys into a key set.
     ///
     /// # Errors
-    /// [`KeySetError`] for bytes that are no keys of the suite.
+    /// [`KeySetError`] if the bytes are not valid keys for the suite.
     pub fn key_set(&self, origin: &str) -> Result<KeySet, KeySetError> {
         let [a, b, c] = &self.raw;
         KeySet::from_raw(origin, self.suite, [a, b, c])
@@ -226,7 +227,7 @@ impl LogKeys {
         u32::from(self.suite).into()
     }
 
-    /// The suite is looked at first: another one may have other keys.
+    /// Checks the suite first, because another suite may have different keys.
     fn read(fields: &mut Fields) -> Result<Self, EntryError> {
         let suite = fields.int("suite")?;
         if suite != u64::from(SUITE_1) {
@@ -357,7 +358,7 @@ impl RulesChange {
 }
 
 impl Params {
-    /// What a ledger gets that asks for nothing else.
+    /// The default parameters.
     pub const DEFAULT: Self = Self {
         // Four minutes of a tenant that makes 1,000 state-changing requests a second, at about
         // 150 bytes of state each: 40 MB.
@@ -375,7 +376,7 @@ impl Params {
         value_len_max: 8 << 20,
     };
 
-    /// What is wrong with the numbers, if anything: the name of one, the range that it must be in.
+    /// Checks that every parameter is within its range. The error names the first that is not.
     pub fn check(&self) -> Result<(), ParamsError> {
         for (name, found, least, most) in self.ranges() {
             if !(least..=most).contains(&found) {
@@ -390,14 +391,15 @@ impl Params {
         Ok(())
     }
 
-    /// Name, value, least and greatest of each.
+    /// Returns the name, value, minimum and maximum of each parameter.
     fn ranges(&self) -> [(&'static str, u64, u64, u64); 9] {
         let year_ms = 31_557_600_000;
         [
-            // At least one request, so that its retry is known; at most 2.4 GB of state a tenant.
+            // At least one request, so that its retry is recognized; at most 2.4 GB of state per
+            // tenant.
             ("dedup_window", self.dedup_window, 1, 1 << 24),
             ("entries_per_file", self.entries_per_file, 1 << 8, 1 << 20),
-            // Two: the entry of a model's supersession, and one of its results.
+            // At least two: a model's supersession and that of one of its results.
             (
                 "entries_per_operation_max",
                 self.entries_per_operation_max,
@@ -448,21 +450,21 @@ impl Params {
     }
 }
 
-/// A number of the rules that is out of its range.
+/// A parameter that is out of range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("parameter `{name}` is `{found}`, outside the range {least} to {most}")]
 pub struct ParamsError {
-    /// Which number.
+    /// The parameter's name.
     pub name: &'static str,
-    /// What it is.
+    /// The actual value.
     pub found: u64,
-    /// The least it may be.
+    /// The minimum.
     pub least: u64,
-    /// The most it may be.
+    /// The maximum.
     pub most: u64,
 }
 
-/// What is wrong with a list of first members, if anything.
+/// Validates the initial members and describes the first error.
 #[doc(hidden)]
 pub fn members_problem(members: &[Member]) -> Option<String> {
     let nodes = members.iter().map(|member| member.node);
@@ -480,7 +482,7 @@ pub fn members_problem(members: &[Member]) -> Option<String> {
     }
 }
 
-/// What is wrong with an origin, if anything: continues "field `x` ...".
+/// Validates an origin. An error is a phrase that completes "field `x` ...".
 #[doc(hidden)]
 pub fn origin_problem(origin: &str) -> Option<String> {
     if is_origin(origin) {

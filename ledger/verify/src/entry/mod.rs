@@ -1,20 +1,20 @@
-//! One record of the ledger: a line of canonical JSON that is never edited.
+//! A ledger entry: one immutable line of canonical JSON.
 //!
 //! ```text
 //! {"actor":..,"body":{..},"n":..,"nonce":..,"op":..,"prev":..,"request_id":..,"seq":..,
 //!  "subject":..,"subject_prev":..,"tenant":..,"time":..,"v":1}
 //! ```
 //!
-//! Every key is there in every entry; `request_id` and `subject_prev` may be `null`. The keys of
-//! `body` are exactly those of the operation, see [`Body`]. Bytes are an entry only if they are the
-//! canonical JSON of what they say, so that one entry has one spelling and one hash.
+//! Every entry has all of these keys; `request_id` and `subject_prev` may be `null`. The operation
+//! determines the exact keys of `body`; see [`Body`]. Only canonical JSON is accepted, so each
+//! entry has exactly one encoding and one hash.
 //!
-//! Reading fails in two ways that a verdict must keep apart. [`EntryError::Malformed`] says that
-//! nobody could have written this; [`EntryError::NotUnderstood`] says that a newer version might
-//! have, and then the answer is "could not check", never "good".
+//! Parsing can fail in two ways that a verdict must distinguish. [`EntryError::Malformed`] means
+//! that no version could have written the entry. [`EntryError::NotUnderstood`] means that a newer
+//! version might have; the verdict is then "could not check", never "proved".
 //!
-//! What an entry may say at its place in the ledger is the business of `candor_ledger::rules`, not of
-//! this module: here is only its form.
+//! This module checks only an entry's format. `candor_ledger::rules` decides whether an entry is
+//! allowed at its position in the ledger.
 
 use crate::format::canonical::{self, JsonError, Object, Value};
 use crate::format::digest::ChainHash;
@@ -45,7 +45,7 @@ pub use op::Op;
 pub use record::{
     CONTENTS_MAX, Content, Erase, RECORD_DEPTH_MAX, RECORD_LEN_MAX, RecordAdd, RecordRead,
 };
-/// The older name of [`SubjectState`].
+/// The former name of [`SubjectState`].
 #[doc(inline)]
 pub use refusal::SubjectState as State;
 pub use refusal::{Refusal, Refused, SubjectState};
@@ -66,10 +66,10 @@ use fields::Fields;
 /// The version of this format, in key `v`.
 pub const ENTRY_VERSION: u32 = 1;
 
-/// The longest entry in bytes: C2SP tlog-tiles gives the length of an entry 16 bits.
+/// Maximum entry size in bytes: C2SP tlog-tiles stores an entry's length in 16 bits.
 pub const ENTRY_LEN_MAX: usize = 65_535;
 
-/// The actor of what the log itself does; no client can have this name.
+/// The actor of entries that the log appends by itself. No client can have this name.
 pub const LOG_ACTOR: &str = "log";
 
 /// One entry, version 1.
@@ -77,32 +77,32 @@ pub const LOG_ACTOR: &str = "log";
 pub struct Entry {
     /// Position in the ledger.
     pub seq: Seq,
-    /// Hash of the entry before; [`ChainHash::EMPTY`] at position 0.
+    /// Hash of the previous entry; [`ChainHash::EMPTY`] at position 0.
     pub prev: ChainHash,
     /// The later of the command's time and the previous entry's.
     pub time: Micros,
-    /// Whose entry it is; empty for entries of the log itself.
+    /// The tenant that owns the entry; empty for the log's own entries.
     pub tenant: String,
-    /// What it is about.
+    /// The subject that the entry is about.
     pub subject: Subject,
     /// Ordinal within the lifecycle of (tenant, subject), from 1.
     pub n: u64,
-    /// Position of the lifecycle's entry before this one.
+    /// Position of the previous entry in the lifecycle.
     pub subject_prev: Option<Seq>,
-    /// The authenticated principal that asked, or [`LOG_ACTOR`].
+    /// The authenticated principal that made the request, or [`LOG_ACTOR`].
     pub actor: String,
-    /// The client's name for its request; `None` for what the log does by itself.
+    /// The client's request id; `None` for entries that the log appends by itself.
     pub request_id: Option<RequestId>,
     /// See [`Nonce`].
     pub nonce: Nonce,
-    /// What happened.
+    /// The operation and its details.
     pub body: Body,
 }
 
-/// What happened: the operation and its particulars.
+/// An entry's operation and its details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// `value.erase`: bytes beside the ledger go from every node.
+    /// `value.erase`: a value or content is erased on all nodes.
     Erase(Box<Erase>),
     /// `cache.expire`: the deadline of an ACTIVE result has passed.
     Expire(Expire),
@@ -112,17 +112,17 @@ pub enum Body {
     Keys(Box<KeysChange>),
     /// `ledger.member`: a node joins or has left.
     Member(MemberChange),
-    /// `model.supersede`: all results of a model version give way to another's.
+    /// `model.supersede`: another model supersedes all results of a model version.
     ModelSupersede(ModelSupersede),
-    /// `ledger.params`: the numbers of the rules change.
+    /// `ledger.params`: the parameters of the rules change.
     Params(Box<ParamsChange>),
-    /// `cache.read_as_of`: what a lookup met at a moment of the past was disclosed.
+    /// `cache.read_as_of`: the result of a point-in-time lookup was disclosed.
     ReadAsOf(ReadAsOf),
     /// `cache.read_hit`: a value was disclosed.
     ReadHit(ReadHit),
     /// `cache.read_miss`: nothing was disclosed.
     ReadMiss(ReadMiss),
-    /// `record.add`: what a caller says about a decision or a model.
+    /// `record.add`: a caller's record about a decision or a model.
     RecordAdd(Box<RecordAdd>),
     /// `record.read`: the bytes of a record's content were disclosed.
     RecordRead(Box<RecordRead>),
@@ -130,43 +130,44 @@ pub enum Body {
     Refused(Box<Refused>),
     /// `cache.reinstate`: a revoked output may be served and set again.
     Reinstate(Revocation),
-    /// `cache.revoke`: an output may not be served or set any more.
+    /// `cache.revoke`: an output may no longer be served or set.
     Revoke(Revocation),
-    /// `ledger.rules`: another version of the rules from here on.
+    /// `ledger.rules`: the rules version changes.
     Rules(RulesChange),
-    /// `ledger.seal`: the end of a group.
+    /// `ledger.seal`: closes a group of entries.
     Seal(Seal),
-    /// `cache.supersede`: a result gives way to another.
+    /// `cache.supersede`: a result is superseded.
     Supersede(Supersede),
     /// `cache.verify`: an auditor's signed attestation.
     Verify(Box<Attestation>),
     /// `cache.write`: a result was accepted.
     Write(Box<Write>),
-    /// `cache.write_conflict`: other bytes were offered for an ACTIVE result; nothing changed.
+    /// `cache.write_conflict`: a write offered a different value for an ACTIVE result; nothing
+    /// changed.
     WriteConflict(WriteConflict),
 }
 
-/// Bytes that are no entry.
+/// An error from parsing an entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// Not JSON, or not in its canonical form.
     #[error("the entry is not canonical JSON: {0}")]
     Json(#[from] JsonError),
-    /// No version of this format has such an entry.
+    /// The entry is invalid in every version of the format.
     #[error("key `{key}` of the entry {problem}")]
     Malformed {
-        /// Which key; keys of the body as `body.key`.
+        /// The invalid key; keys of the body are written as `body.key`.
         key: String,
-        /// What is wrong with it, continuing "key `x` of the entry ...".
+        /// A phrase that completes "key `x` of the entry ...".
         problem: String,
     },
-    /// A newer version may have written this: it could not be checked.
+    /// A newer version may have written the entry, so it could not be checked.
     #[error("could not check: this version does not recognize {found:?} as a key or value of \
          `{key}`")]
     NotUnderstood {
-        /// Where it stands.
+        /// The key's path.
         key: String,
-        /// What is unknown.
+        /// The unknown key or value.
         found: String,
     },
     /// Longer than [`ENTRY_LEN_MAX`].
@@ -183,11 +184,11 @@ impl Entry {
         self.body.op()
     }
 
-    /// The canonical bytes, without a line feed.
+    /// Returns the canonical bytes, without a line feed.
     ///
     /// # Panics
-    /// When a number is above 2^53 - 1. [`Entry::parse`] makes no such entry, nor does
-    /// `candor_ledger::rules::decide`.
+    /// If a number exceeds 2^53 - 1. Neither [`Entry::parse`] nor `candor_ledger::rules::decide`
+    /// produces such an entry.
     pub fn encode(&self) -> Vec<u8> {
         let request_id = self.request_id.map(|id| id.to_string().into());
         let subject_prev = self.subject_prev.map(|seq| fields::int(seq.0));
@@ -209,13 +210,13 @@ impl Entry {
         Value::Object(object).to_bytes()
     }
 
-    /// Reads the bytes of one entry, without a line feed.
+    /// Parses one entry, without its line feed.
     ///
     /// Cost: linear.
     ///
     /// # Errors
-    /// [`EntryError::NotUnderstood`] for an unknown version, operation, key or word, all else that
-    /// is not the one spelling of an entry as one of the others.
+    /// [`EntryError::NotUnderstood`] for an unknown version, operation, key or enumerated value;
+    /// one of the other variants for anything else that is not a canonical entry.
     pub fn parse(bytes: &[u8]) -> Result<Self, EntryError> {
         if bytes.len() > ENTRY_LEN_MAX {
             return Err(EntryError::TooLong { len: bytes.len() });
@@ -273,8 +274,8 @@ impl Body {
         }
     }
 
-    /// The digest of the client's canonical request, in entries that took effect or were refused
-    /// once and for all; see `candor_ledger::rules::Request::digest`.
+    /// Returns the digest of the client's canonical request, for state-changing requests that took
+    /// effect or were permanently refused. See `candor_ledger::rules::Request::digest`.
     pub fn request(&self) -> Option<[u8; 32]> {
         match self {
             Self::Erase(body) => Some(body.request),
@@ -300,7 +301,7 @@ impl Body {
         }
     }
 
-    /// The members of key `body`.
+    /// Returns the members of `body`.
     pub fn to_object(&self) -> Object {
         match self {
             Self::Erase(body) => body.to_object(),

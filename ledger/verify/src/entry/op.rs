@@ -1,9 +1,9 @@
-//! The operations, by their words.
+//! The ledger's operations and their names.
 
 use crate::words;
 
 words! {
-    /// An operation of the ledger, by the word in key `op`.
+    /// A ledger operation, as named in the key `op`.
     pub enum Op {
         CacheExpire = "cache.expire",
         CacheReadAsOf = "cache.read_as_of",
@@ -30,12 +30,12 @@ words! {
 }
 
 impl Op {
-    /// Reads the word; `None` for one that this version does not know.
+    /// Parses an operation's name. Returns `None` if this version does not know it.
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|op| op.as_str() == word)
     }
 
-    /// The first version of the rules that has it.
+    /// Returns the rules version that introduced the operation.
     pub fn rules(self) -> u32 {
         match self {
             Self::RecordAdd | Self::RecordRead | Self::ValueErase => 2,
@@ -43,7 +43,7 @@ impl Op {
         }
     }
 
-    /// Whether it is about the log itself, rather than about a tenant's results.
+    /// Returns whether the operation concerns the log itself rather than a tenant.
     pub fn is_of_the_log(self) -> bool {
         matches!(
             self,

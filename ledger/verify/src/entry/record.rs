@@ -1,5 +1,4 @@
-//! Bodies of the entries that callers make about decisions and models, and of erasures. They came with
-//! version 2 of the rules.
+//! Bodies of record and erasure entries, which were introduced in rules version 2.
 
 use std::collections::BTreeMap;
 
@@ -10,61 +9,61 @@ use crate::format::canonical::{Object, Value};
 use crate::format::fingerprint::name_problem;
 use crate::format::ids::Seq;
 
-/// The longest record in bytes of its canonical form.
+/// Maximum size in bytes of a record's canonical form.
 pub const RECORD_LEN_MAX: usize = 8_192;
 
-/// The most objects and lists of a record that enclose each other, itself included: an entry has two
-/// around it, and canonical JSON eight in all.
+/// Maximum nesting depth of a record, including the record itself. Canonical JSON allows eight
+/// levels, and the entry uses two.
 pub const RECORD_DEPTH_MAX: usize = 6;
 
-/// The most contents that one record names.
+/// Maximum number of contents in one record.
 pub const CONTENTS_MAX: usize = 16;
 
-/// `record.add`: what a caller says about a decision, a review, an outcome, a tool call or a model.
+/// `record.add`: a caller's record of a decision, review, outcome, tool call or model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordAdd {
-    /// What kind of record it is, a name such as `decision`.
+    /// The record's kind, a name such as `decision`.
     pub kind: String,
-    /// By which schema the record was written, a name such as `candor.decision/1`.
+    /// The record's schema, a name such as `candor.decision/1`.
     pub schema: String,
-    /// What is said: at most [`RECORD_LEN_MAX`] bytes, and [`RECORD_DEPTH_MAX`] levels.
+    /// The record's fields: at most [`RECORD_LEN_MAX`] bytes and [`RECORD_DEPTH_MAX`] levels.
     pub record: Object,
-    /// Bytes beside the ledger, by the role that they have; at most [`CONTENTS_MAX`].
+    /// The record's contents by role; at most [`CONTENTS_MAX`].
     pub content: BTreeMap<String, Content>,
     /// Digest of the canonical request.
     pub request: [u8; 32],
 }
 
-/// Bytes that a record names and that lie beside the ledger.
+/// A record's reference to bytes that are stored outside the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
     /// SHA3-256 of the bytes as they are stored.
     pub digest: [u8; 32],
-    /// How many are stored.
+    /// The stored length in bytes.
     pub len: u64,
-    /// What kind of bytes they are.
+    /// The media type of the bytes.
     pub media_type: String,
 }
 
 /// `record.read`: the bytes of a content were disclosed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordRead {
-    /// The `record.add` that names them.
+    /// The position of the `record.add` that refers to the content.
     pub seq: Seq,
-    /// The role that they have there.
+    /// The content's role in that record.
     pub role: String,
     /// SHA3-256 of the bytes.
     pub digest: [u8; 32],
 }
 
-/// `value.erase`: the bytes of an output or a content go from every node, and do not come back.
+/// `value.erase`: an output or content is permanently erased on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Erase {
     /// SHA3-256 of the bytes.
     pub digest: [u8; 32],
-    /// Why: a name such as `gdpr-17`.
+    /// The reason, a name such as `gdpr-17`.
     pub reason: String,
-    /// Who approved it, a name.
+    /// The name of the approver.
     pub approver: String,
     /// Digest of the canonical request.
     pub request: [u8; 32],
@@ -157,7 +156,7 @@ impl Erase {
     }
 }
 
-/// What is wrong with a record, if anything: continues "field `x` ...".
+/// Validates a record's size and depth. An error is a phrase that completes "field `x` ...".
 #[doc(hidden)]
 pub fn record_problem(record: &Object) -> Option<String> {
     let len = record.text_len();
@@ -171,13 +170,13 @@ pub fn record_problem(record: &Object) -> Option<String> {
         .then(|| format!("is nested `{depth}` levels deep, more than {RECORD_DEPTH_MAX}"))
 }
 
-/// What is wrong with the number of contents, if anything; as [`record_problem`].
+/// Validates the number of contents, like [`record_problem`].
 #[doc(hidden)]
 pub fn contents_problem(count: usize) -> Option<String> {
     (count > CONTENTS_MAX).then(|| format!("has `{count}` roles, more than {CONTENTS_MAX}"))
 }
 
-/// How many objects and lists enclose each other, the outermost included.
+/// Returns the nesting depth of objects and lists, including the outermost.
 fn depth_of(object: &Object) -> usize {
     let inner = object.iter().map(|(_, value)| depth(value)).max();
     inner.unwrap_or(0).saturating_add(1)

@@ -1,4 +1,4 @@
-//! `cache.refused`: what the state of a subject forbade, and why.
+//! `cache.refused`: an operation that the subject's state forbids, and the reason.
 
 use core::fmt;
 
@@ -18,14 +18,14 @@ pub struct Refused {
     pub asked: Op,
     /// The state of the subject.
     pub state: SubjectState,
-    /// Why, with what it rests on.
+    /// The reason and its details.
     pub refusal: Refusal,
     /// Digest of the canonical request.
     pub request: [u8; 32],
 }
 
 words! {
-    /// The state of a subject, by the word in entries.
+    /// The state of a subject, as named in entries.
     pub enum SubjectState {
         /// Nothing was ever set.
         Absent = "absent",
@@ -37,88 +37,89 @@ words! {
         Expired = "expired",
         /// The newest result was revoked.
         Revoked = "revoked",
-        /// The result, or the model, gave way to another.
+        /// The result or model was superseded.
         Superseded = "superseded",
     }
 }
 
-/// Why an operation was refused. In entries: the code in key `reason`, what it rests on beside it.
+/// The reason that an operation was refused. Entries store its code in `reason` and its details in
+/// further keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// There is nothing of this name: no result, or for an attestation no entry.
+    /// The subject has no result or, for an attestation, no entry.
     Absent,
-    /// The model of the result gave way.
+    /// The result's model was superseded.
     ModelSuperseded {
         /// The result's model.
         model: Subject,
-        /// The model that takes its place.
+        /// The replacement model.
         successor: Subject,
     },
-    /// The provider answered with another model version than the fields say.
+    /// The provider's response named a different model version than the fingerprint fields.
     ModelVersionMismatch {
         /// The version in the fields.
         model_version: String,
         /// The version that the client observed.
         observed_model_version: String,
     },
-    /// To be reinstated, but not revoked.
+    /// The output to reinstate is not revoked.
     NotRevoked {
-        /// The output that was named.
+        /// The requested output.
         output_hash: [u8; 32],
     },
-    /// To be set or reinstated, but erased.
+    /// The output to set or reinstate was erased.
     OutputErased {
-        /// The output that was named.
+        /// The requested output.
         output_hash: [u8; 32],
     },
-    /// To be revoked, but not the output of the newest result.
+    /// The output to revoke is not that of the newest result.
     OutputMismatch {
-        /// The output that was named.
+        /// The requested output.
         output_hash: [u8; 32],
     },
-    /// To be set, but revoked and not reinstated.
+    /// The output to set is revoked.
     OutputRevoked {
         /// The output that was offered.
         output_hash: [u8; 32],
     },
     /// The newest result is revoked, and cannot be revoked or superseded.
     Revoked,
-    /// So many outputs of this fingerprint are revoked that no further result is accepted.
+    /// The fingerprint has the maximum number of revoked outputs, so it accepts no further result.
     RevokedLimit,
     /// The attested size is greater than the ledger.
     SizeAhead {
         /// The size that was attested.
         size: TreeSize,
     },
-    /// The named successor gives way, over others, to the subject itself.
+    /// The chain of successors leads back to the subject itself.
     SuccessorCircular {
-        /// The successor that was named.
+        /// The requested successor.
         successor: Subject,
     },
-    /// The named successor has no result.
+    /// The requested successor has no result.
     SuccessorAbsent {
-        /// The successor that was named.
+        /// The requested successor.
         successor: Fingerprint,
     },
-    /// More successors follow each other than are looked through.
+    /// The chain of successors exceeds the limit.
     SuccessorChainTooLong {
-        /// The successor that was named.
+        /// The requested successor.
         successor: Subject,
     },
-    /// The subject gave way already.
+    /// The subject is already superseded.
     Superseded {
-        /// To what.
+        /// The existing successor.
         successor: Subject,
     },
-    /// Another result is ACTIVE, so that none can be reinstated.
+    /// A result is ACTIVE, so no other can be reinstated.
     VersionActive {
-        /// The output that was named.
+        /// The requested output.
         output_hash: [u8; 32],
     },
 }
 
 impl Refusal {
-    /// Every code, ascending.
+    /// All codes, in ascending order.
     pub const CODES: [&'static str; 15] = [
         "absent",
         "model_superseded",
@@ -158,7 +159,8 @@ impl Refusal {
         }
     }
 
-    /// The successor that stands in the way, or that was named and is none.
+    /// Returns the existing successor that caused the refusal, or the requested one that was
+    /// invalid.
     pub fn successor(&self) -> Option<Subject> {
         match self {
             Self::ModelSuperseded { successor, .. }
@@ -170,14 +172,14 @@ impl Refusal {
         }
     }
 
-    /// Code and what it rests on, as canonical JSON.
+    /// Returns the code and details as canonical JSON.
     #[doc(hidden)]
     pub fn to_text(&self) -> String {
         let object = self.to_object().with("reason", Some(self.code().into()));
         Value::Object(object).to_text()
     }
 
-    /// Reads what [`Refusal::to_text`] wrote.
+    /// Parses the output of [`Refusal::to_text`].
     #[doc(hidden)]
     pub fn parse(text: &str) -> Result<Self, EntryError> {
         let mut fields = Fields::of_entry(canonical::parse_canonical(text.as_bytes())?)?;
@@ -296,7 +298,7 @@ impl Refused {
 }
 
 impl SubjectState {
-    /// Reads the word.
+    /// Parses the name used in entries.
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.as_str() == word)
     }

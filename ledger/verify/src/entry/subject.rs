@@ -1,18 +1,18 @@
-//! What entries are about.
+//! The subjects of entries.
 
 use core::fmt;
 
 use crate::format::fingerprint::{Fingerprint, name_problem};
 use crate::format::text::parse_hex;
 
-/// What an entry is about.
+/// The thing that an entry is about.
 ///
 /// Text form: `fingerprint:sha3-256:<hex>`, `decision:<id>`, `model:<name>/<version>` or `ledger`.
 /// Inside an id, name or version, `%` and `/` are written `%25` and `%2F`, so that two subjects
 /// never share a text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Subject {
-    /// A decision that a result served, by the user's own id for it.
+    /// A decision, identified by the caller's own id.
     Decision(String),
     /// A computation.
     Fingerprint(Fingerprint),
@@ -27,11 +27,11 @@ pub enum Subject {
 pub struct Model {
     /// 1 to 200 characters of printable ASCII without space.
     pub name: String,
-    /// As `name`.
+    /// The same format as `name`.
     pub version: String,
 }
 
-/// A text that is no subject.
+/// An error from parsing a subject; holds the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid subject {0:?}: expected fingerprint:sha3-256:<hex>, decision:<id>, \
@@ -40,12 +40,12 @@ pub struct Model {
 pub struct SubjectError(pub String);
 
 impl Subject {
-    /// Reads the text form and nothing else.
+    /// Parses the text form.
     ///
     /// # Errors
-    /// [`SubjectError`] for any other spelling.
+    /// [`SubjectError`] for any other text.
     pub fn parse(text: &str) -> Result<Self, SubjectError> {
-        // Nearly all are these, and there is one spelling of them.
+        // Fast path: nearly all subjects are fingerprints, which need no unescaping.
         if let Some(digits) = text.strip_prefix("fingerprint:sha3-256:") {
             let bytes = parse_hex(digits).ok_or_else(|| SubjectError(text.to_owned()))?;
             return Ok(Self::Fingerprint(Fingerprint(bytes)));
@@ -61,7 +61,7 @@ impl Subject {
 }
 
 impl Model {
-    /// Reads `<name>/<version>`, escapes resolved.
+    /// Parses and unescapes `<name>/<version>`.
     pub(crate) fn parse(pair: &str) -> Option<Self> {
         let (name, version) = pair.split_once('/')?;
         Some(Self {
@@ -88,7 +88,7 @@ impl fmt::Display for Model {
     }
 }
 
-/// A part of a subject as it stands there.
+/// Escapes an id, name or version for use in a subject.
 #[doc(hidden)]
 pub fn escape(part: &str) -> String {
     part.replace('%', "%25").replace('/', "%2F")
@@ -97,7 +97,7 @@ pub fn escape(part: &str) -> String {
 fn parse_part(text: &str) -> Option<String> {
     let part = if text.bytes().any(|byte| matches!(byte, b'%' | b'/')) {
         let part = text.replace("%2F", "/").replace("%25", "%");
-        // Writing it again catches escapes that are missing, not needed or in lower case.
+        // Re-escaping catches escapes that are missing, unnecessary or in lower case.
         (escape(&part) == text).then_some(part)?
     } else {
         text.to_owned()

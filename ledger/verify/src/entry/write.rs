@@ -1,4 +1,4 @@
-//! The body of `cache.write`, and what a client tells with a result.
+//! The body of `cache.write`, and the metadata that a client sends with a result.
 
 use super::EntryError;
 use super::fields::{Fields, int, sha3};
@@ -7,38 +7,38 @@ use crate::format::decimal::Decimal;
 use crate::format::digest::TaggedDigest;
 use crate::format::fingerprint::{FingerprintFields, Pattern, name_problem, no_text};
 
-/// The longest media type in bytes, as `text/plain; charset=utf-8`.
+/// Maximum length in bytes of a media type, such as `text/plain; charset=utf-8`.
 pub const MEDIA_TYPE_LEN_MAX: usize = 200;
 
-/// `cache.write`: a result was accepted, or one that is held was renewed.
+/// `cache.write`: a new result was accepted, or a stored one was renewed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// What was computed; its fingerprint is the entry's subject.
+    /// The fields that identify the computation. Their fingerprint is the entry's subject.
     pub fields: FingerprintFields,
-    /// SHA3-256 of the value, which lies beside the ledger.
+    /// SHA3-256 of the value, which is stored outside the ledger.
     pub output_hash: [u8; 32],
     /// Length of the value in bytes.
     pub output_len: u64,
-    /// What kind of bytes the value is.
+    /// The value's media type.
     pub media_type: String,
-    /// How long it may be served, from the entry's time on.
+    /// The time to live, counted from the entry's time.
     pub ttl_ms: u64,
     /// Ordinal of the result under its fingerprint, from 1; a renewal keeps it.
     pub version: u64,
-    /// What else the client told.
+    /// Optional metadata from the client.
     pub told: Told,
-    /// How the asker's prompt led to the canonical one; there exactly when the pattern is
-    /// `semantic`.
+    /// The match between the caller's prompt and the canonical prompt. Present if and only if the
+    /// pattern is `semantic`.
     pub semantic: Option<SemanticMatch>,
     /// Digest of the canonical request.
     pub request: [u8; 32],
 }
 
-/// What a client may tell about a result; nothing here is checked but its form and, of
-/// `observed_model_version`, that it does not contradict the fields.
+/// Optional metadata that a client sends with a result. Only its format is checked, and that
+/// `observed_model_version` matches the fingerprint fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Told {
-    /// The user's id of the decision that the result served, a name.
+    /// The caller's id for the decision that used the result; must be a valid name.
     pub decision: Option<String>,
     /// Tokens of the prompt as the provider counted them.
     pub input_tokens: Option<u64>,
@@ -46,20 +46,20 @@ pub struct Told {
     pub latency_ms: Option<u64>,
     /// Checksum of the model's weights.
     pub model_checksum: Option<TaggedDigest>,
-    /// The version that the provider's answer named.
+    /// The model version named in the provider's response.
     pub observed_model_version: Option<String>,
     /// Tokens of the output as the provider counted them.
     pub output_tokens: Option<u64>,
-    /// Pseudonym of the person whom it concerns.
+    /// Pseudonym of the person concerned.
     pub person: Option<TaggedDigest>,
-    /// The W3C trace or the user's own, a name.
+    /// A W3C trace id or the caller's own; must be a valid name.
     pub trace_id: Option<String>,
 }
 
-/// How a prompt was mapped to the canonical prompt of a semantic fingerprint.
+/// The match between a prompt and the canonical prompt of a semantic fingerprint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SemanticMatch {
-    /// Hash of the prompt as it was asked.
+    /// Hash of the caller's original prompt.
     pub original_prompt_hash: TaggedDigest,
     /// Similarity to the canonical prompt, by the client's measure.
     pub similarity: Decimal,
@@ -108,7 +108,7 @@ impl Write {
 }
 
 impl Told {
-    /// The members that a client told.
+    /// Returns the fields that are set, as members of the body.
     pub(crate) fn to_object(&self) -> Object {
         let text = |text: &Option<String>| text.as_deref().map(Value::from);
         let digest = |digest: Option<TaggedDigest>| digest.map(|d| d.to_string().into());
@@ -123,8 +123,8 @@ impl Told {
             .with("trace_id", text(&self.trace_id))
     }
 
-    /// What is wrong with what was told, if anything: the field and a text that continues
-    /// "field `x` ...".
+    /// Validates the metadata. An error is the field's name and a phrase that completes "field `x`
+    /// ...".
     #[doc(hidden)]
     pub fn problem(&self) -> Option<(&'static str, String)> {
         let names = [
@@ -179,7 +179,7 @@ impl SemanticMatch {
     }
 }
 
-/// What is wrong with a media type, if anything: continues "field `x` ...".
+/// Validates a media type. An error is a phrase that completes "field `x` ...".
 #[doc(hidden)]
 pub fn media_type_problem(text: &str) -> Option<String> {
     let printable = |byte: u8| (0x20..=0x7e).contains(&byte);
@@ -193,7 +193,7 @@ pub fn media_type_problem(text: &str) -> Option<String> {
     }
 }
 
-/// What is wrong with a number of an entry, if anything: continues "field `x` ...".
+/// Checks that a number fits in an entry. An error is a phrase that completes "field `x` ...".
 #[doc(hidden)]
 pub fn number_problem(number: u64) -> Option<String> {
     let error = Value::try_from(number).err()?;

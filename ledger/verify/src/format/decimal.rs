@@ -1,22 +1,22 @@
-//! Decimal numbers as text with one spelling each, for settings such as a temperature.
+//! Decimal numbers in a canonical text form, for settings such as temperature.
 //!
-//! A binary float has many spellings, and which one a client prints depends on its language; two
-//! clients would then miss each other's results. So a decimal enters a fingerprint as
+//! Languages print the same binary float in different ways, which would make clients miss each
+//! other's cached results. A fingerprint therefore contains a decimal as
 //!
 //! ```text
 //! -?(0|[1-9][0-9]{0,17})(\.[0-9]{0,16}[1-9])?     at most 18 digits in all, and not -0
 //! ```
 //!
-//! The server takes this and nothing else; an SDK rewrites what its user wrote. Neither rounds.
+//! The server accepts only this form; SDKs normalise their users' input. Neither rounds.
 
 use core::fmt;
 
-/// The most digits, on both sides of the point together; every such number fits in an `i64` of
-/// units of its last digit.
+/// Maximum number of digits on both sides of the point together. Any such number fits in an `i64`,
+/// in units of its last digit.
 pub const DIGITS_MAX: usize = 18;
 
-/// The longest text that is looked at: a canonical one has 20 bytes, sign and point included, and
-/// what has more zeros than this is no setting of a model.
+/// Maximum input length. The canonical form has at most 20 bytes with sign and point, and no real
+/// model setting is padded beyond this limit.
 pub const TEXT_LEN_MAX: usize = 64;
 
 /// A decimal number, held as its canonical text.
@@ -26,10 +26,10 @@ pub const TEXT_LEN_MAX: usize = 64;
 pub struct Decimal(String);
 
 impl Decimal {
-    /// Reads the canonical spelling, as the server does.
+    /// Parses the canonical form, as the server does.
     ///
     /// # Errors
-    /// For any other spelling of a number, and for what is no number.
+    /// Fails if the text is not a number, or not in canonical form.
     pub fn parse(text: &str) -> Result<Self, DecimalError> {
         let decimal = Self::normalise(text)?;
         if decimal.0 == text {
@@ -41,11 +41,11 @@ impl Decimal {
         })
     }
 
-    /// Reads any decimal spelling, as an SDK does: `0.70`, `.7`, `+7e-1` and `0.7` are one number.
+    /// Parses any decimal notation, as an SDK does: `0.70`, `.7`, `+7e-1` and `0.7` are all equal.
     ///
     /// # Errors
-    /// For what is no decimal number (`NaN`, `inf`, hexadecimal, white space, nothing at all), and
-    /// for numbers that need more than [`DIGITS_MAX`] digits: they are never rounded.
+    /// Fails for anything but a decimal number (`NaN`, `inf`, hexadecimal, whitespace, empty text),
+    /// and for numbers that need more than [`DIGITS_MAX`] digits, which are never rounded.
     pub fn normalise(text: &str) -> Result<Self, DecimalError> {
         if text.len() > TEXT_LEN_MAX {
             return Err(DecimalError::TooLong { len: text.len() });
@@ -69,18 +69,18 @@ impl fmt::Display for Decimal {
     }
 }
 
-/// Why a text is not a decimal number here.
+/// An error from parsing a decimal number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecimalError {
-    /// The text does not spell a decimal number.
+    /// The text is not a decimal number.
     #[error("{0:?} is not a decimal number")]
     NotANumber(String),
-    /// A number in another spelling than its canonical one.
+    /// The number is not in canonical form.
     #[error("`{found}` must be written `{canonical}`")]
     NotCanonical {
-        /// The text given.
+        /// The input.
         found: String,
-        /// How it has to be written.
+        /// The canonical form.
         canonical: String,
     },
     /// The text is longer than [`TEXT_LEN_MAX`].
@@ -94,7 +94,7 @@ pub enum DecimalError {
     TooManyDigits(String),
 }
 
-/// A number as it was spelled: `[+-] whole [. fraction] [e exponent]`.
+/// The parts of a number as written: `[+-] whole [. fraction] [e exponent]`.
 struct Parts<'a> {
     negative: bool,
     whole: &'a str,
@@ -130,7 +130,7 @@ impl<'a> Parts<'a> {
         if digits.is_empty() {
             return Some("0".to_owned());
         }
-        // Where the point stands, counted from the first digit of `digits`.
+        // The position of the point, counted from the first digit of `digits`.
         let point = signed(self.whole.len())
             .checked_add(self.exponent)?
             .checked_sub(signed(leading))?;
@@ -148,8 +148,8 @@ fn sign(text: &str) -> (bool, &str) {
     }
 }
 
-/// `None` when this is no exponent. One beyond `i64` is as good as the greatest: the number is 0
-/// or has too many digits with either.
+/// Parses an exponent. One beyond `i64` saturates: either way the number is 0 or has too many
+/// digits.
 fn read_exponent(text: &str) -> Option<i64> {
     let (negative, digits) = sign(text);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -159,8 +159,8 @@ fn read_exponent(text: &str) -> Option<i64> {
     Some(if negative { -magnitude } else { magnitude })
 }
 
-/// Writes digits that neither start nor end with 0, with the point after the first `point` of
-/// them. Where there are not so many, or `point` is negative, zeros fill the gap.
+/// Inserts the point after the first `point` digits, padding with zeros if `point` is negative or
+/// exceeds their count. `digits` neither starts nor ends with 0.
 fn place_point(digits: &str, point: i64) -> Option<String> {
     let zeros = |count: i64| usize::try_from(count).ok().filter(|n| *n < DIGITS_MAX);
     let text = if point <= 0 {
@@ -280,7 +280,7 @@ mod tests {
         );
     }
 
-    /// The rule of the module's documentation, read digit by digit.
+    /// An independent implementation of the grammar in the module's documentation.
     fn follows_the_grammar(text: &str) -> bool {
         let unsigned = text.strip_prefix('-').unwrap_or(text);
         let (whole, fraction) = match unsigned.split_once('.') {
@@ -308,7 +308,7 @@ mod tests {
             if let Ok(decimal) = Decimal::normalise(&text) {
                 prop_assert!(follows_the_grammar(decimal.as_str()), "{}", decimal);
                 prop_assert_eq!(Decimal::parse(decimal.as_str()), Ok(decimal.clone()));
-                // Binary floats are near enough to see a digit lost or a point moved.
+                // Binary floats are precise enough to detect a lost digit or a moved point.
                 let (given, canonical): (f64, f64) =
                     (text.parse().unwrap(), decimal.as_str().parse().unwrap());
                 prop_assert!((given - canonical).abs() <= given.abs() * 1e-15);

@@ -1,4 +1,4 @@
-//! The two hash functions, and digests as they stand in entries: tagged text.
+//! The two hash functions, and the tagged text form that digests have in entries.
 
 use core::fmt;
 
@@ -26,7 +26,7 @@ pub fn sha3_256_parts(parts: &[&[u8]]) -> [u8; 32] {
     hasher.finalize().into()
 }
 
-/// SHA-256 (FIPS 180-4) of the concatenation of `parts`: the tree and C2SP key ids.
+/// SHA-256 (FIPS 180-4) of the concatenation of `parts`, for the tree and C2SP key ids.
 pub fn sha256_parts(parts: &[&[u8]]) -> [u8; 32] {
     let mut hasher = Sha256::new();
     for part in parts {
@@ -50,10 +50,10 @@ impl ChainHash {
         Self(sha3_256(entry))
     }
 
-    /// Reads the text form.
+    /// Parses the text form.
     ///
     /// # Errors
-    /// Any other spelling, including another algorithm's tag and bare hex.
+    /// Fails for any other text, including another algorithm's tag and bare hex.
     pub fn parse(text: &str) -> Result<Self, DigestError> {
         match TaggedDigest::parse(text)? {
             TaggedDigest {
@@ -77,12 +77,12 @@ impl fmt::Debug for ChainHash {
     }
 }
 
-/// How a digest that a client supplied was made; part of its text.
+/// The algorithm of a digest supplied by a client; part of its text form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DigestAlgorithm {
-    /// HMAC-SHA3-256 under a tenant's key: equal inputs compare equal, outsiders can guess nothing.
+    /// HMAC-SHA3-256 under a tenant key: equal inputs match, but outsiders cannot test guesses.
     HmacSha3_256,
-    /// SHA-256, as model publishers give checksums.
+    /// SHA-256, which model publishers use for checksums.
     Sha256,
     /// SHA3-256, Candor's own.
     Sha3_256,
@@ -102,20 +102,20 @@ impl DigestAlgorithm {
 /// A digest with its algorithm: `<tag>:<64 lower-case hex>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaggedDigest {
-    /// Which function made it.
+    /// The hash function.
     pub algorithm: DigestAlgorithm,
     /// The 32 bytes.
     pub bytes: [u8; 32],
 }
 
-/// A text that is no digest.
+/// An error from parsing a digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` is not a digest: expected sha3-256:, sha-256: or hmac-sha3-256: and 64 \
          lower-case hex digits"
 )]
 pub struct DigestError(
-    /// The start of the text: it may be of any length, and whole outputs get here by mistake.
+    /// The start of the input, truncated because callers may pass an entire output by mistake.
     pub String,
 );
 
@@ -141,10 +141,10 @@ impl TaggedDigest {
         }
     }
 
-    /// Reads a tagged digest; 64 bare hex digits are read as SHA3-256.
+    /// Parses a tagged digest. 64 hex digits without a tag are treated as SHA3-256.
     ///
     /// # Errors
-    /// Any other text, upper-case hex included.
+    /// Fails for any other text, including upper-case hex.
     pub fn parse(text: &str) -> Result<Self, DigestError> {
         let refused = || DigestError::of(text);
         let (algorithm, digits) = match text.split_once(':') {
@@ -163,10 +163,10 @@ impl TaggedDigest {
 }
 
 impl TaggedDigest {
-    /// Reads the one spelling that entries have.
+    /// Parses the canonical form used in entries, which requires the tag.
     #[doc(hidden)]
     pub fn parse_tagged(text: &str) -> Option<Self> {
-        // Of one that is read, only the tag can be missing.
+        // A missing tag is the only non-canonical form that `parse` accepts.
         Self::parse(text).ok().filter(|_| text.contains(':'))
     }
 }
@@ -177,7 +177,7 @@ impl fmt::Display for TaggedDigest {
     }
 }
 
-/// Writes `<tag>:<hex>` in one piece, so that a string grows once for it.
+/// Writes `<tag>:<hex>` in a single call, so that the target string grows only once.
 pub(super) fn write_tagged(tag: &str, bytes: &[u8; 32], f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let mut buffer = [b':'; 96];
     let (text, _) = buffer.split_at_mut(tag.len() + 1 + 64);

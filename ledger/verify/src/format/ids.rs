@@ -1,4 +1,4 @@
-//! Numbers that must not be mixed up, each its own type.
+//! Distinct types for identifiers and sizes that must not be confused.
 
 use core::fmt;
 
@@ -12,7 +12,7 @@ pub struct Seq(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TreeSize(pub u64);
 
-/// Number of a node, unique for ever within one origin; a rejoining machine gets a new one.
+/// A node's id. It is never reused within an origin; a machine that rejoins gets a new one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
@@ -31,7 +31,7 @@ impl TreeSize {
         self.0.checked_sub(1).map(Seq)
     }
 
-    /// Whether the entry lies in a ledger of this size.
+    /// Returns whether a ledger of this size includes the entry.
     pub fn covers(self, seq: Seq) -> bool {
         seq.0 < self.0
     }
@@ -55,7 +55,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// A client's name for one request: a `UUIDv7` (RFC 9562), so ids order by the client's clock.
+/// A client's request id: a `UUIDv7` (RFC 9562), so ids are ordered by the client's clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId([u8; 16]);
 
@@ -65,7 +65,7 @@ pub struct RequestId([u8; 16]);
 pub struct RequestIdError(pub String);
 
 impl RequestId {
-    /// From 16 bytes in network order.
+    /// Creates an id from 16 bytes in network order.
     ///
     /// # Errors
     /// When version or variant bits are not those of a `UUIDv7`.
@@ -79,16 +79,16 @@ impl RequestId {
         }
     }
 
-    /// From `xxxxxxxx-xxxx-7xxx-[89ab]xxx-xxxxxxxxxxxx`, lower case.
+    /// Parses `xxxxxxxx-xxxx-7xxx-[89ab]xxx-xxxxxxxxxxxx` in lower case.
     ///
     /// # Errors
-    /// Any other spelling.
+    /// Fails for any other text.
     pub fn parse(text: &str) -> Result<Self, RequestIdError> {
         let id = text.as_bytes().try_into().ok().and_then(Self::read);
         id.ok_or_else(|| RequestIdError(text.to_owned()))
     }
 
-    /// As [`RequestId::parse`], without a word about what is wrong.
+    /// Like [`RequestId::parse`], but without an error value.
     #[doc(hidden)]
     pub fn read(text: &[u8; 36]) -> Option<Self> {
         let mut digits = [0; 32];
@@ -121,19 +121,19 @@ impl RequestId {
         text
     }
 
-    /// The 16 bytes in network order; their order is the order of ids.
+    /// Returns the 16 bytes in network order, which sort in the same order as the ids.
     pub fn to_bytes(self) -> [u8; 16] {
         self.0
     }
 
-    /// The client's clock in the id: milliseconds since the Unix epoch, 48 bits.
+    /// Returns the id's 48-bit timestamp in milliseconds since the Unix epoch.
     pub fn unix_millis(self) -> u64 {
         let head = self.0.iter().take(6);
         head.fold(0, |millis, byte| millis << 8 | u64::from(*byte))
     }
 }
 
-/// How many digits stand between the hyphens of an id.
+/// The number of digits in each hyphen-separated group.
 const GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 
 impl fmt::Display for RequestId {

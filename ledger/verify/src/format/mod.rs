@@ -1,4 +1,4 @@
-//! How values are spelled: each has one text or one row of bytes, and everything else is refused.
+//! Canonical encodings. Each value has exactly one, and all others are rejected.
 
 pub mod canonical;
 pub mod decimal;

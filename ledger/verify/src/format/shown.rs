@@ -1,17 +1,17 @@
-//! Text of others made safe to show.
+//! Escaping of untrusted text for display.
 //!
-//! Entry fields, tenants, origins and key names come from clients and logs; a verdict is the
-//! verifier's own. So nothing of theirs may move the cursor, start a line, reverse the reading
-//! direction or hide: everything but printable characters is written as an escape.
+//! Entry fields, tenants, origins and key names come from clients and logs, and must not be able to
+//! imitate the verifier's own output. Everything except printable characters is escaped, so the
+//! text cannot move the cursor, start a line, reverse the reading direction or hide.
 
 use core::fmt::{self, Write as _};
 
-/// Shows a text with every control, format, bidirectional, zero-width and line-separating
-/// character, and the backslash, as `\n`, `\r`, `\t`, `\\` or `\u{<hex>}`.
+/// Displays text with backslashes and all control, format, bidirectional, zero-width and
+/// line-separating characters escaped as `\n`, `\r`, `\t`, `\\` or `\u{<hex>}`.
 ///
-/// The result holds no line end, reads from left to right and takes as much room as it seems to;
-/// two different texts never give the same result. Letters that merely look alike are left as
-/// they are: names in entries are ASCII ([`crate::format::fingerprint`]).
+/// The result has no line breaks, direction overrides or invisible characters, and different inputs
+/// give different results. Look-alike letters are not escaped: names in entries are ASCII
+/// ([`crate::format::fingerprint`]).
 pub fn shown(text: &str) -> Shown<'_> {
     Shown(text)
 }
@@ -36,10 +36,10 @@ impl fmt::Display for Shown<'_> {
     }
 }
 
-/// Characters without ink of their own, and those that change how others are laid out.
+/// Returns whether a character is invisible or affects the layout of others.
 ///
-/// Unicode general categories Cc, Cf, Zl, Zp, Co and the noncharacters, the spaces that are not
-/// U+0020, and what else has the property `Default_Ignorable_Code_Point`.
+/// Covers the Unicode general categories Cc, Cf, Zl, Zp and Co, noncharacters, spaces other than
+/// U+0020, and everything else with the property `Default_Ignorable_Code_Point`.
 fn is_hidden(char: char) -> bool {
     matches!(u32::from(char),
         // Cc

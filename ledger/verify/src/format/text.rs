@@ -1,27 +1,29 @@
-//! Spellings that every signed text shares: one for each value, or none. And texts that nobody signs,
-//! as editors save them.
+//! Canonical number, hex and base64 encodings for signed text, and lenient decoding of unsigned
+//! text files saved by editors.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
-/// Bytes that are no text here.
+/// An error from decoding a text file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
-    /// Another encoding.
+    /// The file is not valid UTF-8.
     #[error("invalid UTF-8 after byte {valid_len}: save it as UTF-8")]
     NotUtf8 {
-        /// Length of the valid start.
+        /// Length of the valid prefix.
         valid_len: usize,
     },
-    /// Its mark, or a zero byte, which UTF-8 text has not.
+    /// The file has a UTF-16 byte-order mark, or a zero byte, which UTF-8 text files do not
+    /// contain.
     #[error("the file is UTF-16 or binary: save it as UTF-8")]
     Utf16,
 }
 
-/// Reads a file that people edit, such as a policy, settings or a key: without byte-order mark, with
-/// LF at the end of each line, and without blanks before it or empty lines at the end.
+/// Decodes a hand-edited file, such as a policy, settings or a key. Removes the byte-order mark,
+/// trailing whitespace and trailing empty lines, and ends every line with LF.
 ///
-/// A checkpoint or an export that somebody kept comes out as it was signed, because no line of it ends
-/// with a blank. What comes from a node is never read by this: there any other byte is a fault.
+/// A saved checkpoint or export is restored to its signed form, because none of its lines ends in
+/// whitespace. Data from a node never goes through this function: there, any differing byte is an
+/// error.
 ///
 /// # Errors
 /// [`TextError`] for other encodings.
@@ -32,7 +34,7 @@ pub fn read(bytes: &[u8]) -> Result<String, TextError> {
     let text = core::str::from_utf8(bytes).map_err(|error| TextError::NotUtf8 {
         valid_len: error.valid_up_to(),
     })?;
-    // Room for everything from the start: growing would leave copies of a secret behind.
+    // Allocate once: reallocating would leave copies of a secret in memory.
     let mut read = String::with_capacity(text.len() + 1);
     let text = text.strip_prefix(MARK).unwrap_or(text);
     for line in text.trim_end().lines() {
@@ -45,28 +47,28 @@ pub fn read(bytes: &[u8]) -> Result<String, TextError> {
 /// The byte-order mark.
 const MARK: char = '\u{feff}';
 
-/// The same in UTF-16, of both orders.
+/// The UTF-16 byte-order marks, little- and big-endian.
 const UTF_16_MARKS: [[u8; 2]; 2] = [[0xff, 0xfe], [0xfe, 0xff]];
 
-/// Decimal without sign or leading zeros.
+/// Parses a decimal number without sign or leading zeros.
 pub(crate) fn parse_decimal(text: &str) -> Option<u64> {
     let number: u64 = text.parse().ok()?;
     (number.to_string() == text).then_some(number)
 }
 
-/// RFC 4648 section 4 with padding.
+/// Encodes padded base64 (RFC 4648 section 4).
 #[doc(hidden)]
 pub fn base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-/// RFC 4648 section 4 with padding and zero trailing bits, nothing else.
+/// Decodes base64 (RFC 4648 section 4), requiring padding and zero trailing bits.
 #[doc(hidden)]
 pub fn parse_base64(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(text).ok()
 }
 
-/// Lower-case hex of exactly `N` bytes.
+/// Decodes lower-case hex of exactly `N` bytes.
 #[doc(hidden)]
 pub fn parse_hex<const N: usize>(text: impl AsRef<[u8]>) -> Option<[u8; N]> {
     let text = text.as_ref();
@@ -90,11 +92,11 @@ pub fn parse_hex<const N: usize>(text: impl AsRef<[u8]>) -> Option<[u8; N]> {
     (all < 16).then_some(bytes)
 }
 
-/// Digits that are looked at in one go: the compiler does so where their number is fixed and nothing
-/// ends early.
+/// The number of digits decoded at once. The compiler vectorizes a loop of fixed length that has no
+/// early exit.
 const HEX_CHUNK: usize = 32;
 
-/// Above 15 for anything but a digit.
+/// Returns a hex digit's value, or a value above 15 for any other character.
 fn hex_digit(char: u8) -> u8 {
     let (digit, letter) = (char.wrapping_sub(b'0'), char.wrapping_sub(b'a'));
     let digit_or_none = if digit < 10 { digit } else { u8::MAX };
@@ -105,7 +107,7 @@ fn hex_digit(char: u8) -> u8 {
     }
 }
 
-/// Base64 of exactly 32 bytes.
+/// Decodes base64 of exactly 32 bytes.
 pub(crate) fn parse_base64_32(text: &str) -> Option<[u8; 32]> {
     parse_base64(text)?.try_into().ok()
 }

@@ -1,4 +1,4 @@
-//! Ledger time: microseconds, written one way only.
+//! Ledger time: microseconds with one canonical text form.
 
 use core::fmt;
 
@@ -8,13 +8,13 @@ use core::fmt;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Micros(pub u64);
 
-/// A text that is not a ledger time in its one spelling.
+/// An error from parsing a time; holds the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a time of the form YYYY-MM-DDThh:mm:ss.ffffffZ")]
 pub struct TimeError(pub String);
 
 impl Micros {
-    /// The last time that the text form can write: the end of the year 9999.
+    /// The latest time that the text form can represent: the end of the year 9999.
     pub const MAX: Self = Self(253_402_300_799_999_999);
 
     /// From milliseconds since the epoch, saturating at [`Micros::MAX`].
@@ -38,28 +38,29 @@ impl Micros {
         Self(self.0.saturating_add(millis.saturating_mul(1_000))).min(Self::MAX)
     }
 
-    /// Reads the text form and nothing else.
+    /// Parses the canonical text form.
     ///
     /// # Errors
-    /// [`TimeError`] for any other spelling, including dates that do not exist.
+    /// [`TimeError`] for any other text, including dates that do not exist.
     pub fn parse(text: &str) -> Result<Self, TimeError> {
         let micros = parse_fields(text).ok_or_else(|| TimeError(text.to_owned()))?;
         Ok(Self(micros))
     }
 
-    /// Reads a time as people write it: `2026-05-14T10:00:00Z` or `2026-05-14 12:00+02:00`, with up
-    /// to six digits of a fraction, or a day, which means its beginning in UTC.
+    /// Parses user input such as `2026-05-14T10:00:00Z` or `2026-05-14 12:00+02:00`, with up to six
+    /// fractional digits. A date alone means the start of that day in UTC.
     ///
     /// # Errors
-    /// [`TimeError`] for any other spelling, such as a time that does not say its offset.
+    /// [`TimeError`] for any other text, such as a time without an offset.
     pub fn parse_typed(text: &str) -> Result<Self, TimeError> {
         read_typed(text.trim()).ok_or_else(|| TimeError(text.to_owned()))
     }
 
-    /// The same for the end of a range: a day means its last microsecond.
+    /// Like [`Micros::parse_typed`], for the end of a range: a date means the last microsecond of
+    /// that day.
     ///
     /// # Errors
-    /// As [`Micros::parse_typed`].
+    /// The same as [`Micros::parse_typed`].
     pub fn parse_typed_end(text: &str) -> Result<Self, TimeError> {
         let start = Self::parse_typed(text)?;
         Ok(if text.contains(':') {
@@ -94,7 +95,7 @@ impl Micros {
     }
 }
 
-/// Digits of a second that the ledger counts.
+/// The number of fractional digits in ledger time.
 const FRACTION_DIGITS: usize = 6;
 const DAY_MICROS: u64 = 86_400 * 1_000_000;
 
@@ -105,7 +106,7 @@ impl fmt::Display for Micros {
     }
 }
 
-/// Adds the digits of a number to as many zeros.
+/// Writes a number's digits into places that are initialized to `0`.
 fn put<const N: usize>(places: [&mut u8; N], mut number: u64) {
     for place in places.into_iter().rev() {
         *place += u8::try_from(number % 10).unwrap_or_default();
@@ -142,7 +143,7 @@ fn read_typed(text: &str) -> Option<Micros> {
     here.map(Micros).filter(|time| *time <= Micros::MAX)
 }
 
-/// `hh:mm`, `hhmm` or `hh`, less than a day.
+/// Parses an offset of less than a day: `hh:mm`, `hhmm` or `hh`.
 fn offset_micros(text: &str) -> Option<u64> {
     let digits = text.replacen(':', "", 1);
     let (hours, minutes) = digits.split_at_checked(2)?;
@@ -170,7 +171,7 @@ fn parse_fields(text: &str) -> Option<u64> {
     let date = (number(0, 4), number(5, 2), number(8, 2));
     let (hours, minutes, seconds) = (number(11, 2), number(14, 2), number(17, 2));
     let days = days_from_civil(date.0, date.1, date.2)?;
-    // The way back catches the 31st of June and every other date that does not exist.
+    // The round trip rejects June 31 and every other date that does not exist.
     let exists = civil_from_days(days) == date && hours < 24 && minutes < 60 && seconds < 60;
     let of_day = hours * 3_600 + minutes * 60 + seconds;
     exists.then_some((days * 86_400 + of_day) * 1_000_000 + number(20, FRACTION_DIGITS))

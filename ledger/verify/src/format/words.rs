@@ -1,6 +1,7 @@
-//! Enumerations whose variants are words in entries and reports.
+//! Enums whose variants have fixed names in entries and reports.
 
-/// Declares one: its variants in the order of the words, `ALL`, `as_str` and `Display`.
+/// Declares an enum with `ALL`, `as_str` and `Display`. List the variants in the order of their
+/// names.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! words {
@@ -19,10 +20,10 @@ macro_rules! words {
         }
 
         impl $name {
-            /// All of them, in the order of the words.
+            /// All variants, in declaration order.
             pub const ALL: [Self; [$($word),*].len()] = [$(Self::$variant),*];
 
-            /// The word.
+            /// Returns the variant's name.
             pub fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)*

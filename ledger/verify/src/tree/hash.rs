@@ -3,7 +3,7 @@
 use super::NodeHash;
 use crate::format::digest::sha256_parts;
 
-/// What is hashed before an entry, and before two subtrees.
+/// The domain separation prefixes for leaves and inner nodes.
 const LEAF: u8 = 0;
 const NODE: u8 = 1;
 

@@ -7,13 +7,13 @@
 //! root(n entries)   = node(root(first k), root(other n - k)), k the greatest power of two below n
 //! ```
 //!
-//! A *complete* node stands over 2^level entries and never changes once its last entry is there:
-//! node (level, index) covers the entries from `index << level` up to `(index + 1) << level`. Only
-//! complete nodes are ever stored ([`Nodes`]); the few on the right edge are computed. Appending
-//! needs no more than the [`Frontier`]: the roots of the complete subtrees that make up the tree.
+//! A *complete* node covers 2^level entries and never changes once its last entry is appended: node
+//! (level, index) covers the entries from `index << level` up to `(index + 1) << level`. Only
+//! complete nodes are stored ([`Nodes`]); the few on the right edge are computed. Appending needs
+//! only the [`Frontier`]: the roots of the complete subtrees that make up the tree.
 //!
-//! A proof that verifies here says that SHA-256 commits the root to the entry, or to the older
-//! root. Who vouches for the root is not a question of this module.
+//! A valid proof shows that the root commits, through SHA-256, to the entry or to the older root.
+//! This module does not decide whether the root can be trusted.
 
 use core::fmt;
 
@@ -28,33 +28,33 @@ pub use hash::{empty_root, leaf_hash, leaf_hashes, node_hash};
 pub use path::{PathError, consistency_path, inclusion_path, root_at};
 pub use verify::{ProofError, verify_consistency, verify_inclusion};
 
-/// Hash of a leaf or an inner node of the tree; the root is one too.
+/// The hash of a leaf, an inner node or the root.
 ///
 /// Text form: canonical base64, as in checkpoints and proofs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeHash(pub [u8; 32]);
 
-/// What an appender remembers of a tree: its size and, from the left, the roots of the complete
-/// subtrees that make it up, the largest first.
+/// The state needed to append to a tree: its size and the roots of its complete subtrees, from left
+/// (largest) to right.
 ///
-/// At most 64 hashes; appending costs one hash on average and as many as there are levels at most.
+/// Holds at most 64 hashes. An append computes one hash on average, and at most one per level.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frontier {
     size: u64,
     nodes: Vec<NodeHash>,
 }
 
-/// A frontier read from elsewhere that cannot be one.
+/// An error from restoring a frontier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrontierError {
-    /// One complete subtree for each bit of the size, no more and no fewer.
+    /// The number of nodes differs from the number of bits set in the size.
     #[error("a tree of size `{size}` has `{expected}` frontier nodes, not `{found}`")]
     NodeCount {
         /// The size given.
         size: TreeSize,
-        /// How many bits of it are set.
+        /// The number of bits set in the size.
         expected: usize,
-        /// How many nodes were given.
+        /// The number of nodes given.
         found: usize,
     },
     /// The size is above [`Frontier::SIZE_MAX`].
@@ -63,7 +63,7 @@ pub enum FrontierError {
 }
 
 impl Frontier {
-    /// The largest size: 2^53 entries, for the last one's `seq` is the greatest JSON integer.
+    /// The maximum size: 2^53 entries, because the last entry's `seq` must be a valid JSON integer.
     pub const SIZE_MAX: TreeSize = TreeSize(1 << 53);
 
     /// The frontier of an empty tree.
@@ -71,11 +71,11 @@ impl Frontier {
         Self::default()
     }
 
-    /// A frontier written down earlier.
+    /// Restores a saved frontier.
     ///
     /// # Errors
-    /// When the number of nodes is not that of the size's complete subtrees, or the size is above
-    /// [`Frontier::SIZE_MAX`]. Whether the hashes are right shows in the root alone.
+    /// Fails if the number of nodes does not match the size, or the size exceeds
+    /// [`Frontier::SIZE_MAX`]. Wrong hashes can only be detected by comparing the root.
     pub fn from_nodes(size: TreeSize, nodes: Vec<NodeHash>) -> Result<Self, FrontierError> {
         if size > Self::SIZE_MAX {
             return Err(FrontierError::SizeTooLarge(size));
@@ -95,7 +95,7 @@ impl Frontier {
         })
     }
 
-    /// How many entries the tree has.
+    /// The number of entries in the tree.
     pub fn size(&self) -> TreeSize {
         TreeSize(self.size)
     }
@@ -110,11 +110,11 @@ impl Frontier {
         self.push_with(leaf, &mut |_, _, _| ());
     }
 
-    /// Appends an entry and reports every node that became complete with it: its level, its index
-    /// in the level and its hash, the leaf (level 0) first, then upwards.
+    /// Appends an entry and reports the level, index and hash of every node that it completes, from
+    /// the leaf (level 0) upwards.
     ///
-    /// The reports of one level come in the order of its indices, so that each level can be kept
-    /// as an append-only list.
+    /// Within a level, nodes are reported in index order, so each level can be stored as an
+    /// append-only list.
     pub fn push_with(&mut self, leaf: NodeHash, report: &mut impl FnMut(u8, u64, NodeHash)) {
         let (mut level, mut index, mut hash) = (0, self.size, leaf);
         report(level, index, hash);
@@ -161,22 +161,22 @@ impl Frontier {
     }
 }
 
-/// Where the hashes of complete nodes are kept.
+/// Storage for the hashes of complete nodes.
 pub trait Nodes {
-    /// Why a node could not be read.
+    /// An error from reading a node.
     type Error;
 
     /// The node over the entries from `index << level` up to `(index + 1) << level`.
     ///
-    /// Only complete nodes within the size asked for are requested.
+    /// Only complete nodes within the requested tree size are read.
     ///
     /// # Errors
     /// When the node is not there or cannot be read.
     fn node(&self, level: u8, index: u64) -> Result<NodeHash, Self::Error>;
 }
 
-/// All complete nodes of a tree in memory, 64 bytes an entry: for tests and for an auditor whose
-/// ledger fits.
+/// All complete nodes of a tree in memory, at 64 bytes per entry. For tests, and for audits of
+/// ledgers that fit in memory.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryNodes {
     frontier: Frontier,
@@ -187,7 +187,7 @@ pub struct MemoryNodes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("there is no complete node `{index}` at level `{level}`")]
 pub struct NoSuchNode {
-    /// The level asked for; leaves are level 0.
+    /// The requested level; leaves are level 0.
     pub level: u8,
     /// The index in that level.
     pub index: u64,
@@ -214,7 +214,7 @@ impl MemoryNodes {
         });
     }
 
-    /// How many entries the tree has.
+    /// The number of entries in the tree.
     pub fn size(&self) -> TreeSize {
         self.frontier.size()
     }

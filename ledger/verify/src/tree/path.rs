@@ -1,4 +1,4 @@
-//! Roots of earlier sizes and the paths of proofs, read from complete nodes.
+//! Computation of earlier roots and of proof paths from stored complete nodes.
 
 use super::{NodeHash, Nodes, empty_root, node_hash};
 use crate::format::ids::{Seq, TreeSize};
@@ -8,7 +8,7 @@ use crate::format::ids::{Seq, TreeSize};
 /// Cost: one read for each bit set in `size`.
 ///
 /// # Errors
-/// When a node cannot be read, as where the tree is smaller.
+/// Fails if a node cannot be read, for example because the tree is smaller.
 pub fn root_at<N: Nodes + ?Sized>(nodes: &N, size: TreeSize) -> Result<NodeHash, N::Error> {
     range_root(nodes, 0, size.0)
 }
@@ -72,7 +72,7 @@ pub fn consistency_path<N: Nodes + ?Sized>(
             start = middle;
         }
     }
-    // From 0 the rest is the old tree itself, whose root the verifier has.
+    // If `start` is 0, the remainder is the old tree itself, whose root the verifier already has.
     if start > 0 {
         path.push(range_root(nodes, start, end)?);
     }
@@ -80,23 +80,23 @@ pub fn consistency_path<N: Nodes + ?Sized>(
     Ok(path)
 }
 
-/// Why a path could not be made.
+/// An error from computing a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError<E> {
-    /// The caller asked for an entry outside the tree.
+    /// The requested entry is outside the tree.
     #[error("entry `{index}` is not in a tree of size `{size}`")]
     IndexOutsideTree {
-        /// The position asked for.
+        /// The requested position.
         index: Seq,
         /// The size of the tree.
         size: TreeSize,
     },
-    /// The caller asked for a path between sizes that have none.
+    /// No consistency path exists between the requested sizes.
     #[error("no consistency path leads from size `{old}` to size `{new}`")]
     NoPath {
-        /// The size that is to be the older one.
+        /// The requested older size.
         old: TreeSize,
-        /// The size that is to be the newer one.
+        /// The requested newer size.
         new: TreeSize,
     },
     /// A node could not be read.
@@ -104,14 +104,14 @@ pub enum PathError<E> {
     Nodes(#[from] E),
 }
 
-/// The greatest power of two below `width`, which is above 1.
+/// Returns the largest power of two below `width`, which must be greater than 1.
 fn split(width: u64) -> u64 {
     1 << (width - 1).ilog2()
 }
 
-/// The root of the entries from `start` up to `end`, as a subtree of a tree that is split as the
-/// RFC says: `start` is then a multiple of a power of two not below the width, so that every bit
-/// of the width stands for one complete node.
+/// Returns the root of the entries from `start` up to `end`. They must form a subtree as the RFC
+/// splits it: `start` is then a multiple of a power of two that is at least the width, so each bit
+/// of the width corresponds to one complete node.
 fn range_root<N: Nodes + ?Sized>(nodes: &N, start: u64, end: u64) -> Result<NodeHash, N::Error> {
     let mut root = None;
     let (mut end, mut width) = (end, end - start);

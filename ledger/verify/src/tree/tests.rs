@@ -11,7 +11,7 @@ use super::*;
 use crate::format::digest::sha256_parts;
 use crate::format::ids::Seq;
 
-/// Every size, index and pair of sizes up to here is tried.
+/// The bound for exhaustive tests of every size, index and pair of sizes.
 const SIZES: u64 = 300;
 
 fn entry(index: u64) -> Vec<u8> {
@@ -24,8 +24,8 @@ fn tree_of(size: u64) -> MemoryNodes {
     nodes
 }
 
-/// The definitions of RFC 6962 section 2.1, recursive as they stand there, over the entries from
-/// `start` up to `end`; what was computed once is remembered.
+/// A literal, memoized implementation of the recursive definitions in RFC 6962 section 2.1, over
+/// the entries from `start` up to `end`.
 #[derive(Default)]
 struct Definition {
     known: BTreeMap<(u64, u64), NodeHash>,

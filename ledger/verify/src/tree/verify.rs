@@ -1,4 +1,5 @@
-//! The two checks of RFC 9162 section 2.1: all that an auditor must believe about the tree.
+//! The two verification algorithms of RFC 9162 section 2.1, on which an auditor's trust in the tree
+//! depends.
 
 use super::{NodeHash, empty_root, node_hash};
 use crate::format::ids::{Seq, TreeSize};
@@ -7,7 +8,7 @@ use crate::format::ids::{Seq, TreeSize};
 /// (RFC 9162 section 2.1.3.2).
 ///
 /// # Errors
-/// For every other path, however close; none is too long, too short or too strange to be refused.
+/// Fails for every other path, whatever its length or contents.
 pub fn verify_inclusion(
     leaf: &NodeHash,
     index: Seq,
@@ -34,7 +35,7 @@ pub fn verify_inclusion(
 /// tree leaves nothing to compare.
 ///
 /// # Errors
-/// For every other path.
+/// Fails for every other path.
 pub fn verify_consistency(
     old: TreeSize,
     old_root: &NodeHash,
@@ -52,8 +53,9 @@ pub fn verify_consistency(
         return Err(ProofError::FromEmpty { new });
     };
     let climb = Climb::new(old_last, new_last).above_shared_right_edge();
-    // The climb starts at the last complete subtree of the old tree. A power of two is all of
-    // the old tree, and the verifier has its root; otherwise the path starts with it.
+    // The climb starts at the old tree's last complete subtree. If the old size is a power of two,
+    // that is the entire old tree, whose root the verifier has. Otherwise it is the path's first
+    // hash.
     let seeds = usize::from(!old.0.is_power_of_two());
     check_length(path, climb.clone().count() + seeds)?;
     let start = path.iter().take(seeds).next().unwrap_or(old_root);
@@ -61,7 +63,7 @@ pub fn verify_consistency(
     let (mut older, mut newer) = (*start, *start);
     for (sibling, side) in siblings.zip(climb) {
         newer = side.join(sibling, &newer);
-        // What lies to the right came after the old tree.
+        // Siblings on the right were appended after the old tree.
         if side == Side::Left {
             older = side.join(sibling, &older);
         }
@@ -70,10 +72,10 @@ pub fn verify_consistency(
     match_root(*new_root, newer)
 }
 
-/// Why a proof was refused.
+/// The reason that a proof was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
-    /// Nothing is proved from the empty tree to another.
+    /// No proof exists from the empty tree to a larger one.
     #[error("no consistency proof exists from the empty ledger to size `{new}`")]
     FromEmpty {
         /// The newer size.
@@ -87,20 +89,20 @@ pub enum ProofError {
         /// The size of the tree.
         size: TreeSize,
     },
-    /// The older tree is not a prefix of the newer one, or its root is not the one known.
+    /// The older tree is not a prefix of the newer one, or has a different root than given.
     #[error("the path leads to old root `{computed}`, not to `{expected}`")]
     OldRootMismatch {
         /// The older root given.
         expected: NodeHash,
-        /// What the path leads to.
+        /// The root computed from the path.
         computed: NodeHash,
     },
     /// The path has too many or too few hashes.
     #[error("the path has `{found}` hashes, expected `{expected}`")]
     PathLength {
-        /// How many the sizes demand.
+        /// The length that the sizes require.
         expected: usize,
-        /// How many there are.
+        /// The actual length.
         found: usize,
     },
     /// The path does not lead to the root given.
@@ -108,15 +110,15 @@ pub enum ProofError {
     RootMismatch {
         /// The root given.
         expected: NodeHash,
-        /// What the path leads to.
+        /// The root computed from the path.
         computed: NodeHash,
     },
     /// The newer size is below the older one.
     #[error("size `{new}` is below the earlier size `{old}`")]
     Shrinks {
-        /// The size that is to be the older one.
+        /// The claimed older size.
         old: TreeSize,
-        /// The size that is to be the newer one.
+        /// The claimed newer size.
         new: TreeSize,
     },
 }
@@ -156,7 +158,7 @@ fn match_old_root(expected: NodeHash, computed: NodeHash) -> Result<(), ProofErr
     }
 }
 
-/// The way from a node up to the root: on which side each sibling stands that it meets.
+/// An iterator from a node up to the root that yields the side of each sibling.
 ///
 /// `at` is the node's index in its level and `last` that of the level's last node, complete or
 /// not (`fn` and `sn` of RFC 9162); both are 0 at the root.
@@ -180,14 +182,14 @@ impl Climb {
         }
     }
 
-    /// Starts over at the highest node whose last entry is that of this one: every right child is
-    /// the end of its parent.
+    /// Moves up to the highest node that ends with the same entry as this one. A right child always
+    /// ends where its parent ends.
     fn above_shared_right_edge(self) -> Self {
         let levels = self.at.trailing_ones();
         self.up(levels)
     }
 
-    /// More than 63 levels up there is nothing but the root.
+    /// Moves up by `levels`. More than 63 levels always reach the root.
     fn up(&self, levels: u32) -> Self {
         Self {
             at: self.at.checked_shr(levels).unwrap_or(0),
@@ -207,8 +209,8 @@ impl Iterator for Climb {
             *self = self.up(1);
             return Some(Side::Right);
         }
-        // The last node of a level, if a left child, has no sibling: it is its own parent, as
-        // often as it takes to become a right child.
+        // A left child that is last in its level has no sibling. It is promoted unchanged until it
+        // becomes a right child.
         *self = self.up(self.at.trailing_zeros() + 1);
         Some(Side::Left)
     }

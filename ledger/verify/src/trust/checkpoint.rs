@@ -1,4 +1,4 @@
-//! The checkpoint: what the log states about itself up to a seal, and who signed it.
+//! Checkpoints: the log's statement about its state up to a seal, and the signatures over it.
 //!
 //! ```text
 //! <origin>
@@ -10,9 +10,9 @@
 //! sealed <time>                 of the seal entry
 //! ```
 //!
-//! The text is a pure function of the ledger: there is one text for a size. The note
-//! around it holds three log signatures and, in id order, the cosignatures of nodes that computed
-//! the text from their own files.
+//! The text is a pure function of the ledger, so each size has exactly one. The enclosing note
+//! holds three log signatures and, in id order, the cosignatures of nodes that computed the text
+//! from their own files.
 //!
 //! Sources: c2sp.org/tlog-checkpoint v1.0.0, c2sp.org/tlog-cosignature v1.0.1 (type 0x04).
 
@@ -27,12 +27,12 @@ use crate::trust::keyset::KeySet;
 use crate::trust::note::{KeyKind, Note, NoteSignature, VerifierKey, key_id};
 use crate::trust::signature::Algorithm;
 
-/// The signed statement about the ledger up to and with a seal.
+/// The signed statement about the ledger up to and including a seal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Which log.
+    /// The log's name.
     pub origin: String,
-    /// How many entries it covers; the last of them is the seal.
+    /// The number of entries covered; the last one is the seal.
     pub size: TreeSize,
     /// The Merkle root over them.
     pub root: NodeHash,
@@ -44,13 +44,13 @@ pub struct Checkpoint {
     pub sealed: Micros,
 }
 
-/// A text that is no checkpoint in its one spelling.
+/// An error from parsing a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} of the checkpoint: expected {want}")]
 pub struct CheckpointError {
-    /// From 1.
+    /// The line number, from 1.
     pub line: usize,
-    /// What belongs there.
+    /// A description of the expected line.
     pub want: &'static str,
 }
 
@@ -68,10 +68,10 @@ impl Checkpoint {
         )
     }
 
-    /// Reads the text form and nothing else.
+    /// Parses the canonical text form.
     ///
     /// # Errors
-    /// [`CheckpointError`] names the first line that differs from the form.
+    /// [`CheckpointError`] names the first invalid line.
     pub fn parse(text: &str) -> Result<Self, CheckpointError> {
         let mut lines = Lines {
             rest: text,
@@ -112,9 +112,9 @@ impl Checkpoint {
 /// A node's public cosigner key, as genesis or a `ledger.member` entry names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CosignerPublic {
-    /// Which member.
+    /// The member's id.
     pub node: NodeId,
-    /// The name on its lines, [`cosigner_name`].
+    /// The name on the node's signature lines; see [`cosigner_name`].
     pub name: String,
     /// Its raw Ed25519 key, which signs cosignatures and nothing else.
     pub key: [u8; 32],
@@ -127,8 +127,8 @@ impl CosignerPublic {
         Self { node, name, key }
     }
 
-    /// Checks one cosignature line of this member under a checkpoint text and returns its time in
-    /// seconds since the Unix epoch.
+    /// Verifies this member's cosignature over a checkpoint text and returns its time in seconds
+    /// since the Unix epoch.
     ///
     /// # Errors
     /// [`NoteError::BadSignature`], also for a line by another key.
@@ -171,7 +171,8 @@ pub fn majority(members: usize) -> usize {
     members / 2 + 1
 }
 
-/// Puts a note together as the log writes it: log lines in suite order, node lines in id order.
+/// Assembles a note in the log's order: log signatures in suite order, then cosignatures by node
+/// id.
 pub fn assemble_note(
     text: &str,
     log_lines: &[NoteSignature; 3],
@@ -187,76 +188,76 @@ pub fn assemble_note(
     }
 }
 
-/// A note that [`verify_note`] found good under one key set.
+/// A note that [`verify_note`] accepted under one key set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedNote {
-    /// What was signed.
+    /// The signed checkpoint.
     pub checkpoint: Checkpoint,
-    /// The members whose cosignature verified, each once, ascending.
+    /// The members whose cosignatures verified, in ascending order without duplicates.
     pub vouched: Vec<NodeId>,
-    /// When they say they signed: seconds since the Unix epoch by their own clocks.
+    /// The cosignatures' timestamps, in seconds since the Unix epoch by each node's own clock.
     pub cosign_times: Vec<(NodeId, u64)>,
-    /// Name and key id of lines by keys that the verifier was not given; nothing is known of them.
+    /// The name and key id of each signature by an unknown key. These are not verified.
     pub unknown: Vec<(String, [u8; 4])>,
 }
 
-/// A note that must not be believed.
+/// The reason that a note was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoteError {
-    /// A line by a key that the verifier knows does not verify.
+    /// A signature by a known key is invalid.
     #[error("line {line} of the note, by `{name}` ({kind}), does not verify")]
     BadSignature {
-        /// From 1, counted from the start of the note.
+        /// The line number in the note, from 1.
         line: usize,
         /// The key's name.
         name: String,
-        /// What kind of signature it claims to be.
+        /// The claimed kind of signature.
         kind: KeyKind,
     },
-    /// The text is no checkpoint.
+    /// The text is not a valid checkpoint.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// The text names another key set than the verifier's.
+    /// The text names a different key set than the verifier's.
     #[error("the checkpoint uses key set `{got}`, not `{want}`")]
     KeySet {
-        /// The verifier's, hex.
+        /// The verifier's key set id, in hex.
         want: String,
-        /// The checkpoint's, hex.
+        /// The checkpoint's key set id, in hex.
         got: String,
     },
-    /// One of the three log signatures is not there. There is no "two of three".
+    /// One of the three log signatures is missing. Two of three is never enough.
     #[error("the note has no `{algorithm}` signature by `{origin}`: all three are required")]
     Missing {
-        /// The family that did not sign.
+        /// The algorithm of the missing signature.
         algorithm: Algorithm,
-        /// Who should have.
+        /// The expected signer.
         origin: String,
     },
-    /// The checkpoint is of another log.
+    /// The checkpoint belongs to a different log.
     #[error("the checkpoint belongs to `{got}`, not to `{want}`")]
     Origin {
-        /// The verifier's.
+        /// The verifier's origin.
         want: String,
-        /// The checkpoint's.
+        /// The checkpoint's origin.
         got: String,
     },
-    /// One key has two lines, equal or not.
+    /// One key has two signature lines, whether or not they are equal.
     #[error("line {line} of the note is a second signature by `{name}` with the same key id")]
     Repeated {
-        /// From 1, counted from the start of the note.
+        /// The line number in the note, from 1.
         line: usize,
         /// The key's name.
         name: String,
     },
 }
 
-/// Checks a note as a node or an auditor does who knows the log's keys and members.
+/// Verifies a note, given the log's keys and members.
 ///
-/// All three log signatures must be there and verify under this one key set, which the text must
-/// name. A line by a known key that fails, and a second line by any key, reject the note. Lines by
-/// unknown keys are reported. Cosignatures count by member and by key, never by line.
+/// All three log signatures must be present and verify under this key set, which the text must
+/// name. An invalid signature by a known key, or a second line by any key, rejects the note. Lines
+/// by unknown keys are reported. Each member and each key counts at most once.
 ///
-/// Whether enough members vouched is the caller's question: compare with [`majority`].
+/// The caller must check that enough members cosigned; compare with [`majority`].
 ///
 /// Cost: 0.55 ms, and 0.04 ms for each known cosigner.
 ///
@@ -273,7 +274,8 @@ pub fn verify_note(
     check_cosigners(note, checkpoint, keys, cosigners)
 }
 
-/// The part of [`verify_note`] that depends on the members, for a note that these keys have signed.
+/// Runs the part of [`verify_note`] that depends on the members. The note's log signatures must
+/// already be verified.
 #[doc(hidden)]
 pub fn check_cosigners(
     note: &Note,
@@ -308,21 +310,21 @@ pub fn check_cosigners(
 }
 
 impl VerifiedNote {
-    /// The cosignatures made, by the cosigner's clock, more than `bound_ms` before the seal: such
-    /// a clock was wrong, or such a seal was dated ahead. A sound bound is the log's `max_skew`
-    /// and one second, cosignatures having no finer time.
+    /// Returns the cosignatures dated more than `bound_ms` before the seal, which means that the
+    /// cosigner's clock was wrong or the seal was postdated. A suitable bound is the log's
+    /// `max_skew` plus one second, the resolution of cosignature timestamps.
     pub fn early(&self, bound_ms: u64) -> impl Iterator<Item = (NodeId, u64)> {
         let times = self.cosign_times.iter().copied();
         times.filter(move |(_, time)| is_early(*time, self.checkpoint.sealed, bound_ms))
     }
 }
 
-/// Whether a cosigner's time lies before the seal by more than the bound.
+/// Returns whether a cosignature's time precedes the seal by more than the bound.
 pub(crate) fn is_early(time_unix_s: u64, sealed: Micros, bound_ms: u64) -> bool {
     Micros::from_millis(time_unix_s.saturating_mul(1_000)).plus_millis(bound_ms) < sealed
 }
 
-/// Parses the text and checks whose it claims to be.
+/// Parses the text and checks its origin and key set.
 fn check_subject(note: &Note, keys: &KeySet) -> Result<Checkpoint, NoteError> {
     let checkpoint = Checkpoint::parse(&note.text)?;
     if checkpoint.origin != keys.origin() {
@@ -340,7 +342,7 @@ fn check_subject(note: &Note, keys: &KeySet) -> Result<Checkpoint, NoteError> {
     Ok(checkpoint)
 }
 
-/// One line for each key: with two, verifiers that look at different ones would disagree.
+/// Allows one line per key. With two, verifiers that pick different lines could disagree.
 fn refuse_repeated_lines(note: &Note) -> Result<(), NoteError> {
     let mut seen = BTreeSet::new();
     for (line, signature) in note.lines() {
@@ -353,7 +355,7 @@ fn refuse_repeated_lines(note: &Note) -> Result<(), NoteError> {
 }
 
 fn check_log_lines(note: &Note, keys: &KeySet) -> Result<(), NoteError> {
-    // Missing ones first: the cheaper question, and the clearer answer.
+    // Look for missing signatures first: that is cheaper and gives a clearer error.
     for key in keys.keys() {
         if !note.signatures.iter().any(|line| key.names(line)) {
             return Err(NoteError::Missing {
@@ -370,7 +372,7 @@ fn check_log_lines(note: &Note, keys: &KeySet) -> Result<(), NoteError> {
     Ok(())
 }
 
-/// Checks the line of a known key; `Some` is a cosignature's time.
+/// Verifies a known key's signature line, and returns the timestamp if it is a cosignature.
 pub(crate) fn check_line(
     note: &Note,
     line: usize,
@@ -391,7 +393,7 @@ fn check_cosignature(
     signature: &NoteSignature,
     cosigner: &CosignerPublic,
 ) -> Result<u64, NoteError> {
-    // A member whose bytes are no key can have signed nothing.
+    // A member with an invalid key cannot have signed anything.
     let refused = || NoteError::BadSignature {
         line,
         name: cosigner.name.clone(),
@@ -401,7 +403,7 @@ fn check_cosignature(
     check_line(note, line, signature, &key)?.ok_or_else(refused)
 }
 
-/// Reads a text line by line, each ended by LF.
+/// A reader of LF-terminated lines.
 struct Lines<'a> {
     rest: &'a str,
     line: usize,

@@ -1,4 +1,4 @@
-//! The log's one identity: an origin and three public keys, named by one hash.
+//! The log's identity: an origin and three public keys, identified by one hash.
 
 use core::fmt;
 
@@ -9,62 +9,62 @@ use crate::trust::signature::{Algorithm, KeyError, PublicKey};
 /// Suite 1: Ed25519, ML-DSA-65, SLH-DSA-SHA2-128f, all three over the note text.
 pub const SUITE_1: u16 = 1;
 
-/// Longest origin in bytes: `<origin>/node/<20 digits>` is 26 longer and must fit the 255 bytes
-/// that C2SP tlog-cosignature gives a cosigner's name.
+/// Maximum origin length in bytes. `<origin>/node/<20 digits>` is 26 bytes longer and must fit the
+/// 255 bytes that C2SP tlog-cosignature allows for a cosigner's name.
 pub const ORIGIN_LEN_MAX: usize = 229;
 
 const LABEL: &[u8] = b"candor.keyset.v1\n";
 
-/// The public keys of one log under one suite. Everything signed by the log is signed by all.
+/// The public keys of one log under one suite. The log always signs with all of them.
 ///
-/// Identity: SHA3-256(`candor.keyset.v1` || 0x0A || u32 len || origin || u16 suite || for each key
-/// in suite order: u32 len || raw key). Auditors pin it. Every checkpoint names it, so that a
-/// single signature shows that it was one of three.
+/// The id is SHA3-256(`candor.keyset.v1` || 0x0A || u32 len || origin || u16 suite || for each key
+/// in suite order: u32 len || raw key). Auditors pin it. Every checkpoint names it, so even a
+/// single signature proves that it is one of three.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeySet {
     keys: [VerifierKey; 3],
     id: [u8; 32],
 }
 
-/// Keys that make no key set.
+/// An error from building a key set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeySetError {
-    /// A node's or witness' key.
+    /// A key belongs to a node or witness.
     #[error(
         "key {position} is a node's or witness's cosignature key (`{kind}`): expected the \
              log's own `{want}` key"
     )]
     Cosigner {
-        /// From 1.
+        /// The key's position, from 1.
         position: usize,
-        /// What the suite has there.
+        /// The algorithm that the suite requires at this position.
         want: Algorithm,
-        /// What the key signs.
+        /// The key's actual kind.
         kind: KeyKind,
     },
-    /// A key is none.
+    /// A key is invalid.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The keys are not those of the suite, in its order.
+    /// The keys' algorithms or order do not match the suite.
     #[error("key {position} of a suite 1 key set must be `{want}`, not `{got}`")]
     Order {
-        /// From 1.
+        /// The key's position, from 1.
         position: usize,
-        /// What the suite has there.
+        /// The algorithm that the suite requires at this position.
         want: Algorithm,
-        /// What stands there.
+        /// The actual algorithm.
         got: String,
     },
-    /// The origin cannot name a log.
+    /// The origin is not a valid log name.
     #[error(
         "invalid origin `{0}`: expected 1 to {ORIGIN_LEN_MAX} printable ASCII characters \
              without space or `+`"
     )]
     Origin(String),
-    /// A verifier key names somebody else.
+    /// A verifier key's name differs from the origin.
     #[error("key {position} is named `{got}`, not `{want}`")]
     OtherName {
-        /// From 1.
+        /// The key's position, from 1.
         position: usize,
         /// The origin.
         want: String,
@@ -74,21 +74,21 @@ pub enum KeySetError {
     /// A suite that this version does not know; a newer one may.
     #[error("unknown suite `{0}`: this version supports only suite 1")]
     UnknownSuite(u16),
-    /// A text that is no verifier key.
+    /// A verifier key cannot be parsed.
     #[error("key {position}: {problem}")]
     Vkey {
-        /// From 1.
+        /// The key's position, from 1.
         position: usize,
-        /// What is wrong with it.
+        /// The parse error.
         problem: VkeyError,
     },
 }
 
 impl KeySet {
-    /// Of three decoded keys in suite order.
+    /// Builds a key set from three decoded keys in suite order.
     ///
     /// # Errors
-    /// [`KeySetError`] for an unknown suite, a bad origin, or keys of other families.
+    /// [`KeySetError`] for an unknown suite, an invalid origin, or keys of the wrong algorithms.
     pub fn new(origin: &str, suite: u16, keys: [PublicKey; 3]) -> Result<Self, KeySetError> {
         check_suite(suite)?;
         check_origin(origin)?;
@@ -107,10 +107,10 @@ impl KeySet {
         Ok(Self { keys, id })
     }
 
-    /// Of three raw keys in suite order, as genesis holds them.
+    /// Builds a key set from three raw keys in suite order, as stored in the genesis entry.
     ///
     /// # Errors
-    /// As [`KeySet::new`], and for bytes that are no key.
+    /// The same as [`KeySet::new`], and for invalid key bytes.
     pub fn from_raw(origin: &str, suite: u16, raw: [&[u8]; 3]) -> Result<Self, KeySetError> {
         check_suite(suite)?;
         let [first, second, third] = Algorithm::SUITE_1;
@@ -123,10 +123,10 @@ impl KeySet {
         Self::new(origin, suite, keys)
     }
 
-    /// Of three verifier keys in suite order, as a policy holds them.
+    /// Builds a key set from three verifier keys in suite order, as written in a policy.
     ///
     /// # Errors
-    /// As [`KeySet::new`], and for texts that are no verifier key of this origin.
+    /// The same as [`KeySet::new`], and for text that is not a verifier key of this origin.
     pub fn from_vkeys(origin: &str, suite: u16, vkeys: [&str; 3]) -> Result<Self, KeySetError> {
         check_suite(suite)?;
         let [first, second, third] = Algorithm::SUITE_1;
@@ -139,7 +139,7 @@ impl KeySet {
         Self::new(origin, suite, keys)
     }
 
-    /// Whose keys they are; the first line of every checkpoint.
+    /// The log's name, which is the first line of every checkpoint.
     pub fn origin(&self) -> &str {
         let [key, ..] = &self.keys;
         key.name()
@@ -172,7 +172,7 @@ impl fmt::Debug for KeySet {
     }
 }
 
-/// Whether a log can have this name.
+/// Returns whether the text is a valid log name.
 pub(crate) fn is_origin(origin: &str) -> bool {
     let printable = origin.bytes().all(|b| b.is_ascii_graphic() && b != b'+');
     printable && (1..=ORIGIN_LEN_MAX).contains(&origin.len())

@@ -1,4 +1,4 @@
-//! Who said it, and who is believed: keys, signed notes, checkpoints, and the auditor's policy.
+//! Signatures and trust: keys, signed notes, checkpoints and the auditor's policy.
 
 pub mod checkpoint;
 pub(crate) mod keyset;

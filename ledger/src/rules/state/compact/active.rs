@@ -1,7 +1,7 @@
-//! The orders in which rules walk ACTIVE results: by deadline, and by model.
+//! Indexes of ACTIVE results by deadline and by model.
 //!
-//! Both follow from the results themselves. So an auditor holds of them what the next entries need:
-//! the earliest deadlines from the first expiry on, and models from the first one on that gives way.
+//! Both can be derived from the results, so an audit builds them lazily: the earliest deadlines at
+//! the first expiry, and the model index at the first model supersession.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +12,20 @@ use crate::rules::state::{Key, Record, Standing, ViewError};
 use candor_verify::entry::{Body, Entry, Model, SupersedeBy};
 use candor_verify::time::Micros;
 
-/// Deadlines that are held at least, at about 100 bytes each.
+/// The minimum number of deadlines to index, at about 100 bytes each.
 const SOON_LEAST: usize = if cfg!(test) { 4 } else { 1 << 17 };
 
-/// Of all results so many are walked over for each deadline that is held then.
+/// A rebuild scans this many results for each deadline that it indexes.
 const SOON_PART: usize = 16;
 
 #[derive(Clone, Debug)]
 pub(super) struct Active {
-    /// Those before [`Active::horizon`], or all without one.
+    /// The deadlines before [`Active::horizon`], or all of them if it is `None`.
     pub(super) deadlines: BTreeMap<Vec<u8>, Record>,
     horizon: Option<Micros>,
-    /// How many deadlines were left when they were last shortened.
+    /// The number of deadlines after the index was last trimmed.
     left: usize,
-    /// All by their models; `None` until one gives way.
+    /// All ACTIVE results by model; `None` until a model is superseded.
     pub(super) models: Option<BTreeMap<Vec<u8>, Record>>,
 }
 
@@ -41,7 +41,7 @@ impl Default for Active {
 }
 
 impl Active {
-    /// Takes a new result in. Most need no key in either order.
+    /// Indexes a new result. Most results need no key in either index.
     pub(super) fn add(&mut self, write: &ExactWrite, deadline: Micros) {
         let (asker, fingerprint) = (&write.envelope.asker, write.envelope.subject);
         if self.is_soon(deadline) {
@@ -67,7 +67,7 @@ impl Active {
         }
     }
 
-    /// Takes a change of either order in.
+    /// Applies a change to either index.
     pub(super) fn change(&mut self, key: &Key, record: Option<Record>) {
         let held = match key {
             Key::Deadline { deadline, .. } if self.is_soon(*deadline) => &mut self.deadlines,
@@ -87,16 +87,16 @@ impl Active {
         self.horizon.is_none_or(|horizon| deadline < horizon)
     }
 
-    /// Forgets the later half, where there are more than so many.
+    /// Trims the index to the earliest `most / 2` deadlines if it has more than `most`.
     fn shorten(&mut self, most: usize) {
-        // A pass over equal deadlines forgets none, so it must not be repeated for each entry.
+        // A pass over equal deadlines removes none, so it must not be repeated for every entry.
         if self.deadlines.len() <= most.max(self.left + self.left / 2) {
             return;
         }
         let middle = self.deadlines.keys().nth(most / 2);
         let middle = middle.and_then(|key| Key::from_bytes(key).ok());
         if let Some(Key::Deadline { deadline, .. }) = middle {
-            // Those of one moment stay together.
+            // Keep equal deadlines together.
             let later = |key: &Vec<u8>| match Key::from_bytes(key) {
                 Ok(Key::Deadline { deadline: of, .. }) => of > deadline,
                 _ => false,
@@ -112,7 +112,7 @@ impl Active {
 }
 
 impl CompactState {
-    /// Sees to it that the rules find what an entry makes them walk.
+    /// Builds the index that the rules will scan for this entry.
     ///
     /// # Errors
     /// When the state cannot be read.
@@ -127,13 +127,13 @@ impl CompactState {
         }
     }
 
-    /// Keeps the held deadlines few.
+    /// Limits the size of the deadline index.
     pub(super) fn shorten_deadlines(&mut self) {
         let most = SOON_LEAST.max(self.results.len() / SOON_PART);
         self.active.shorten(2 * most);
     }
 
-    /// When the held deadlines are used up, finds the next ones.
+    /// Refills the deadline index once it is empty.
     fn find_deadlines(&mut self) -> Result<(), ViewError> {
         if !self.active.deadlines.is_empty() || self.active.horizon.is_none() {
             return Ok(());
@@ -239,7 +239,7 @@ mod tests {
     }
 
     proptest! {
-        /// Results are set, set again and expired; there are more than deadlines are held.
+        /// Sets, overwrites and expires more results than the deadline index holds.
         #[test]
         fn the_earliest_deadline_is_found_however_few_are_held(
             steps in prop::collection::vec((0..60_u8, prop::option::weighted(0.7, 1..40_u64)), 1..600)

@@ -1,7 +1,6 @@
-//! Lookups, checked and counted in one go: most of a ledger is these.
+//! The fast path for checking and counting lookups, which make up most of a ledger.
 //!
-//! Errors are unknown here. What is not taken is held against the rules one by one, which tells what is
-//! wrong.
+//! It reports no errors. A declined entry goes through the full rules, which report the error.
 
 use super::CompactState;
 use super::packed::model_of_hit;
@@ -13,13 +12,13 @@ use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
 
 impl CompactState {
-    /// Loads what is held of these entries' subjects into the processor's cache.
+    /// Loads the records of these entries' subjects into the processor's cache.
     pub(crate) fn prefetch<'a>(
         &self,
         of_results: impl Iterator<Item = &'a Envelope>,
         of_records: impl Iterator<Item = &'a Envelope<SubjectKey>>,
     ) {
-        // Neighbours share the text of their tenant.
+        // Adjacent entries share the same tenant string.
         let (mut last, mut number) = ("", None);
         let mut named = |tenant: &'a str, key: &'a Fingerprint| {
             if !std::ptr::eq(tenant, last) {
@@ -33,7 +32,7 @@ impl CompactState {
         self.lifecycles.prefetch(lifecycles);
     }
 
-    /// Takes in a lookup that stands at its place in the ledger, if the rules surely allow it there.
+    /// Applies a lookup if the rules certainly allow it. The caller has checked its position.
     pub(crate) fn take_lookup(&mut self, log: &LogState, lookup: &Lookup) -> bool {
         let is_erased = lookup
             .hit
@@ -64,7 +63,7 @@ impl CompactState {
                 return false;
             };
             let (counted, rest) = before.split_at_mut(before.len() - rest.len());
-            // Numbers seldom get longer, so most results stay where they are.
+            // Varints rarely get longer, so most results are updated in place.
             if counted.len() == lifecycle.len() {
                 counted.copy_from_slice(lifecycle);
                 return true;
@@ -78,17 +77,17 @@ impl CompactState {
     }
 }
 
-/// Whether it is a client's, and no earlier than the entry before.
+/// Returns whether the entry is by a client and not earlier than the previous entry.
 pub(super) fn may_follow<S>(log: &LogState, envelope: &Envelope<S>) -> bool {
     envelope.time >= log.time && envelope.asker.actor != LOG_ACTOR
 }
 
-/// Whether it begins a lifecycle.
+/// Returns whether the entry starts a lifecycle.
 pub(super) fn is_first<S>(envelope: &Envelope<S>) -> bool {
     envelope.n == 1 && envelope.subject_prev.is_none()
 }
 
-/// What stands after the lifecycle of a packed result, if the entry continues that lifecycle.
+/// Returns the bytes after a packed result's lifecycle, if the entry continues that lifecycle.
 #[inline]
 pub(super) fn continued<'b, S>(before: &'b [u8], envelope: &Envelope<S>) -> Option<&'b [u8]> {
     let mut reader = Reader::new("packed result", before);

@@ -1,4 +1,4 @@
-//! All records of a ledger in few bytes each: an auditor's state.
+//! A memory-efficient state for auditing a ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,32 +25,32 @@ use packed::{ModelNumbers, Texts, pack, recount, unpack};
 use requests::Requests;
 use table::{Full, Table};
 
-/// What [`super::MemoryState`] holds, without its digest, without the log and without what no rule reads.
+/// The contents of a [`super::MemoryState`], without its digest, the log's record, and records that
+/// no rule reads.
 ///
-/// Of what the rules remember, results and lifecycles alone have no bound: there is one for whatever was ever asked
-/// for or decided. A lifecycle, and a result that was never set, take about 50 bytes.
+/// Only results and lifecycles grow without bound: there is one for every fingerprint or decision
+/// ever seen. A lifecycle, or a result that was never set, takes about 50 bytes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CompactState {
     results: Table,
-    /// Of decisions and models, by [`SubjectKey`].
+    /// Lifecycles of decisions and models, by [`SubjectKey`].
     lifecycles: Table,
     requests: Requests,
     texts: Texts,
     active: Active,
     others: BTreeMap<Vec<u8>, Record>,
-    /// Models that gave way and digests that were erased, for any tenant. What is not here needs no
-    /// look at `others`.
+    /// Superseded models and erased digests of all tenants. These filter lookups in `others`.
     superseded: BTreeSet<ModelNumbers>,
     erased: BTreeSet<[u8; 32]>,
-    /// Room for a result while it is written.
+    /// A reusable buffer for packing results.
     room: Vec<u8>,
 }
 
 impl CompactState {
-    /// Keeps and forgets.
+    /// Applies insertions and deletions.
     ///
     /// # Errors
-    /// When no more results can be held.
+    /// Fails if the table of results is full.
     pub(crate) fn apply(&mut self, mut edits: Edits) -> Result<(), ViewError> {
         if let Some(counted) = edits.counted.take() {
             self.count(&counted)?;
@@ -86,7 +86,7 @@ impl CompactState {
         Ok(())
     }
 
-    /// Takes in a result of which only the lifecycle changed.
+    /// Stores a result in which only the lifecycle changed.
     fn count(&mut self, counted: &Counted) -> Result<(), ViewError> {
         let (fingerprint, result) = (counted.fingerprint, &counted.result);
         let tenant = self.texts.number_for(&counted.tenant);
@@ -179,7 +179,8 @@ impl StateView for CompactState {
         })
     }
 
-    /// Of what [`CompactState::prepare`] has seen to, and of no results, which no rule walks.
+    /// Scans only ranges that [`CompactState::prepare`] has built. Results cannot be scanned; no
+    /// rule needs that.
     fn next(
         &self,
         within: &Prefix,

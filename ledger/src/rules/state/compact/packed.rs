@@ -1,4 +1,4 @@
-//! Results as few bytes: numbers as varints, and texts that many results share as numbers.
+//! A compact encoding of results: numbers as varints, and shared strings as interned ids.
 
 use std::collections::BTreeMap;
 
@@ -10,27 +10,27 @@ use candor_verify::fingerprint::Pattern;
 use candor_verify::ids::Seq;
 use candor_verify::time::Micros;
 
-/// The numbers of the usual pattern and standing.
+/// The codes of the most common pattern and status.
 const EXACT: u8 = 1;
 const ACTIVE: u8 = 1;
 
-/// Texts, each once, by the numbers that stand for them.
+/// A table of interned strings.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Texts {
     texts: Vec<String>,
     numbers: BTreeMap<String, u64>,
 }
 
-/// The numbers of a model's name and version.
+/// The interned ids of a model's name and version.
 pub(super) type ModelNumbers = (u64, u64);
 
 impl Texts {
-    /// The number of a text, if it has one.
+    /// Returns a string's id, if it is interned.
     pub(super) fn number(&self, text: &str) -> Option<u64> {
         self.numbers.get(text).copied()
     }
 
-    /// The number of a text, which gets the next one if it is new.
+    /// Returns a string's id, interning it if it is new.
     pub(super) fn number_for(&mut self, text: &str) -> u64 {
         if let Some(number) = self.number(text) {
             return number;
@@ -51,7 +51,7 @@ impl Texts {
     }
 }
 
-/// The byte form of a result. Most were only asked for, and have three numbers.
+/// Packs a result. Most were only looked up and never set, so only their lifecycle is written.
 pub(super) fn pack(result: &ResultRecord, texts: &mut Texts) -> Vec<u8> {
     let mut writer = Writer::with_capacity(96);
     let w = writer
@@ -83,7 +83,7 @@ pub(super) fn pack(result: &ResultRecord, texts: &mut Texts) -> Vec<u8> {
     writer.finish()
 }
 
-/// As [`pack`], of a result after its first write.
+/// Like [`pack`], for a result after its first write.
 pub(super) fn pack_first(
     w: &mut Writer,
     write: &ExactWrite,
@@ -104,7 +104,7 @@ pub(super) fn pack_first(
     w.varint(texts.number_for(&settings.media_type));
 }
 
-/// The same bytes with another lifecycle.
+/// Returns a packed result with its lifecycle replaced.
 pub(super) fn recount(bytes: &[u8], lifecycle: Lifecycle) -> Result<Vec<u8>, Malformed> {
     let mut reader = Reader::new("packed result", bytes);
     reader.varint()?;
@@ -148,7 +148,7 @@ pub(super) fn unpack(bytes: &[u8], texts: &Texts) -> Result<ResultRecord, Malfor
     Ok(result)
 }
 
-/// The deadline of a result that is ACTIVE, without a look at all else.
+/// Returns an ACTIVE result's deadline without unpacking the rest.
 pub(super) fn active_deadline(bytes: &[u8]) -> Result<Option<Micros>, Malformed> {
     let mut reader = Reader::new("packed result", bytes);
     let r = &mut reader;
@@ -163,8 +163,8 @@ pub(super) fn active_deadline(bytes: &[u8]) -> Result<Option<Micros>, Malformed>
     Ok(Some(written.plus_millis(ttl_ms)))
 }
 
-/// The result's model, if a lookup finds what a hit says. That the model has not given way, and the
-/// value is not erased, is for the caller to check. The bytes are those after the lifecycle.
+/// Returns the result's model if the hit matches the result. `bytes` start after the lifecycle. The
+/// caller must check that the model is not superseded and the value is not erased.
 pub(super) fn model_of_hit(
     bytes: &[u8],
     hit: &Hit,
@@ -172,7 +172,7 @@ pub(super) fn model_of_hit(
 ) -> Result<Option<ModelNumbers>, Malformed> {
     let mut reader = Reader::new("packed result", bytes);
     let r = &mut reader;
-    // Only lookups of exact results have the form of a hit that comes here.
+    // The fast path only parses hits on exact results.
     let Some((EXACT, model)) = step_to_active(r)? else {
         return Ok(None);
     };
@@ -182,8 +182,8 @@ pub(super) fn model_of_hit(
     Ok(model.filter(|_| is_held && time < written.plus_millis(ttl_ms)))
 }
 
-/// Steps to what an ACTIVE result holds, and tells the numbers of its pattern and model. The reader
-/// stands after the lifecycle.
+/// Advances from just after the lifecycle to an ACTIVE result's fields, and returns the codes of
+/// its pattern and model.
 #[inline]
 fn step_to_active(r: &mut Reader<'_>) -> Result<Option<(u8, Option<ModelNumbers>)>, Malformed> {
     if r.left() == 0 {
@@ -199,7 +199,7 @@ fn step_to_active(r: &mut Reader<'_>) -> Result<Option<(u8, Option<ModelNumbers>
     Ok((r.u8()? == ACTIVE).then_some((pattern, model)))
 }
 
-/// The place of the pattern among these, from 1; then the model's texts, if it has one.
+/// A pattern's code is its position here, from 1. The model's string ids follow, if it has a model.
 const PATTERNS: [Pattern; 3] = [Pattern::Exact, Pattern::ResultOnly, Pattern::Semantic];
 
 fn write_kind(w: &mut Writer, kind: Option<&ResultKind>, texts: &mut Texts) {
@@ -238,7 +238,7 @@ fn read_kind(r: &mut Reader<'_>, texts: &Texts) -> Result<Option<ResultKind>, Ma
     Ok(Some(ResultKind { pattern, model }))
 }
 
-/// The deadline follows from time and duration.
+/// Omits the deadline, which follows from the write time and the TTL.
 fn write_held(w: &mut Writer, held: &Held, texts: &mut Texts) {
     w.varint(held.version).varint(held.write_seq.0);
     w.varint(held.written.0).varint(held.ttl_ms);

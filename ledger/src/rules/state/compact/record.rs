@@ -1,7 +1,6 @@
-//! A record about a decision or a model, checked and counted in one go.
+//! The fast path for checking and counting a record about a decision or model.
 //!
-//! Errors are unknown here. What is not taken is held against the rules one by one, which tells what is
-//! wrong.
+//! It reports no errors. A declined entry goes through the full rules, which report the error.
 
 use super::CompactState;
 use super::lookup::{continued, is_first, may_follow};
@@ -10,8 +9,8 @@ use crate::rules::state::{Answer, Lifecycle, LogState};
 use candor_verify::entry::Op;
 
 impl CompactState {
-    /// Takes in a record that stands at its place in the ledger, if the rules surely allow it there.
-    /// The caller has checked its request digest.
+    /// Applies a record if the rules certainly allow it. The caller has checked its position and
+    /// request digest.
     pub(crate) fn take_record(&mut self, log: &LogState, record: &RecordLine) -> bool {
         let RecordLine { envelope, body, .. } = record;
         let tenant = self.texts.number_for(&envelope.asker.tenant);

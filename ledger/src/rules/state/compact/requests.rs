@@ -1,4 +1,4 @@
-//! The requests that are remembered so that each takes effect once.
+//! The deduplication window of recent requests.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,7 +10,7 @@ use candor_verify::entry::Params;
 use candor_verify::ids::RequestId;
 use candor_verify::time::Micros;
 
-/// By tenant.
+/// The remembered requests of each tenant.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Requests(BTreeMap<String, Remembered>);
 
@@ -22,7 +22,7 @@ struct Remembered {
 }
 
 impl Requests {
-    /// The record of a request or of a tenant's floor.
+    /// Returns the record of a request or of a tenant's floor.
     pub(super) fn get(&self, key: &Key) -> Option<Record> {
         match key {
             Key::DedupFloor { tenant } => self.0.get(tenant)?.floor.map(Record::DedupFloor),
@@ -38,7 +38,7 @@ impl Requests {
         }
     }
 
-    /// Whether the entry's request was surely never seen, and its id is not from the future.
+    /// Returns whether the entry's request is certainly new, and its id is not from the future.
     pub(super) fn is_new<S>(&self, params: &Params, envelope: &Envelope<S>) -> bool {
         let (asker, request_id) = (&envelope.asker, &envelope.request_id);
         let sent = Micros::from_millis(request_id.unix_millis());
@@ -51,7 +51,7 @@ impl Requests {
         })
     }
 
-    /// Remembers a new request, and forgets the smallest above the window, as the rules do.
+    /// Remembers a new request, and evicts the smallest ids beyond the window, as the rules do.
     pub(super) fn remember<S>(
         &mut self,
         params: &Params,
@@ -79,7 +79,7 @@ impl Requests {
         }
     }
 
-    /// Keeps or forgets what [`Requests::get`] finds.
+    /// Inserts or deletes a record that [`Requests::get`] returns.
     pub(super) fn change(&mut self, key: Key, record: Option<Record>) {
         match (key, record) {
             (Key::DedupFloor { tenant }, Some(Record::DedupFloor(floor))) => {
@@ -141,7 +141,7 @@ impl Requests {
 
 impl Remembered {
     fn find(&self, request_id: RequestId, actor: &str) -> Option<&RequestRecord> {
-        // Most ids are new, and above all others.
+        // Most ids are new and greater than all others.
         let (newest, _) = self.known.last_key_value()?;
         if newest.0 < request_id {
             return None;

@@ -1,4 +1,4 @@
-//! Byte strings by a fingerprint and a number, in little more memory than they have bytes.
+//! A hash table from a fingerprint and a number to a byte string, with little memory overhead.
 //!
 //! ```text
 //! slots    6 bytes each: where a record stands, how far the slot is from the first that its name
@@ -7,8 +7,8 @@
 //!          that growing copies nothing
 //! ```
 //!
-//! Names may be chosen by whoever made the ledger. So a name is looked for in a few slots only: what
-//! finds no room there is kept in a tree, and no choice of names makes this slow.
+//! The ledger's author can choose the keys. A key is therefore probed in only a few slots and
+//! otherwise overflows into a tree, so no choice of keys makes the table slow.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -18,44 +18,44 @@ use candor_verify::fingerprint::Fingerprint;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Table {
-    /// A power of two of them.
+    /// The slots; their number is a power of two.
     slots: Vec<Slot>,
-    /// How many are taken.
+    /// The number of occupied slots.
     taken: usize,
-    /// How many more bits of a hash a slot has. Each time the table grows uses one up.
+    /// The number of extra hash bits that each slot holds. Each doubling uses one up.
     more_bits: u32,
     blocks: Vec<Box<[u8]>>,
-    /// Where the last block is free.
+    /// The offset of the free space in the last block.
     end: usize,
-    /// Places that records have left, by their size in [`UNIT`]s.
+    /// Free lists of record positions, by size in [`UNIT`]s.
     left: BTreeMap<usize, Vec<u32>>,
-    /// Records whose names found no room, by these.
+    /// Records whose keys found no free slot.
     crowded: BTreeMap<(u64, Fingerprint), Vec<u8>>,
-    /// Room for a record while it is written.
+    /// A reusable buffer for encoding records.
     room: Vec<u8>,
 }
 
-/// Place of a record, counted from 1 in [`UNIT`]s, or 0; then a [`Mark`].
+/// A record's position in [`UNIT`]s from 1, or 0 for a free slot; then a [`Mark`].
 type Slot = ([u8; 4], [u8; 2]);
 
 const FREE: Slot = ([0; 4], [0; 2]);
 
-/// Slots in which a name is looked for.
+/// The number of slots probed for a key.
 const PROBES: u16 = 32;
 
-/// More bits of a hash that a slot has room for.
+/// The number of extra hash bits that fit in a slot.
 const MORE_BITS: u32 = u16::BITS - PROBES.trailing_zeros();
 
-/// Places are multiples of this many bytes.
+/// The alignment of records in bytes.
 const UNIT: usize = 4;
 
-/// Bytes of a block, which hold any record.
+/// The block size in bytes, which fits any record.
 const BLOCK: usize = 1 << 20;
 
-/// The most bytes of one record; results have below 10 KiB.
+/// Maximum size of one record. Results are under 10 KiB.
 const BYTES_MAX: usize = BLOCK / 2;
 
-/// There are 2^32 places, of 16 GiB in all, and a record has at most [`BYTES_MAX`].
+/// The table is full (2^32 positions, 16 GiB in total), or a record exceeds [`BYTES_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Full;
 
@@ -104,7 +104,7 @@ impl Table {
         Ok(())
     }
 
-    /// The bytes under a name, to be changed where they stand.
+    /// Returns a key's bytes for modification in place.
     pub(super) fn get_mut(&mut self, number: u64, fingerprint: &Fingerprint) -> Option<&mut [u8]> {
         match self.find(number, fingerprint) {
             Found::At { place, .. } => {
@@ -119,8 +119,8 @@ impl Table {
         }
     }
 
-    /// Reads the slots of these names, then their records. In loops as short as these the processor
-    /// waits for many places in memory at once.
+    /// Loads the slots of these keys into the cache, then their records. The loops are short, so
+    /// the processor overlaps many memory accesses.
     pub(super) fn prefetch<'f>(&self, names: impl Iterator<Item = (u64, &'f Fingerprint)>) {
         let home = |(number, fingerprint)| self.home(hash(number, fingerprint));
         let homes: Vec<_> = names.map(home).collect();
@@ -134,17 +134,17 @@ impl Table {
         let places: Vec<_> = homes.into_iter().filter_map(likely).collect();
         for place in places {
             let bytes = self.bytes(place);
-            // Every cache line of a result that was set once.
+            // Touch every cache line of a result that was set once.
             black_box([0, 52, 104].map(|at| bytes.get(at).copied()));
         }
     }
 
-    /// How many records there are.
+    /// Returns the number of records.
     pub(super) fn len(&self) -> usize {
         self.taken + self.crowded.len()
     }
 
-    /// Every record, in no order of meaning.
+    /// Returns all records in arbitrary order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, Fingerprint, &[u8])> {
         let placed = self.slots.iter().filter_map(|slot| {
             let record = self.record(place_of(*slot)?)?;
@@ -158,7 +158,7 @@ impl Table {
         placed.chain(crowded.map(|((number, of), bytes)| (*number, *of, bytes.as_slice())))
     }
 
-    /// Writes a record instead of the one at a place, and returns its own place.
+    /// Replaces the record at a position and returns the new record's position.
     fn replace(&mut self, place: u32, record: &[u8]) -> Result<u32, Full> {
         let before = self.record(place).map_or(0, |record| record.units());
         if before == units(record) {
@@ -177,7 +177,7 @@ impl Table {
         })
     }
 
-    /// Asks `is_named` about each record whose slot has the right mark.
+    /// Probes from `home`, calling `is_named` for each record whose slot has a matching mark.
     fn search(&self, home: Home, is_named: impl Fn(u32) -> bool) -> Found {
         for (slot, mark) in self.probes(home) {
             let found = self.slots.get(slot).copied().unwrap_or(FREE);
@@ -191,7 +191,7 @@ impl Table {
         Found::Crowded
     }
 
-    /// Where a name with this hash belongs.
+    /// Returns the home slot for a hash.
     fn home(&self, hash: u64) -> Home {
         let bits = self.slots.len().max(1).trailing_zeros();
         let more = (hash >> bits) & ((1 << self.more_bits) - 1);
@@ -201,7 +201,7 @@ impl Table {
         }
     }
 
-    /// The slots in which a name is looked for, each with the mark that it has there.
+    /// Returns the slots to probe for a key, each with the mark that the key would have there.
     fn probes(&self, home: Home) -> impl Iterator<Item = (usize, Mark)> + use<> {
         let len = self.slots.len();
         (0..PROBES).take(len).map(move |probe| {
@@ -210,7 +210,7 @@ impl Table {
         })
     }
 
-    /// Twice as many slots.
+    /// Doubles the number of slots.
     fn grow(&mut self) -> Result<(), Full> {
         let slots = vec![FREE; (self.slots.len() * 2).max(64)];
         let before = std::mem::replace(&mut self.slots, slots);
@@ -236,7 +236,7 @@ impl Table {
         Ok(())
     }
 
-    /// Finds a slot for a record that had one in the smaller table.
+    /// Reinserts a record after the table has grown.
     fn place_again(&mut self, place: u32, home: Home) {
         let is_free = |(at, _): &(usize, Mark)| self.slots.get(*at) == Some(&FREE);
         if let Some((slot, mark)) = self.probes(home).find(is_free) {
@@ -256,7 +256,7 @@ impl Table {
         }
     }
 
-    /// Writes a new record and returns its place.
+    /// Writes a new record and returns its position.
     fn add(&mut self, record: &[u8]) -> Result<u32, Full> {
         let size = units(record);
         let left = self.left.get_mut(&size).and_then(Vec::pop);
@@ -290,7 +290,7 @@ impl Table {
         Placed::read(self.bytes(place))
     }
 
-    /// What starts at a place, to the end of its block.
+    /// Returns the bytes from a position to the end of its block.
     fn bytes(&self, place: u32) -> &[u8] {
         let (block, at) = block_of(place);
         let block = self.blocks.get(block);
@@ -298,7 +298,7 @@ impl Table {
     }
 }
 
-/// A record where it stands.
+/// A record borrowed from its block.
 struct Placed<'t> {
     fingerprint: &'t [u8; 32],
     number: u64,
@@ -324,15 +324,14 @@ impl<'t> Placed<'t> {
     }
 }
 
-/// The first slot that a name may have, and more bits of its hash.
+/// A key's first slot, and extra bits of its hash.
 #[derive(Clone, Copy)]
 struct Home {
     start: usize,
     more: u16,
 }
 
-/// More bits of a name's hash, then how many slots come before this one since the first that the
-/// name may have; little-endian.
+/// A key's extra hash bits, then the slot's distance from the key's home slot; little-endian.
 type Mark = [u8; 2];
 
 #[derive(Clone, Copy)]
@@ -342,16 +341,16 @@ enum Found {
         mark: Mark,
         place: u32,
     },
-    /// It is not there, and would belong into this slot.
+    /// The key is absent and belongs in this slot.
     Free {
         slot: usize,
         mark: Mark,
     },
-    /// Others have all of its slots.
+    /// All of the key's slots are occupied by other keys.
     Crowded,
 }
 
-/// Where the name in a slot belongs once there are twice as many.
+/// Returns the home of a slot's key after the table has doubled.
 fn home_after(at: usize, mark: Mark, slots_before: usize) -> Home {
     let mark = u16::from_le_bytes(mark);
     let (more, probe) = (mark / PROBES, mark % PROBES);
@@ -376,7 +375,8 @@ fn units(record: &[u8]) -> usize {
     record.len().div_ceil(UNIT)
 }
 
-/// Fingerprints are hashes themselves, or chosen by somebody.
+/// Mixes all words of a key. Fingerprints are usually hashes already, but may be chosen by an
+/// attacker.
 fn hash(number: u64, fingerprint: &Fingerprint) -> u64 {
     let (words, _) = fingerprint.0.as_chunks();
     let words = words.iter().map(|word| u64::from_le_bytes(*word));
@@ -390,7 +390,7 @@ fn hash(number: u64, fingerprint: &Fingerprint) -> u64 {
 mod tests {
     use super::*;
 
-    /// Names of which most share their slots, and lengths that grow and shrink.
+    /// Uses mostly colliding keys, with values that grow and shrink.
     #[test]
     fn a_table_holds_what_a_map_holds_whatever_the_names() {
         let (mut table, mut map) = (Table::default(), BTreeMap::new());

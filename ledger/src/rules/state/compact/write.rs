@@ -1,7 +1,6 @@
-//! The first write of a result, checked and stored in one go.
+//! The fast path for checking and storing a result's first write.
 //!
-//! Errors are unknown here. What is not taken is held against the rules one by one, which tells what is
-//! wrong.
+//! It reports no errors. A declined entry goes through the full rules, which report the error.
 
 use super::CompactState;
 use super::lookup::{continued, is_first, may_follow};
@@ -12,8 +11,8 @@ use crate::rules::state::{Answer, LogState};
 use candor_verify::entry::Params;
 
 impl CompactState {
-    /// Takes in a write that stands at its place in the ledger, if the rules surely allow it there.
-    /// The caller has checked its fingerprint and its request digest.
+    /// Applies a write if the rules certainly allow it. The caller has checked its position,
+    /// fingerprint and request digest.
     pub(crate) fn take_write(&mut self, log: &LogState, write: &ExactWrite) -> bool {
         let (envelope, fields) = (&write.envelope, &write.settings.fields);
         let tenant = self.texts.number_for(&envelope.asker.tenant);
@@ -53,7 +52,8 @@ impl CompactState {
         true
     }
 
-    /// Whether the entry comes next in the lifecycle of a fingerprint that has had no result.
+    /// Returns whether the entry continues the lifecycle of a fingerprint that has never had a
+    /// result.
     fn was_never_set(&self, tenant: u64, envelope: &Envelope) -> bool {
         match self.results.get(tenant, &envelope.subject) {
             Some(before) => continued(before, envelope).is_some_and(<[u8]>::is_empty),

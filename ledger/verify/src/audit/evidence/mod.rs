@@ -1,4 +1,4 @@
-//! Evidence: one JSON file with everything needed to check what it claims.
+//! Evidence: one JSON file with everything needed to verify its claims.
 //!
 //! ```text
 //! { "format": "candor.evidence.v1", "origin": .., "tenant": .., "subject": .., "size": S,
@@ -8,13 +8,13 @@
 //!   "claims":  [ { "args": {..}, "type": ".." }, .. ] }
 //! ```
 //!
-//! A file states claims and never verdicts: the verifier gives one for each claim. No key in the
-//! file is trusted. There is no tlog-proof text in it either: that is made again from index, path
-//! and note.
+//! A file states claims, never verdicts: the verifier gives a verdict for each claim. No key in the
+//! file is trusted. The file holds no tlog-proof text; that can be rebuilt from the index, path and
+//! note.
 //!
-//! Reading is strict ([`crate::format::canonical`]): exactly these keys, canonical base64, entries
-//! by ascending index, each note, value and claim once. The spelling of the JSON around them is
-//! free, so that a file survives a formatter; [`Evidence::render`] writes the canonical one.
+//! Parsing is strict ([`crate::format::canonical`]): exactly these keys, canonical base64, entries
+//! in ascending index order, and no duplicate note, value or claim. Whitespace and key order are
+//! free, so a file survives reformatting; [`Evidence::render`] writes the canonical form.
 
 use crate::format::canonical::{JsonError, Object, Value};
 use crate::format::digest::{TaggedDigest, sha3_256};
@@ -24,65 +24,65 @@ use crate::tree::NodeHash;
 
 mod read;
 
-/// What `format` must say.
+/// The required value of `format`.
 pub const FORMAT: &str = "candor.evidence.v1";
 
-/// Longest file in bytes: 160,000 entries of 600 bytes with 20 path hashes of 46 characters and
-/// JSON around them, 1.6 KiB each.
+/// Maximum file size in bytes: room for 160,000 entries of 1.6 KiB each (600 bytes, 20 path hashes
+/// of 46 characters, and the surrounding JSON).
 pub const EVIDENCE_LEN_MAX: usize = 256 * 1024 * 1024;
 
-/// Most commas and opening brackets in a file, those inside strings included.
+/// Maximum number of commas and opening brackets in a file, including those inside strings.
 ///
-/// There is no JSON value without one before it, so this bounds the memory of reading: at most
-/// 100 bytes for each, 1.6 GiB, beside the strings. An entry of 600 bytes with its path has 55,
-/// so the longest file of such entries has 9 million.
+/// One of these precedes every JSON value, so this bounds the parser's memory: at most 100 bytes
+/// each, or 1.6 GiB, plus the strings. A 600-byte entry with its path has 55, so the largest file
+/// of such entries has 9 million.
 pub const SEPARATORS_MAX: usize = 16 * 1024 * 1024;
 
-/// Most entries of one file.
+/// Maximum number of entries in a file.
 pub const ENTRIES_MAX: usize = 1_000_000;
 
-/// Most notes: each may be 256 KiB and costs a millisecond or so of signature checking.
+/// Maximum number of notes. Each may be 256 KiB and takes about a millisecond to verify.
 pub const NOTES_MAX: usize = 10_000;
 
-/// Most values; their bytes are bounded by the file's.
+/// Maximum number of values. The file size limits their bytes.
 pub const VALUES_MAX: usize = 10_000;
 
-/// Most claims: each may walk over all entries, 10^9 steps in all.
+/// Maximum number of claims. Each may scan all entries, for at most 10^9 steps in total.
 pub const CLAIMS_MAX: usize = 1_000;
 
-/// Longest inclusion path: one hash a level, and sequence numbers stay below 2^53.
+/// Maximum length of an inclusion path: one hash per level, and sequence numbers are below 2^53.
 pub const PATH_LEN_MAX: usize = 53;
 
-/// A file that was read or is to be written.
+/// The contents of an evidence file.
 ///
-/// [`Evidence::parse`] and [`EvidenceBuilder`] make only well-formed ones. The verifier takes none
-/// of it on trust.
+/// [`Evidence::parse`] and [`EvidenceBuilder`] produce only well-formed values. The verifier trusts
+/// none of the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Evidence {
-    /// Which log.
+    /// The log's name.
     pub origin: String,
-    /// Whose entries; `""` for the log's own.
+    /// The tenant that owns the entries; `""` for the log's own entries.
     pub tenant: String,
-    /// About what, as it stands in the entries.
+    /// The subject, as written in the entries.
     pub subject: String,
-    /// The size of the newest checkpoint among `notes`: all claims are as of this size.
+    /// The size of the newest checkpoint in `notes`. All claims are as of this size.
     pub size: TreeSize,
-    /// Whole notes, each once.
+    /// Complete checkpoint notes, without duplicates.
     pub notes: Vec<String>,
-    /// Entries by ascending index, each once.
+    /// Entries in ascending index order, without duplicates.
     pub entries: Vec<ShownEntry>,
-    /// Values that writes among the entries name by hash.
+    /// Values that the entries refer to by hash.
     pub values: Vec<ShownValue>,
-    /// What the file claims; at least one.
+    /// The claims; at least one.
     pub claims: Vec<Claim>,
 }
 
-/// An entry with its way to a root.
+/// An entry with its inclusion proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownEntry {
     /// The entry's bytes, without the LF that ends them in files.
     pub line: String,
-    /// Its place in the tree, which must be the entry's `seq`.
+    /// The entry's position in the tree, which must equal its `seq`.
     pub index: Seq,
     /// The RFC 6962 inclusion path, leaf sibling first.
     pub path: Vec<NodeHash>,
@@ -90,94 +90,94 @@ pub struct ShownEntry {
     pub note: u64,
 }
 
-/// A value and the hash that names it.
+/// A value and its claimed hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownValue {
-    /// SHA3-256 of the bytes, as `cache.write` has it.
+    /// SHA3-256 of the bytes, as recorded in `cache.write`.
     pub output_hash: [u8; 32],
-    /// The bytes as they were stored; ciphertext where the client encrypts.
+    /// The bytes as stored; ciphertext if the client encrypts.
     pub bytes: Vec<u8>,
 }
 
-/// What evidence may claim. Bounds are inclusive.
+/// A claim that evidence can make. Bounds are inclusive.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
     /// `entry {seq}`: this entry of the tenant's subject is in the ledger at `seq`.
     Entry {
-        /// Its place.
+        /// The entry's position.
         seq: Seq,
     },
-    /// `range {from, to}`: the entries shown from `from` to `to` are all that the ledger has
-    /// there, chained one to the next. Only evidence about the log itself may claim it, for the
-    /// entries are everybody's.
+    /// `range {from, to}`: the file contains every ledger entry from `from` to `to`, each chained
+    /// to the next. Only evidence about the log itself may claim this, because the entries belong
+    /// to all tenants.
     Range {
-        /// The first.
+        /// The first position.
         from: Seq,
-        /// The last, itself included.
+        /// The last position, inclusive.
         to: Seq,
     },
-    /// `subject-absent {}`: the ledger has no entry of the tenant's subject.
+    /// `subject-absent {}`: the ledger has no entry about the tenant's subject.
     SubjectAbsent,
-    /// `subject-complete {}`: the lifecycle shown starts with the subject's first entry and ends
-    /// with its newest.
+    /// `subject-complete {}`: the lifecycle in the file starts with the subject's first entry and
+    /// ends with its newest.
     SubjectComplete,
-    /// `subject-lifecycle {from_n, to_n}`: the subject's events `from_n` to `to_n` are all shown,
-    /// each linked to the one before.
+    /// `subject-lifecycle {from_n, to_n}`: the file contains the subject's events `from_n` to
+    /// `to_n`, each linked to the previous one.
     SubjectLifecycle {
         /// Ordinal of the first event, from 1.
         from_n: u64,
-        /// Ordinal of the last event, itself included.
+        /// Ordinal of the last event, inclusive.
         to_n: u64,
     },
     /// `value {seq}`: the value that the `cache.write` at `seq` stored is among `values`.
     Value {
-        /// The place of the write.
+        /// The position of the write.
         seq: Seq,
     },
 }
 
-/// A file that is no evidence this reader understands. Nothing can be said about what it claims.
+/// An error from parsing an evidence file. None of the file's claims can be judged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvidenceError {
-    /// A part with the wrong type, spelling or range.
+    /// A field has the wrong type, encoding or range.
     #[error("{at}: {problem}")]
     Field {
-        /// Where, such as `entries[3].path[0]`.
+        /// The field's path, such as `entries[3].path[0]`.
         at: String,
-        /// What is wrong.
+        /// A description of the error.
         problem: String,
     },
-    /// Made by another version of this format, or no evidence at all.
+    /// The file has another format version, or is not evidence.
     #[error("unsupported format `{0}`: expected `{FORMAT}`")]
     Format(String),
-    /// Not the JSON that is read here.
+    /// The file is not in the accepted subset of JSON.
     #[error("invalid JSON: {0}")]
     Json(#[from] JsonError),
-    /// Longer than [`EVIDENCE_LEN_MAX`], or with more than [`SEPARATORS_MAX`].
+    /// The file exceeds [`EVIDENCE_LEN_MAX`] or [`SEPARATORS_MAX`].
     #[error("the file is too large: {0}")]
     TooLarge(String),
     /// A claim of a type that this version does not know.
     #[error("claim {at} has the unknown type `{kind}`")]
     UnknownClaim {
-        /// Its position, from 0.
+        /// The claim's position, from 0.
         at: usize,
-        /// The type it gives.
+        /// The claim's `type`.
         kind: String,
     },
 }
 
 impl Evidence {
-    /// Reads a file.
+    /// Parses an evidence file.
     ///
-    /// Checks the form only; nothing that it says is verified.
+    /// Checks only the structure; nothing is verified.
     ///
     /// # Errors
-    /// [`EvidenceError`] names the place.
+    /// [`EvidenceError`] identifies the invalid part.
     pub fn parse(bytes: &[u8]) -> Result<Self, EvidenceError> {
         read::parse(bytes)
     }
 
-    /// Writes the file: canonical JSON and a LF.
+    /// Renders the file as canonical JSON followed by LF.
     pub fn render(&self) -> String {
         let object = Object::from([
             ("format", FORMAT.into()),
@@ -193,13 +193,13 @@ impl Evidence {
         Value::Object(object).to_text() + "\n"
     }
 
-    /// The entry shown at a place.
+    /// Returns the entry at a position, if the file contains it.
     pub fn entry(&self, seq: Seq) -> Option<&ShownEntry> {
         let at = self.entries.binary_search_by_key(&seq, |entry| entry.index);
         self.entries.get(at.ok()?)
     }
 
-    /// The value shown under a hash.
+    /// Returns the value with this hash, if the file contains it.
     pub fn value(&self, output_hash: &[u8; 32]) -> Option<&ShownValue> {
         self.values
             .iter()
@@ -208,7 +208,7 @@ impl Evidence {
 }
 
 impl Claim {
-    /// The word in `type`.
+    /// Returns the claim's `type`.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Entry { .. } => "entry",
@@ -262,12 +262,12 @@ impl ShownValue {
     }
 }
 
-/// Puts evidence together; entries and notes may come in any order and more than once.
+/// A builder for evidence. Entries and notes may be added in any order and more than once.
 #[derive(Clone, Debug)]
 pub struct EvidenceBuilder(Evidence);
 
 impl EvidenceBuilder {
-    /// Evidence about one subject of one tenant, without content yet.
+    /// Starts empty evidence about one subject of one tenant.
     pub fn new(origin: &str, tenant: &str, subject: &str) -> Self {
         Self(Evidence {
             origin: origin.to_owned(),
@@ -289,7 +289,8 @@ impl EvidenceBuilder {
         self
     }
 
-    /// Adds an entry, the path to its root and the note that states the root, of this size.
+    /// Adds an entry with its inclusion path, and the note and size of the checkpoint that the path
+    /// leads to.
     #[must_use]
     pub fn entry(
         mut self,
@@ -313,7 +314,7 @@ impl EvidenceBuilder {
         self
     }
 
-    /// Adds a value under its own hash.
+    /// Adds a value and computes its hash.
     #[must_use]
     pub fn value(mut self, bytes: &[u8]) -> Self {
         let output_hash = sha3_256(bytes);
@@ -335,10 +336,10 @@ impl EvidenceBuilder {
         self
     }
 
-    /// The finished file.
+    /// Returns the finished evidence.
     ///
     /// # Errors
-    /// As [`Evidence::parse`] of what it would write: without a claim or a note, or too large.
+    /// Fails if [`Evidence::parse`] would reject the result: no claim, no note, or too large.
     pub fn finish(self) -> Result<Evidence, EvidenceError> {
         read::check_form(&self.0)?;
         Ok(self.0)

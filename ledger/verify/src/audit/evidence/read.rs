@@ -1,4 +1,4 @@
-//! From bytes to [`Evidence`], and the rules of its form.
+//! Parsing and structural validation of [`Evidence`].
 
 use super::{
     CLAIMS_MAX, Claim, ENTRIES_MAX, EVIDENCE_LEN_MAX, Evidence, EvidenceError, FORMAT, NOTES_MAX,
@@ -15,7 +15,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Evidence, EvidenceError> {
     let Value::Object(mut file) = canonical::parse(bytes)? else {
         return Err(field("the file", "expected an object"));
     };
-    // The format first: another version may have other keys.
+    // Check the format first: another version may have other keys.
     match file.get("format") {
         Some(Value::Str(format)) if format == FORMAT => file.remove("format"),
         Some(Value::Str(format)) => return Err(EvidenceError::Format(format.clone())),
@@ -37,7 +37,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Evidence, EvidenceError> {
     Ok(evidence)
 }
 
-/// The rules that tie the parts together.
+/// Checks the limits and the constraints between fields.
 pub(super) fn check_form(evidence: &Evidence) -> Result<(), EvidenceError> {
     let Evidence {
         notes,
@@ -212,7 +212,7 @@ fn claim(position: usize, item: Value) -> Result<Claim, EvidenceError> {
     }
 }
 
-/// An object whose keys are taken out one by one; what is left over is an error.
+/// An object whose keys are consumed one by one. A leftover key is an error.
 struct Part {
     at: String,
     members: Object,

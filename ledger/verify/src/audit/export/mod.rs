@@ -1,4 +1,4 @@
-//! An export: a range of the ledger as a folder that anybody can check offline.
+//! An export: a range of the ledger, stored as a directory that anyone can verify offline.
 //!
 //! ```text
 //! README.txt        what this is, for people
@@ -14,15 +14,15 @@
 //! policy.txt        what the exporter trusted: for comparison, never a reason to trust
 //! ```
 //!
-//! `frontier` holds the complete subtrees before `from`. They and the lines give the root at size
-//! `to + 1`, and `path` proves that the root which the checkpoint signs continues it. So the range
-//! needs one proof in all, not one for each entry. `tenant` is `""` where every entry is shown.
-//! Else the entries of that tenant and the log's own are, and of the others the leaf hashes: no
-//! position is left out.
+//! `frontier` holds the complete subtrees before `from`. Together with the lines they give the root
+//! at size `to + 1`, and `path` proves that the signed root is consistent with it. The range
+//! therefore needs one proof, not one per entry. If `tenant` is `""`, every entry is disclosed.
+//! Otherwise that tenant's entries and the log's own are disclosed and the rest are given as leaf
+//! hashes, so no position is omitted.
 //!
-//! `entries.jsonl` is not among `files`: the tree commits to each of its lines.
+//! `entries.jsonl` is not listed in `files`, because the tree commits to each of its lines.
 //!
-//! A file states what it holds and never a verdict: see [`check::ExportCheck`].
+//! An export describes its contents and never states a verdict; see [`check::ExportCheck`].
 
 use std::collections::BTreeMap;
 
@@ -34,43 +34,43 @@ use crate::tree::NodeHash;
 
 pub mod check;
 
-/// What `format` must say.
+/// The required value of `format`.
 pub const FORMAT: &str = "candor.export.v1";
-/// This description.
+/// The manifest.
 pub const EXPORT_FILE: &str = "export.json";
-/// A line for each position.
+/// The entries, one line per position.
 pub const ENTRIES_FILE: &str = "entries.jsonl";
 /// The signed note.
 pub const CHECKPOINT_FILE: &str = "checkpoint";
-/// The ledger's first entry.
+/// The receipt of the ledger's first entry.
 pub const GENESIS_FILE: &str = "genesis.receipt";
-/// The receipts of membership changes. Each proves itself, so `files` does not name this one.
+/// The receipts of membership changes. Each is verified on its own, so `files` omits this file.
 pub const MEMBERS_FILE: &str = "members.json";
-/// What the exporter trusted.
+/// The exporter's trust policy.
 pub const POLICY_FILE: &str = "policy.txt";
-/// For people.
+/// A human-readable description.
 pub const README_FILE: &str = "README.txt";
 
-/// The files that `files` must name, all of them.
+/// The files that `files` must list.
 pub const DIGESTED_FILES: [&str; 4] = [README_FILE, CHECKPOINT_FILE, GENESIS_FILE, POLICY_FILE];
 
-/// Longest `export.json`: twice 64 hashes of 47 bytes, names of 256, and four digests, four times
-/// over.
+/// Maximum size of `export.json`: four times the room for 2 x 64 hashes of 47 bytes, names of 256
+/// bytes and four digests.
 pub const EXPORT_LEN_MAX: usize = 64 * 1024;
 
-/// Most hashes of a path or a frontier.
+/// Maximum number of hashes in a path or frontier.
 const HASHES_MAX: usize = 64;
 
-/// What an `export.json` says; none of it checked.
+/// The unverified contents of `export.json`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
-    /// Which log.
+    /// The log's name.
     pub origin: String,
-    /// Whose entries are shown beside the log's own; `""` when all are.
+    /// The tenant whose entries are disclosed along with the log's own; `""` for all tenants.
     pub tenant: String,
     /// The first position.
     pub from: Seq,
-    /// The last, itself included.
+    /// The last position, inclusive.
     pub to: Seq,
     /// Ledger size of the checkpoint.
     pub size: TreeSize,
@@ -82,24 +82,24 @@ pub struct Export {
     pub files: BTreeMap<String, [u8; 32]>,
 }
 
-/// Bytes that are no `export.json` of this version. Nothing can be said about the folder.
+/// An error from parsing `export.json`. The export cannot be judged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExportError {
-    /// A part is missing, of another type, or out of its range.
+    /// A field is missing, has the wrong type or is out of range.
     #[error("invalid `{key}`: expected {want}")]
     Field {
-        /// Which.
+        /// The field's key.
         key: &'static str,
-        /// What belongs there.
+        /// A description of the expected value.
         want: &'static str,
     },
-    /// Of another version, or no export at all.
+    /// The file has another format version, or is not an export.
     #[error("unsupported format `{0}`: expected `{FORMAT}`")]
     Format(String),
     /// Not canonical JSON.
     #[error("not canonical JSON: {0}")]
     Json(#[from] JsonError),
-    /// Other bytes than this content has in its one spelling, such as a key too many.
+    /// The bytes differ from the canonical encoding, for example because of an extra key.
     #[error("not in canonical form")]
     Spelling,
     /// Longer than [`EXPORT_LEN_MAX`].
@@ -108,7 +108,7 @@ pub enum ExportError {
 }
 
 impl Export {
-    /// Reads the file in its one spelling.
+    /// Parses the file, which must be in canonical form.
     ///
     /// # Errors
     /// [`ExportError`].
@@ -152,7 +152,7 @@ impl Export {
         }
     }
 
-    /// Writes the file.
+    /// Renders the file.
     pub fn render(&self) -> String {
         let hashes = |list: &[NodeHash]| -> Value {
             let list = list.iter().map(|hash| hash.to_string().into());
@@ -177,12 +177,12 @@ impl Export {
     }
 }
 
-/// The line of an entry that is not the reader's to see.
+/// Returns the placeholder line for an entry that is not disclosed.
 pub fn hidden_line(leaf: NodeHash) -> String {
     format!("{HIDDEN_BEFORE}{}{HIDDEN_AFTER}", hex::encode(leaf.0))
 }
 
-/// The leaf hash that stands for an entry, if the line is of that kind.
+/// Returns the leaf hash if the line is a placeholder.
 pub fn parse_hidden(line: &[u8]) -> Option<NodeHash> {
     let text = core::str::from_utf8(line).ok()?;
     let digest = text

@@ -1,7 +1,7 @@
-//! Claims against everything that was checked.
+//! Verdicts on claims, based on the checked notes and entries.
 //!
-//! INV-10: each function here starts from "not proved" and returns "proved" at its end only, after
-//! every condition was met; whatever is missing or unknown leaves early.
+//! INV-10: every function here defaults to "not proved" and returns "proved" only at its end, once
+//! every condition is met. Anything missing or unknown causes an early return.
 
 use std::collections::BTreeMap;
 
@@ -15,28 +15,27 @@ use crate::entry::Body;
 use crate::format::digest::sha3_256;
 use crate::format::ids::Seq;
 
-/// How many holes a sentence names.
+/// Maximum number of gaps that a message lists.
 const NAMED_MAX: usize = 10;
 
-/// Everything a claim is judged by.
+/// The inputs for judging claims.
 pub(super) struct Judge<'a> {
     evidence: &'a Evidence,
     notes: &'a [CheckedNote],
     entries: &'a [CheckedEntry<'a>],
     findings: &'a [Finding],
-    /// Whether the evidence is about what was asked.
+    /// Whether the evidence has the requested origin, tenant and subject.
     asked: bool,
     /// The committed events of the subject, by ordinal.
     events: BTreeMap<u64, &'a CheckedEntry<'a>>,
-    /// The first thing at each entry that contradicts what was committed.
+    /// The first tampering finding at each entry.
     faults: BTreeMap<Seq, &'a Finding>,
 }
 
-/// Why a claim is not proved: an early way out.
+/// The result of a check. `Err` holds the reason that a claim is not proved.
 type Judged<T> = Result<T, Judgement>;
 
 impl<'a> Judge<'a> {
-    /// Everything that was checked; `asked` is whether the evidence is about what was asked.
     pub(super) fn new(
         evidence: &'a Evidence,
         notes: &'a [CheckedNote],
@@ -58,7 +57,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The verdict on one claim.
+    /// Returns the verdict on one claim.
     pub(super) fn judge(&self, claim: &Claim) -> ClaimReport {
         let judged = match claim {
             _ if !self.asked => Err(not_proved(
@@ -81,7 +80,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The three tests. They share no reason and no verdict.
+    /// Returns the verdicts of the three tests, which are judged independently.
     pub(super) fn tests(&self, claims: &[ClaimReport]) -> Tests {
         Tests {
             tamper_evident: self.tamper_evident(claims),
@@ -90,7 +89,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// What the verdicts rest on and do not say.
+    /// Returns the assumptions and limits of the verdicts.
     pub(super) fn caveats(&self) -> Vec<String> {
         let mut caveats = vec![
             "each inclusion proof relies on SHA-256 alone; a full replay of the ledger also \
@@ -200,7 +199,7 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    /// Until checkpoints commit to a map of subjects, this is refuted or not proved.
+    /// Never returns "proved": checkpoints do not commit to a map of subjects.
     fn judge_complete(&self) -> Judgement {
         let events = &self.events;
         let last = events.last_key_value().map_or(0, |(n, _)| *n);
@@ -212,7 +211,7 @@ impl<'a> Judge<'a> {
         not_proved(NEWER_EVENTS)
     }
 
-    /// Until checkpoints commit to a map of subjects, this is refuted or not proved.
+    /// Never returns "proved": checkpoints do not commit to a map of subjects.
     fn judge_absent(&self) -> Judgement {
         match self.events.first_key_value() {
             Some((_, checked)) => {
@@ -247,7 +246,8 @@ impl<'a> Judge<'a> {
         self.entries.get(at.ok()?)
     }
 
-    /// A row of entries is a row only within one tree: two checkpoints could be of two histories.
+    /// Requires the newest checkpoint. A sequence is only unbroken within one tree, because two
+    /// checkpoints could belong to different histories.
     fn is_as_of_size(&self, checked: &CheckedEntry<'_>) -> Judged<()> {
         if checked.size == Some(self.evidence.size) {
             return Ok(());
@@ -259,7 +259,7 @@ impl<'a> Judge<'a> {
         )))
     }
 
-    /// A finding at one of its entries refutes a claim.
+    /// Refutes the claim if there is a tampering finding at this entry.
     fn no_fault_at(&self, seq: Seq) -> Judged<()> {
         match self.faults.get(&seq) {
             Some(finding) => Err(Judgement::new(Verdict::Refuted, finding.to_string())),
@@ -340,7 +340,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// A claim in words.
+    /// Describes a claim in words.
     fn statement(&self, claim: &Claim) -> String {
         let (subject, size) = (quoted(&self.evidence.subject), self.evidence.size);
         match claim {
@@ -391,8 +391,8 @@ fn not_proved(reason: impl Into<String>) -> Judgement {
     Judgement::new(Verdict::NotProved, reason)
 }
 
-/// The numbers from `from` to `to` that are not among the ascending ones given, in words; empty
-/// when there are none.
+/// Lists the numbers from `from` to `to` that are missing from `present`, which must be ascending.
+/// Returns an empty string if none are missing.
 fn holes(from: u64, to: u64, present: impl Iterator<Item = u64>) -> String {
     let mut named = Vec::new();
     let mut next = from;

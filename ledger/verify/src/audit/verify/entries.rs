@@ -1,4 +1,4 @@
-//! Entries: each against its checkpoint, its own form, and whose it must be.
+//! Checks of single entries: inclusion, format, tenant and subject.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +10,16 @@ use crate::format::digest::{ChainHash, TaggedDigest, sha3_256};
 use crate::format::ids::{Seq, TreeSize};
 use crate::tree::{leaf_hash, verify_inclusion};
 
-/// What was found of an entry, before it was held against others.
+/// The verdict on an entry by itself, before it is compared with other entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EntryVerdict {
-    /// In the tree of a checkpoint that the policy accepts, and good in itself.
+    /// Valid, and included in a checkpoint that the policy accepts.
     Proved,
-    /// In the tree of a checkpoint that the policy does not accept.
+    /// Included in a checkpoint that the policy does not accept.
     NotTrusted,
     /// Could not be checked.
     NotUnderstood,
-    /// Contradicts what was committed, or the format.
+    /// Contradicts the checkpoint or the format.
     Refuted,
 }
 
@@ -27,11 +27,11 @@ pub(super) enum EntryVerdict {
 pub(super) struct CheckedEntry<'a> {
     pub(super) shown: &'a ShownEntry,
     pub(super) verdict: EntryVerdict,
-    /// The entry, when it could be read and is committed.
+    /// The entry, if it is committed and could be parsed.
     pub(super) entry: Option<Entry>,
-    /// Whether it is of the evidence's tenant and subject.
+    /// Whether the entry has the evidence's tenant and subject.
     pub(super) about_subject: bool,
-    /// The size of the checkpoint that it was proved under, when that could be read.
+    /// The size of the entry's checkpoint, if that could be parsed.
     pub(super) size: Option<TreeSize>,
 }
 
@@ -41,7 +41,7 @@ impl CheckedEntry<'_> {
     }
 }
 
-/// Checks every entry, and reports what is wrong with any.
+/// Checks every entry and records the findings.
 pub(super) fn check_entries<'a>(
     evidence: &'a Evidence,
     notes: &[CheckedNote],
@@ -51,14 +51,14 @@ pub(super) fn check_entries<'a>(
     evidence.entries.iter().map(check).collect()
 }
 
-/// Checks that every value hashes to the name it stands under, and that an entry gives that name.
+/// Checks that every value matches its hash and that an entry refers to that hash.
 pub(super) fn check_values(
     evidence: &Evidence,
     entries: &[CheckedEntry<'_>],
     findings: &mut Vec<Finding>,
 ) {
     let read: Vec<&Entry> = entries.iter().filter_map(|e| e.entry.as_ref()).collect();
-    // An entry that was not read may be the one, and has a finding of its own.
+    // An entry that could not be parsed may refer to the value, and already has its own finding.
     let all_read = read.len() == entries.len();
     let named: BTreeSet<[u8; 32]> = read.iter().flat_map(|e| outputs(&e.body)).collect();
     for (at, value) in evidence.values.iter().enumerate() {
@@ -78,7 +78,7 @@ pub(super) fn check_values(
     }
 }
 
-/// The outputs that an entry names by their hashes.
+/// Returns the hashes of the values that an entry refers to.
 fn outputs(body: &Body) -> Vec<[u8; 32]> {
     match body {
         Body::Erase(erase) => vec![erase.digest],
@@ -161,7 +161,8 @@ fn check_entry<'a>(
     checked
 }
 
-/// What bytes that are no entry prove: nothing, where a newer version may have written them.
+/// Converts a parse error into a finding. It counts as tampering unless a newer version could have
+/// written the entry.
 #[doc(hidden)]
 pub fn unreadable(seq: Seq, error: &EntryError) -> Finding {
     let (fault, code) = match error {
@@ -171,7 +172,7 @@ pub fn unreadable(seq: Seq, error: &EntryError) -> Finding {
     Finding::at(fault, code, seq, quoted(&error.to_string()))
 }
 
-/// What a committed entry says that does not fit its place, the evidence or its own fields.
+/// Checks a committed entry against its position, the evidence and its own fields.
 fn content_problems(
     entry: &Entry,
     shown: &ShownEntry,
@@ -202,8 +203,8 @@ fn content_problems(
     fingerprint_problem(entry).or_else(|| attestation_problem(entry, note.signed_origin()?))
 }
 
-/// An auditor's finding carries the auditor's own signature, which also covers the log's name. `origin`
-/// is that of a signed checkpoint: under a changed name every genuine attestation would seem forged.
+/// Verifies an attestation's signature, which also covers the log's name. `origin` must come from a
+/// signed checkpoint: with a tampered name, every genuine attestation would look forged.
 pub(crate) fn attestation_problem(entry: &Entry, origin: &str) -> Option<Finding> {
     let Body::Verify(attestation) = &entry.body else {
         return None;
@@ -215,7 +216,7 @@ pub(crate) fn attestation_problem(entry: &Entry, origin: &str) -> Option<Finding
     Some(Finding::tampered("entry-attestation", entry.seq, problem))
 }
 
-/// A write's fingerprint is that of the fields it lists.
+/// Checks that a write's subject is the fingerprint of its fields.
 pub(crate) fn fingerprint_problem(entry: &Entry) -> Option<Finding> {
     let Body::Write(write) = &entry.body else {
         return None;
@@ -229,8 +230,8 @@ pub(crate) fn fingerprint_problem(entry: &Entry) -> Option<Finding> {
     Some(finding.but(computed, quoted(&entry.subject.to_string())))
 }
 
-/// The lines after the root are copies of the seal: one that differs is misbehaviour that this one
-/// checkpoint proves.
+/// Checks that the checkpoint's lines after the root match the seal. If one differs, this
+/// checkpoint alone proves misbehaviour.
 pub(crate) fn seal_problem(entry: &Entry, line: &[u8], note: &CheckedNote) -> Option<Finding> {
     let checkpoint = note.checkpoint.as_ref()?;
     if checkpoint.size.last() != Some(entry.seq) {
@@ -260,8 +261,8 @@ pub(crate) fn seal_problem(entry: &Entry, line: &[u8], note: &CheckedNote) -> Op
     None
 }
 
-/// Evidence about the log itself may show anybody's entries; other evidence its subject's own and
-/// the log's.
+/// Returns whether the entry may appear in this evidence. Evidence about the log may contain any
+/// entry; other evidence only its subject's and the log's own.
 fn belongs(entry: &Entry, evidence: &Evidence) -> bool {
     is_about(entry, evidence) || is_of_the_log(entry) || is_about_the_log(evidence)
 }

@@ -1,7 +1,7 @@
-//! Entries against each other: the chain, time, ordinals, links, and what was disclosed.
+//! Checks between entries: the hash chain, time, ordinals, links and disclosures.
 //!
-//! All entries looked at here are committed. So where two of them contradict each other, the
-//! cluster broke a rule, and no signature excuses it.
+//! All entries here are committed. If two of them contradict each other, the cluster broke a rule,
+//! even though the signatures are valid.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::format::digest::{ChainHash, TaggedDigest};
 use crate::format::ids::Seq;
 use crate::format::time::Micros;
 
-/// Checks whatever the entries shown say about each other; holes between them are no fault here.
+/// Checks the entries against each other. Gaps between them are allowed here.
 pub(super) fn check_order(entries: &[CheckedEntry<'_>], findings: &mut Vec<Finding>) {
     let good: Vec<(&Entry, &str)> = entries.iter().filter_map(readable).collect();
     for pair in good.windows(2) {
@@ -33,8 +33,7 @@ pub(super) fn check_order(entries: &[CheckedEntry<'_>], findings: &mut Vec<Findi
     }
 }
 
-/// One subject's events, walked through in their order. Memory is that of its last event and of its
-/// writes.
+/// A check of one subject's events, in order. It stores the last event and the writes.
 #[derive(Default)]
 pub(crate) struct Walk {
     last: Option<(Seq, u64)>,
@@ -43,16 +42,16 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
-    /// The place of the event before.
+    /// Returns the position of the previous event.
     pub(crate) fn last(&self) -> Option<Seq> {
         self.last.map(|(seq, _)| seq)
     }
 
-    /// Checks the next event shown against those before it: ordinals, links, and whether what it
-    /// disclosed could be. Holes between them are no fault here.
+    /// Checks the next event's ordinal, link and disclosure against the earlier events. Gaps are
+    /// allowed here.
     ///
-    /// What may be disclosed is checked as far as one subject's events tell. Whether its model was
-    /// superseded meanwhile, only a full replay can tell.
+    /// Disclosures are checked only against this subject's events. Only a full replay can tell
+    /// whether the model was superseded in the meantime.
     pub(crate) fn next(&mut self, entry: &Entry, findings: &mut Vec<Finding>) {
         let linked = self.last.and_then(|before| link_problem(before, entry));
         findings.extend(linked.or_else(|| first_problem(entry)));
@@ -83,8 +82,8 @@ impl Walk {
                 return Some(broken(&problem).but("an active result", why));
             }
             NewestResult::OutOfService(held, _) | NewestResult::InService(held) => *held,
-            // Events before it are missing, so it is held against the write that it names, if that
-            // is shown.
+            // Earlier events are missing, so compare the hit with the write that it refers to, if
+            // that write is present.
             NewestResult::Unknown => match self.writes.get(&hit.write_seq) {
                 Some(held) => *held,
                 _ if hit.write_seq < entry.seq => return None,
@@ -128,7 +127,7 @@ fn broken(code: &'static str, seq: Seq, problem: &str) -> Finding {
     Finding::tampered(code, seq, format!("rule broken by the cluster: {problem}"))
 }
 
-/// An entry that does not name the hash of the line before it, which is `head`.
+/// Returns the finding for an entry whose `prev` is not `head`, the hash of the previous line.
 #[doc(hidden)]
 pub fn chain_broken(entry: &Entry, head: ChainHash) -> Finding {
     let seq = entry.seq;
@@ -148,7 +147,7 @@ pub fn chain_broken(entry: &Entry, head: ChainHash) -> Finding {
     finding.but(entry.prev, head)
 }
 
-/// Time never goes back, and of two neighbours the later names the earlier's hash.
+/// Checks that time does not go backwards and that adjacent entries are chained.
 fn chain_problem((before, line): &(&Entry, &str), after: &Entry) -> Option<Finding> {
     if after.time < before.time {
         let problem = format!("time goes backwards from entry {}", before.seq);
@@ -164,7 +163,8 @@ fn chain_problem((before, line): &(&Entry, &str), after: &Entry) -> Option<Findi
     None
 }
 
-/// The first event of a lifecycle has no event before it, and every other has one.
+/// Checks that the first event of a lifecycle has no predecessor and that every other event has
+/// one.
 fn first_problem(entry: &Entry) -> Option<Finding> {
     let problem = match (entry.n, entry.subject_prev) {
         (0, _) => "the event has ordinal 0, but ordinals start at 1",
@@ -178,8 +178,8 @@ fn first_problem(entry: &Entry) -> Option<Finding> {
     Some(broken("lifecycle-broken", entry.seq, problem))
 }
 
-/// Of two shown events of one subject the later has the greater ordinal; it names the earlier one
-/// exactly when it is the next, and one in between otherwise.
+/// Checks two events of one subject. The later must have the greater ordinal. It must link to the
+/// earlier one if the ordinals are consecutive, and to an entry in between otherwise.
 fn link_problem((seq, n): (Seq, u64), after: &Entry) -> Option<Finding> {
     let found = after
         .subject_prev
@@ -205,17 +205,17 @@ fn link_problem((seq, n): (Seq, u64), after: &Entry) -> Option<Finding> {
     None
 }
 
-/// The newest result of a subject, as far as the events shown tell.
+/// The status of a subject's newest result, as far as the available events show.
 #[derive(Default)]
 enum NewestResult {
-    /// Events are missing, so anything may be.
+    /// Events are missing, so any status is possible.
     #[default]
     Unknown,
     /// No result was ever set.
     NeverSet,
-    /// It may be disclosed.
+    /// The result may be disclosed.
     InService(Held),
-    /// It may not be disclosed, for this reason.
+    /// The result must not be disclosed, for the given reason.
     OutOfService(Held, &'static str),
 }
 
@@ -241,7 +241,7 @@ impl NewestResult {
             {
                 Self::InService(held)
             }
-            // Of an older version, whose write is further back.
+            // This concerns an older version, whose write came earlier.
             (Body::Revoke(_) | Body::Reinstate(_), _) => Self::Unknown,
             (Body::Erase(erase), Self::InService(held)) if erase.digest == held.output_hash => {
                 Self::OutOfService(held, "erased")

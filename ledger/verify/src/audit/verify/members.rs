@@ -1,5 +1,5 @@
-//! Checks notes of other members than those of the auditor's policy: later ones, by the membership
-//! receipts that came with the file, and earlier ones, by the policy's `former` lines.
+//! Checks of notes signed by members other than those in the auditor's policy: later members
+//! through the file's membership receipts, and earlier members through the policy's `former` lines.
 
 use std::borrow::Cow;
 
@@ -14,14 +14,14 @@ use crate::entry::{Body, Entry};
 use crate::trust::note::Note;
 use crate::trust::policy::Policy;
 
-/// The auditor's policy, and the one that follows from it.
+/// The auditor's policy, and the policy derived from it through membership changes.
 pub(crate) struct Members<'p> {
     given: &'p Policy,
     followed: Option<Policy>,
 }
 
 impl<'p> Members<'p> {
-    /// Follows the changes that the policy proves. The others prove nothing and are skipped.
+    /// Applies the changes that verify under the policy and skips the rest.
     pub(crate) fn follow(given: &'p Policy, changes: &[Receipt]) -> Self {
         let followed = Succession::new(given).and_then(|mut succession| {
             for change in changes {
@@ -32,7 +32,8 @@ impl<'p> Members<'p> {
         Self { given, followed }
     }
 
-    /// As [`check_note`]. A note that lacks only the quorum may be by earlier or later members.
+    /// Like [`check_note`], but retries with later and earlier members if only the quorum is
+    /// missing.
     pub(crate) fn check(
         &self,
         place: &str,
@@ -67,11 +68,11 @@ impl<'p> Members<'p> {
         checked
     }
 
-    /// The evidence without the membership receipts that are older than the policy. It cannot judge
-    /// them, and no claim rests on them.
+    /// Returns the evidence without membership receipts that predate the policy. The policy cannot
+    /// verify them, and no claim relies on them.
     pub(super) fn without_older_changes<'e>(&self, evidence: &'e Evidence) -> Cow<'e, Evidence> {
         let mut rest = Cow::Borrowed(evidence);
-        // They stand last, so the other notes keep their positions.
+        // They come last, so the other notes keep their positions.
         for (at, note) in evidence
             .notes
             .iter()
@@ -106,7 +107,7 @@ impl<'p> Members<'p> {
 const OTHER_MEMBERS: &str = "its signers are not the policy's current members: they are derived from the policy through \
      signed membership changes, or listed in it as former members";
 
-/// The `ledger.member` entries of the evidence, as receipts.
+/// Returns the `ledger.member` entries of the evidence as receipts.
 pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
     let receipt = |shown: &ShownEntry| {
         let note = evidence.notes.get(usize::try_from(shown.note).ok()?)?;
@@ -119,7 +120,8 @@ pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
     changes.filter_map(receipt).take(CHANGES_MAX).collect()
 }
 
-/// More than any cluster has seen; each costs a copy of its note.
+/// Maximum number of membership changes: far more than a real cluster has. Each costs a copy of its
+/// note.
 const CHANGES_MAX: usize = 2_048;
 
 fn is_change(shown: &ShownEntry) -> bool {

@@ -1,16 +1,15 @@
-//! Verifying evidence: bytes and a trust policy in, a verdict for each claim out.
+//! Verification of evidence: takes a file and a trust policy, and returns a verdict for each claim.
 //!
-//! What is believed is the policy alone. Keys, sizes and hashes in the evidence are checked
-//! against it or against each other; nothing is taken because the file says so. A verdict is
-//! [`Verdict::Proved`] only where it follows; everything that is missing, unknown or not trusted
-//! ends in [`Verdict::NotProved`] (INV-10).
+//! Only the policy is trusted. Keys, sizes and hashes in the evidence are checked against the
+//! policy or against each other. A verdict is [`Verdict::Proved`] only if every check passes;
+//! anything missing, unknown or untrusted yields [`Verdict::NotProved`] (INV-10).
 //!
-//! The steps, each in its own module: checkpoints against the policy (`notes`), entries against
-//! their checkpoint and their own form (`entries`), entries against each other (`lifecycle`),
-//! claims against all of that (`claims`).
+//! Each step has its own module: checkpoints are checked against the policy (`notes`), entries
+//! against their checkpoint and the format (`entries`), entries against each other (`lifecycle`),
+//! and claims against all of these (`claims`).
 //!
-//! What verification cannot say: that an output was right, that a caller told the truth about its
-//! model, that the named actor asked, or that an event was never recorded.
+//! Verification cannot prove that an output was correct, that a caller reported its model
+//! truthfully, that the named actor made the request, or that every event was recorded.
 
 use crate::audit::evidence::{Claim, Evidence};
 use crate::format::canonical::QUOTED_CHARS_MAX;
@@ -31,23 +30,24 @@ pub use report::{
     ClaimReport, Fault, Finding, Judgement, NoteReport, Outcome, Report, Tests, Verdict,
 };
 
-/// What the verifier asked for. Evidence about something else is refused by name, however genuine.
+/// The origin, tenant and subject that the auditor requested. Evidence that does not match is
+/// rejected, even if it is genuine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Question {
-    /// The log that must have made it.
+    /// The log's name.
     pub origin: Option<String>,
-    /// The tenant whose entries must be shown.
+    /// The tenant that must own the entries.
     pub tenant: Option<String>,
-    /// The subject that it must be about, in the one spelling of entries.
+    /// The subject, in the canonical form that entries use.
     pub subject: Option<String>,
 }
 
-/// Checks evidence against a policy and a question.
+/// Verifies evidence against a policy and the auditor's expectations.
 ///
-/// Every note, entry and value in the file is checked, whether a claim needs it or not. The
-/// exception is a membership receipt from before the policy, which the policy cannot judge.
+/// Every note, entry and value in the file is checked, even if no claim needs it. The only
+/// exception is a membership receipt that predates the policy, which the policy cannot verify.
 ///
-/// Cost: about 0.6 ms for each note, and for each entry some 25 hashes and reading it.
+/// Cost: about 0.6 ms per note, plus parsing and about 25 hashes per entry.
 pub fn verify_evidence(evidence: &Evidence, policy: &Policy, question: &Question) -> Report {
     let members = members::Members::follow(policy, &members::changes_in(evidence));
     let evidence = &*members.without_older_changes(evidence);
@@ -77,7 +77,7 @@ pub fn verify_evidence(evidence: &Evidence, policy: &Policy, question: &Question
 }
 
 impl Report {
-    /// Demands that completeness is proved: adds a finding where it is not.
+    /// Adds a finding unless completeness is proved.
     #[must_use]
     pub fn require_complete(mut self) -> Self {
         let complete = self.tests.complete.verdict;
@@ -92,7 +92,7 @@ impl Report {
     }
 }
 
-/// A requirement that is not met replaces success and nothing graver.
+/// Returns the outcome after an unmet requirement, which overrides success but no worse outcome.
 fn outcome_required(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Proved | Outcome::PolicyNotMet => Outcome::PolicyNotMet,
@@ -100,7 +100,8 @@ fn outcome_required(outcome: Outcome) -> Outcome {
     }
 }
 
-/// INV-10: the one place where a whole is called proved, and every claim must be.
+/// Computes the overall outcome. INV-10: only this function declares evidence proved, and only if
+/// every claim is proved.
 fn outcome(findings: &[Finding], claims: &[ClaimReport]) -> Outcome {
     let all = |verdict| {
         claims
@@ -135,8 +136,8 @@ fn other_question(evidence: &Evidence, question: &Question) -> Vec<Finding> {
     )
 }
 
-/// A finding for each part that is not what was asked for. A part is its name, the code of the
-/// finding, what was asked and what was found.
+/// Returns a finding for each part that differs from the request. A part consists of its name, the
+/// finding's code, the requested value and the actual value.
 pub(crate) fn not_asked_for<const N: usize>(
     what: &str,
     parts: [(&str, &'static str, &Option<String>, &String); N],
@@ -150,12 +151,12 @@ pub(crate) fn not_asked_for<const N: usize>(
     problems.collect()
 }
 
-/// What every report says of the signatures that it rests on.
+/// The caveat about the signature implementations that every report includes.
 #[doc(hidden)]
 pub const NOT_AUDITED: &str =
     "neither implementation of the post-quantum signatures has had a third-party audit";
 
-/// Foreign text in a sentence: escaped, cut, in backticks.
+/// Escapes and truncates untrusted text, and wraps it in backticks for use in a message.
 #[doc(hidden)]
 pub fn quoted(text: &str) -> String {
     let cut: String = text.chars().take(QUOTED_CHARS_MAX).collect();
@@ -163,7 +164,7 @@ pub fn quoted(text: &str) -> String {
     format!("`{}{more}`", shown(&cut))
 }
 
-/// Whether a claim is about what the entries shown hold, rather than about what is not shown.
+/// Returns whether a claim is about the entries in the file, as opposed to the absence of others.
 fn is_about_shown(claim: &Claim) -> bool {
     !matches!(claim, Claim::SubjectAbsent | Claim::SubjectComplete)
 }

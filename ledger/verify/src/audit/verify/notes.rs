@@ -1,4 +1,4 @@
-//! Checkpoints against the policy.
+//! Checks of checkpoints against the policy.
 
 use super::{Fault, Finding, Judgement, NoteReport, Verdict, quoted};
 use crate::audit::evidence::Evidence;
@@ -9,21 +9,21 @@ use crate::trust::note::Note;
 use crate::trust::policy::{Caveat, Policy, PolicyVerdict, Refusal};
 use crate::trust::signature::Algorithm;
 
-/// How much a cosignature may be older than the seal before it is reported, where the log's own
-/// `max_skew` is not known: the default one, and a second because cosignatures count whole ones.
+/// The time by which a cosignature may predate the seal without being reported, if the log's
+/// `max_skew` is unknown: the default skew plus one second, since cosignatures use whole seconds.
 pub(crate) const EARLY_MS: u64 = Params::DEFAULT.max_skew_ms + 1_000;
 
 /// A note of the evidence after checking.
 #[doc(hidden)]
 pub struct CheckedNote {
-    /// What it states, when it could be read; checked or not.
+    /// The checkpoint, if it could be parsed, whether or not it was verified.
     pub checkpoint: Option<Checkpoint>,
-    /// Whether the policy accepts it.
+    /// Whether the policy accepts the note.
     pub accepted: bool,
     pub report: NoteReport,
 }
 
-/// Checks every note, then what they say about each other and the file.
+/// Checks every note, then compares the notes with each other and with the file.
 pub(crate) fn check_notes(
     evidence: &Evidence,
     check: impl Fn(&str, &[u8], &mut Vec<Finding>) -> CheckedNote,
@@ -40,15 +40,15 @@ pub(crate) fn check_notes(
 }
 
 impl CheckedNote {
-    /// The log's name, where all three log signatures hold over it. Before that, nothing tells a
-    /// changed name from the right one.
+    /// Returns the log's name if all three log signatures verify. Without them, a tampered name
+    /// cannot be detected.
     pub(crate) fn signed_origin(&self) -> Option<&str> {
         let checkpoint = self.checkpoint.as_ref()?;
         (!self.report.signatures.is_empty()).then_some(checkpoint.origin.as_str())
     }
 }
 
-/// Checks one note, and reports it under the name of its place.
+/// Checks one note. `place` identifies it in the report and in findings.
 #[doc(hidden)]
 pub fn check_note(
     place: String,
@@ -90,10 +90,11 @@ pub fn check_note(
     }
 }
 
-/// A line of a log key that the policy names and that does not hold over the text.
+/// Looks for an invalid signature by one of the policy's log keys.
 ///
-/// A text that names another log or key set, or that cannot be read, may be genuine: then its lines
-/// are by other keys, or hold. Where one of ours fails, the text was changed after it was signed.
+/// A note that names another log or key set, or cannot be parsed, may still be genuine: its
+/// signatures are then valid or by other keys. An invalid signature by a known key means that the
+/// text was changed after signing.
 fn changed_text(note: &Note, policy: &Policy) -> Option<Refusal> {
     let keys = || policy.keysets().iter().flat_map(KeySet::keys);
     let mut checks = note.lines().flat_map(|(line, signature)| {
@@ -183,7 +184,7 @@ fn judgement(verdict: &PolicyVerdict) -> Judgement {
     }
 }
 
-/// `1 node`, `2 nodes`, `1 outside witness`, `2 outside witnesses`.
+/// Formats a count with its noun: `1 node`, `2 nodes`, `2 outside witnesses`.
 #[doc(hidden)]
 pub fn count(number: usize, noun: &str) -> String {
     let plural = match (number, noun.ends_with('s')) {
@@ -194,7 +195,7 @@ pub fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{plural}")
 }
 
-/// A message that may repeat names of others: escaped as a whole.
+/// Escapes an entire message, which may contain untrusted names.
 fn quoted_free(message: &str) -> String {
     crate::format::shown::shown(message).to_string()
 }
@@ -243,7 +244,7 @@ fn check_size(evidence: &Evidence, notes: &[CheckedNote], findings: &mut Vec<Fin
     }
 }
 
-/// INV-4: one size has one text; two that the log's keys signed prove that it told two histories.
+/// INV-4: each size has one checkpoint text. Two signed texts prove that the log forked.
 fn check_one_text_a_size(notes: &[CheckedNote], findings: &mut Vec<Finding>) {
     let mut seen = std::collections::BTreeMap::new();
     for note in notes.iter().filter(|note| note.accepted) {

@@ -1,4 +1,4 @@
-//! What a verifier answers: verdicts, what they rest on, and what was found wrong.
+//! Verification reports: verdicts, their reasons, and findings.
 
 use core::fmt;
 
@@ -7,12 +7,12 @@ use crate::format::ids::{NodeId, Seq, TreeSize};
 use crate::format::time::Micros;
 use crate::trust::signature::Algorithm;
 
-/// The answer to one question. There is no fourth, and none of them means another:
-/// what could not be checked is never [`Verdict::Proved`] (INV-10).
+/// The result of one check. The three verdicts are distinct: a check that could not be completed is
+/// never [`Verdict::Proved`] (INV-10).
 pub use crate::entry::Verdict;
 
 impl Verdict {
-    /// The verdict as reports print it.
+    /// Returns the verdict as reports print it.
     pub fn in_words(self) -> &'static str {
         match self {
             Self::NotProved => "not proved",
@@ -22,17 +22,17 @@ impl Verdict {
     }
 }
 
-/// A verdict and the sentences that say why; foreign text in them is escaped.
+/// A verdict with its reasons. Untrusted text in the reasons is escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judgement {
-    /// The answer.
+    /// The verdict.
     pub verdict: Verdict,
-    /// Why, at least one sentence, without full stops.
+    /// At least one reason, each a sentence without a full stop.
     pub reasons: Vec<String>,
 }
 
 impl Judgement {
-    /// A verdict for one reason.
+    /// Creates a judgement with a single reason.
     pub fn new(verdict: Verdict, reason: impl Into<String>) -> Self {
         Self {
             verdict,
@@ -40,8 +40,8 @@ impl Judgement {
         }
     }
 
-    /// What the gravest finding makes of the entries: `None` where none contradicts them, and none
-    /// kept them from being checked.
+    /// Returns the judgement that the most severe finding implies for the entries, or `None` if no
+    /// finding contradicts them or prevented their check.
     #[doc(hidden)]
     pub fn of_gravest(findings: &[Finding]) -> Option<Self> {
         let gravest = findings.iter().max_by_key(|finding| finding.fault)?;
@@ -54,33 +54,33 @@ impl Judgement {
     }
 }
 
-/// The three tests of an audit trail. They are answered apart and never merged into one.
+/// The three tests of an audit trail. Each gets its own verdict; they are never merged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tests {
-    /// Nothing shown was changed, removed or reordered.
+    /// No entry was changed, removed or reordered.
     pub tamper_evident: Judgement,
-    /// No trust in the system that made the trail was needed.
+    /// Verification required no trust in the system that produced the trail.
     pub independently_verifiable: Judgement,
-    /// Every event is there.
+    /// No event is missing.
     pub complete: Judgement,
 }
 
-/// What the whole comes to, and the exit status of `candor-audit`.
+/// The overall outcome, which determines the exit status of `candor-audit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// Every stated claim is proved, under the policy given: 0.
+    /// Every claim is proved under the given policy. Exit status 0.
     Proved,
-    /// Something shown contradicts what was signed or committed: 1.
+    /// The input contradicts what was signed or committed. Exit status 1.
     Tampered,
-    /// Not readable, not understood, or not enough to decide a stated claim: 3.
+    /// The input is unreadable, unsupported, or insufficient to decide a claim. Exit status 3.
     CouldNotCheck,
-    /// Nothing contradicts, but the auditor's conditions are not met: policy, question, or what
-    /// was required: 4.
+    /// There is no contradiction, but the auditor's policy, expectations or requirements are not
+    /// met. Exit status 4.
     PolicyNotMet,
 }
 
 impl Outcome {
-    /// The exit status; 2 is for wrong usage.
+    /// Returns the exit status. Status 2 is reserved for usage errors.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Proved => 0,
@@ -90,7 +90,7 @@ impl Outcome {
         }
     }
 
-    /// The word in reports.
+    /// Returns the name used in reports.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Proved => "proved",
@@ -100,7 +100,7 @@ impl Outcome {
         }
     }
 
-    /// The outcome of these findings, when all claims without one are proved.
+    /// Returns the outcome for these findings, assuming that all other claims are proved.
     pub fn of<'a>(faults: impl IntoIterator<Item = &'a Finding>) -> Self {
         let worst = faults.into_iter().map(|finding| finding.fault).max();
         match worst {
@@ -112,16 +112,16 @@ impl Outcome {
     }
 }
 
-/// Who or what is at fault, the lightest first.
+/// The category of a finding, in ascending order of severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// The trust policy is not met, or what was required is not there.
+    /// The trust policy or another requirement is not met.
     PolicyNotMet,
-    /// Genuine perhaps, but about another log, tenant or subject than was asked.
+    /// The input may be genuine, but is about a different log, tenant or subject than requested.
     OtherQuestion,
-    /// Made by a version or of a kind that this verifier does not know, or not readable.
+    /// The input is unreadable, or has a version or kind that this verifier does not know.
     NotUnderstood,
-    /// Contradicts what was signed or committed.
+    /// The input contradicts what was signed or committed.
     Tampered,
 }
 
@@ -136,27 +136,27 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Something wrong, with its place; foreign text in it is escaped.
+/// A problem found during verification, with its location. Untrusted text in it is escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// How grave.
+    /// The category and severity.
     pub fault: Fault,
     /// A stable name such as `entry-not-committed`; FORMAT.md lists them.
     pub code: &'static str,
-    /// The sequence number concerned, where one is.
+    /// The sequence number concerned, if any.
     pub seq: Option<Seq>,
-    /// Where, in words: `entry 17`, `notes[0]`, a file.
+    /// The location, such as `entry 17`, `notes[0]` or a file name.
     pub place: String,
-    /// What is wrong, one sentence without full stop.
+    /// A description: one sentence without a full stop.
     pub problem: String,
-    /// What should stand there, where that can be said.
+    /// The expected value, if known.
     pub expected: Option<String>,
-    /// What stands there.
+    /// The actual value, if known.
     pub found: Option<String>,
 }
 
 impl Finding {
-    /// A finding without sequence number, expectation and value.
+    /// Creates a finding without a sequence number, expected value or actual value.
     pub fn new(
         fault: Fault,
         code: &'static str,
@@ -174,12 +174,12 @@ impl Finding {
         }
     }
 
-    /// An entry that contradicts what was signed or committed.
+    /// Creates a finding about an entry that contradicts what was signed or committed.
     pub fn tampered(code: &'static str, seq: Seq, problem: impl Into<String>) -> Self {
         Self::at(Fault::Tampered, code, seq, problem)
     }
 
-    /// A finding about an entry.
+    /// Creates a finding about an entry.
     pub fn at(fault: Fault, code: &'static str, seq: Seq, problem: impl Into<String>) -> Self {
         Self {
             seq: Some(seq),
@@ -187,7 +187,7 @@ impl Finding {
         }
     }
 
-    /// The same, with what should stand there and what does.
+    /// Adds the expected and actual values.
     #[must_use]
     pub fn but(self, expected: impl fmt::Display, found: impl fmt::Display) -> Self {
         Self {
@@ -211,35 +211,35 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What is known of one checkpoint.
+/// The result of checking one checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoteReport {
-    /// Which note: its position in the evidence, or its file.
+    /// The note's position in the evidence, or its file name.
     pub place: String,
-    /// Whether the policy accepts it, and why or why not.
+    /// Whether the policy accepts the note, with the reasons.
     pub judgement: Judgement,
-    /// What it covers, when it could be read.
+    /// The checkpoint's size, if it could be parsed.
     pub size: Option<TreeSize>,
-    /// When its seal was written, by the ledger's clock.
+    /// The time of the seal, by the ledger's clock.
     pub sealed: Option<Micros>,
-    /// Its key set, hex.
+    /// The key set's id in hex.
     pub keyset: Option<String>,
-    /// The signature families of the log whose line verified: all three, or none where they do not
-    /// all hold under one key set that the policy names.
+    /// The algorithms of the verified log signatures: all three, or none unless all three verify
+    /// under one of the policy's key sets.
     pub signatures: Vec<Algorithm>,
     /// Members whose cosignature verified.
     pub vouched: Vec<NodeId>,
     /// Outside witnesses whose cosignature verified.
     pub witnessed: Vec<String>,
-    /// Signature lines by keys that the policy does not name: `<name>+<key id>`. Nothing is known
-    /// of them and nothing rests on them.
+    /// Signatures by keys that are not in the policy, as `<name>+<key id>`. They are neither
+    /// verified nor counted.
     pub unknown: Vec<String>,
-    /// Cosignatures that by their own time are older than the seal beyond tolerance.
+    /// Cosignatures whose timestamp predates the seal by more than the tolerance.
     pub early: Vec<String>,
-    /// Whether the policy asks for fewer than two nodes or witnesses, so that one compromised
-    /// machine could have made this.
+    /// Whether the policy requires fewer than two nodes, so that one compromised machine could have
+    /// produced the checkpoint.
     pub one_machine: bool,
-    /// Signature families that the policy distrusts; they still had to verify.
+    /// Algorithms that the policy distrusts. Their signatures must still verify.
     pub distrusted: Vec<String>,
 }
 
@@ -248,24 +248,24 @@ pub struct NoteReport {
 pub struct ClaimReport {
     /// The claim as stated.
     pub claim: Claim,
-    /// The claim in words, as of a size.
+    /// The claim in words.
     pub statement: String,
-    /// The verdict on it.
+    /// The verdict and its reasons.
     pub judgement: Judgement,
 }
 
-/// Everything that verifying a piece of evidence gave.
+/// The result of verifying evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// What the whole comes to.
+    /// The overall outcome.
     pub outcome: Outcome,
-    /// Which log the evidence says it is of.
+    /// The log's name, as stated in the evidence.
     pub origin: String,
-    /// Whose entries.
+    /// The tenant that owns the entries.
     pub tenant: String,
-    /// About what.
+    /// The subject of the evidence.
     pub subject: String,
-    /// As of which size.
+    /// The ledger size that the claims refer to.
     pub size: TreeSize,
     /// The checkpoints, in the order of the file.
     pub notes: Vec<NoteReport>,
@@ -273,8 +273,8 @@ pub struct Report {
     pub claims: Vec<ClaimReport>,
     /// The three tests.
     pub tests: Tests,
-    /// What is wrong, in the order found.
+    /// The findings, in the order of detection.
     pub findings: Vec<Finding>,
-    /// What the verdicts rest on and what they do not say.
+    /// Assumptions and limits of the verdicts.
     pub caveats: Vec<String>,
 }

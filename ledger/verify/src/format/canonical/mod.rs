@@ -1,37 +1,37 @@
 //! Canonical JSON (RFC 8785, JCS) over a subset of JSON in which every text has one meaning.
 //!
-//! Ordinary JSON libraries round integers above 2^53, let the last of two equal keys win and
-//! replace lone surrogates, all silently: two parties could then hash the same bytes and read
-//! different facts. So the tokens are checked as they are read, before any value exists:
+//! Ordinary JSON libraries silently round integers above 2^53, keep the last of two duplicate keys
+//! and replace lone surrogates. Two parties could then hash the same bytes and read different
+//! values. This parser therefore checks the tokens before it builds any value:
 //!
 //! - UTF-8 without a byte order mark, nothing after the value;
-//! - no two equal keys in an object, compared after unescaping;
+//! - no duplicate keys in an object, compared after unescaping;
 //! - integers only, without fraction, exponent or `-0`, at most [`INT_MAX`] in magnitude;
 //! - no lone surrogate, neither escaped nor as raw bytes;
-//! - at most [`DEPTH_MAX`] arrays and objects inside each other.
+//! - at most [`DEPTH_MAX`] levels of nested arrays and objects.
 //!
-//! Strings are compared and kept as they are: there is no Unicode normalisation.
+//! Strings are compared and stored unchanged, without Unicode normalisation.
 
 use core::cmp::Ordering;
 use core::fmt;
 
 mod parser;
 
-/// How many arrays and objects may enclose each other: more than any format here needs, and few
-/// enough that a reader may recurse.
+/// Maximum nesting depth of arrays and objects: more than any of our formats needs, and low enough
+/// for a recursive parser.
 pub const DEPTH_MAX: usize = 8;
 
-/// The greatest magnitude of an integer: 2^53 - 1, the last one that every JSON reader holds
-/// exactly (RFC 8785 section 3.2.2.3, RFC 7493 section 2.2).
+/// Maximum magnitude of an integer: 2^53 - 1, the largest that every JSON parser represents exactly
+/// (RFC 8785 section 3.2.2.3, RFC 7493 section 2.2).
 pub const INT_MAX: i64 = (1 << 53) - 1;
 
-/// How much of a key or number a [`JsonError`] repeats, in characters.
+/// Maximum number of characters of a key or number that a [`JsonError`] quotes.
 pub const QUOTED_CHARS_MAX: usize = 80;
 
 /// A JSON value without fractions.
 ///
-/// [`parse`] makes only values within [`INT_MAX`] and [`DEPTH_MAX`]. What is built by hand beyond
-/// them can be written, but not read again.
+/// [`parse`] produces only values within [`INT_MAX`] and [`DEPTH_MAX`]. A hand-built value beyond
+/// these limits can be encoded but not parsed again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// `null`
@@ -52,21 +52,21 @@ pub enum Value {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Object(Vec<(String, Value)>);
 
-/// Reads one JSON value; whitespace, key order and escapes may be any that JSON allows.
+/// Parses one JSON value. Any valid whitespace, key order and escapes are accepted.
 ///
-/// Cost: linear in the input, but for sorting the keys of each object. Memory is at most about
-/// 40 times the input (a list of digits), whose size is the caller's to limit.
+/// Cost: linear in the input, apart from sorting each object's keys. Memory is at most about 40
+/// times the input (for a list of digits); the caller must limit the input's size.
 ///
 /// # Errors
-/// The first rule of this module that the bytes break, and where.
+/// The first violation of this module's rules, with its position.
 pub fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
     parser::parse(bytes)
 }
 
-/// Reads one JSON value and requires the bytes to be its canonical form.
+/// Parses one JSON value and requires the bytes to be its canonical form.
 ///
 /// # Errors
-/// As [`parse`]; [`JsonError::NotCanonical`] when the value is good and its spelling is not.
+/// The same as [`parse`], and [`JsonError::NotCanonical`] for a valid value in another encoding.
 pub fn parse_canonical(bytes: &[u8]) -> Result<Value, JsonError> {
     let value = parse(bytes)?;
     let canonical = value.to_bytes();
@@ -90,8 +90,8 @@ impl Value {
         text
     }
 
-    /// A number of a ledger. One above 2^53 - 1 is not from a ledger, and no reader takes what
-    /// is written for it.
+    /// Converts a ledger number. Ledger numbers never exceed 2^53 - 1; a larger one produces JSON
+    /// that the parser rejects.
     #[doc(hidden)]
     pub fn number(number: u64) -> Self {
         Self::Int(i64::try_from(number).unwrap_or(i64::MAX))
@@ -118,7 +118,7 @@ impl Value {
         self.as_int().and_then(|number| u64::try_from(number).ok())
     }
 
-    /// The truth value, if this is one.
+    /// The boolean, if this is one.
     pub fn as_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(truth) => Some(*truth),
@@ -142,7 +142,7 @@ impl Value {
         }
     }
 
-    /// What this is, for messages: `null`, `a boolean`, `an integer` ...
+    /// Describes the value's type for messages: `null`, `a boolean`, `an integer` and so on.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -154,7 +154,7 @@ impl Value {
         }
     }
 
-    /// As [`Object::text_len`].
+    /// Like [`Object::text_len`].
     fn text_len(&self) -> usize {
         match self {
             Self::Null | Self::Bool(true) => 4,
@@ -185,7 +185,7 @@ impl Value {
 }
 
 impl Object {
-    /// An object without members.
+    /// Creates an empty object.
     pub fn new() -> Self {
         Self::default()
     }
@@ -196,7 +196,7 @@ impl Object {
         self.0.get(at).map(|(_, value)| value)
     }
 
-    /// Sets a key, and returns the value it had.
+    /// Sets a key and returns its previous value.
     pub fn insert(&mut self, key: String, value: Value) -> Option<Value> {
         match self.position(&key) {
             Ok(at) => self
@@ -210,13 +210,13 @@ impl Object {
         }
     }
 
-    /// Takes a key out, and returns the value it had.
+    /// Removes a key and returns its value.
     pub fn remove(&mut self, key: &str) -> Option<Value> {
         let at = self.position(key).ok()?;
         Some(self.0.remove(at).1)
     }
 
-    /// The same with one more member, where it has a value.
+    /// Adds a member if `value` is `Some`.
     #[must_use]
     #[doc(hidden)]
     pub fn with(mut self, key: &str, value: Option<Value>) -> Self {
@@ -226,7 +226,7 @@ impl Object {
         self
     }
 
-    /// The same with the members of another object.
+    /// Adds all members of another object.
     #[must_use]
     pub(crate) fn and(mut self, more: Self) -> Self {
         for (key, value) in more.0 {
@@ -240,41 +240,41 @@ impl Object {
         self.0.iter().map(|(key, value)| (key.as_str(), value))
     }
 
-    /// Takes the members out, in canonical order.
+    /// Returns the members in canonical order.
     pub(crate) fn into_members(self) -> Vec<(String, Value)> {
         self.0
     }
 
-    /// How many members there are.
+    /// The number of members.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether the object has no members.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many bytes the canonical form has.
+    /// Returns the length in bytes of the canonical form.
     pub(crate) fn text_len(&self) -> usize {
         let members = self.0.iter();
         let len = members.map(|(key, value)| string_len(key) + 1 + value.text_len());
         list_len(self.0.len(), len.sum())
     }
 
-    /// Where a key is, or where it would have to be inserted.
+    /// Returns the key's position, or its insertion point as the error.
     fn position(&self, key: &str) -> Result<usize, usize> {
         self.0.binary_search_by(|(held, _)| utf16_order(held, key))
     }
 }
 
-/// The order of keys in RFC 8785 section 3.2.3; differs from the order of UTF-8 bytes where a
-/// character beyond U+FFFF meets one from U+E000 up.
+/// Compares keys as in RFC 8785 section 3.2.3. This differs from UTF-8 byte order when a character
+/// above U+FFFF is compared with one from U+E000 to U+FFFF.
 #[doc(hidden)]
 pub fn utf16_order(left: &str, right: &str) -> Ordering {
     match left.bytes().zip(right.bytes()).find(|(l, r)| l != r) {
         None => left.len().cmp(&right.len()),
-        // ASCII comes before all else in both encodings.
+        // ASCII sorts first in both encodings.
         Some((l, r)) if l.is_ascii() || r.is_ascii() => l.cmp(&r),
         Some(_) => left.encode_utf16().cmp(right.encode_utf16()),
     }
@@ -296,11 +296,12 @@ fn write_list<T>(
     out.push(close);
 }
 
-/// RFC 8785 section 3.2.2.2: the shortest escape where JSON demands one, all else as it is.
+/// Writes a string as in RFC 8785 section 3.2.2.2: the shortest escape where JSON requires one, and
+/// everything else unchanged.
 fn write_string(text: &str, out: &mut String) {
     out.push('"');
     let mut rest = text;
-    // What needs an escape is one byte long and part of no other character.
+    // Every character that needs an escape is a single byte that no other character contains.
     while let Some(at) = rest.bytes().position(needs_escape) {
         let (plain, from) = rest.split_at(at);
         out.push_str(plain);
@@ -314,12 +315,12 @@ fn write_string(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// How much [`write_list`] writes for so many items that have so many bytes together.
+/// Returns the length of [`write_list`]'s output for `items` items of `bytes` bytes in total.
 fn list_len(items: usize, bytes: usize) -> usize {
     bytes + items.saturating_sub(1) + 2
 }
 
-/// How much [`write_string`] writes.
+/// Returns the length of [`write_string`]'s output.
 fn string_len(text: &str) -> usize {
     let escaped = text.bytes().filter(|byte| needs_escape(*byte)).count();
     let is_long = |byte: &u8| *byte < b' ' && !matches!(byte, 0x8 | b'\t' | b'\n' | 0xc | b'\r');
@@ -350,7 +351,7 @@ fn write_escape(char: char, out: &mut String) {
 }
 
 impl FromIterator<(String, Value)> for Object {
-    /// Of equal keys the last one stays, as with [`Object::insert`].
+    /// The last of duplicate keys wins, as with [`Object::insert`].
     fn from_iter<I: IntoIterator<Item = (String, Value)>>(members: I) -> Self {
         let mut object = Self::new();
         for (key, value) in members {
@@ -416,102 +417,102 @@ impl TryFrom<u64> for Value {
     }
 }
 
-/// A number that canonical JSON cannot hold.
+/// A number that is too large for canonical JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` exceeds 2^53 - 1, the largest integer in canonical JSON")]
 pub struct IntTooLarge(pub u64);
 
-/// Why bytes were refused. `at` counts bytes from 0.
+/// An error from parsing JSON. `at` is a byte offset from 0.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
     /// The input starts with U+FEFF.
     #[error("byte 0: unexpected byte order mark")]
     ByteOrderMark,
-    /// A control character stands in a string without its escape.
+    /// A string contains an unescaped control character.
     #[error("byte {at}: control character 0x{byte:02x} is not escaped")]
     ControlCharacter {
-        /// Where it stands.
+        /// The character's offset.
         at: usize,
-        /// Which one, 0x00 to 0x1f.
+        /// The character, 0x00 to 0x1f.
         byte: u8,
     },
-    /// A key occurs twice in one object, perhaps in different spellings.
+    /// A key occurs twice in one object, possibly with different escapes.
     #[error("byte {at}: duplicate key {key:?}")]
     DuplicateKey {
-        /// Where a later one stands.
+        /// The offset of the later occurrence.
         at: usize,
-        /// The key, unescaped, as far as [`QUOTED_CHARS_MAX`] goes.
+        /// The key, unescaped and truncated to [`QUOTED_CHARS_MAX`].
         key: String,
     },
-    /// A backslash is followed by nothing that JSON knows.
+    /// An escape sequence is invalid.
     #[error("byte {at}: invalid escape `\\{found}`")]
     Escape {
-        /// Where the backslash stands.
+        /// The backslash's offset.
         at: usize,
-        /// The characters after it, up to 5.
+        /// Up to 5 characters after the backslash.
         found: String,
     },
-    /// The bytes are not UTF-8; raw surrogates are found this way too.
+    /// The input is not valid UTF-8. This includes raw surrogates.
     #[error("byte {at}: invalid UTF-8 byte 0x{byte:02x}")]
     InvalidUtf8 {
-        /// The first byte that does not fit.
+        /// The offset of the first invalid byte.
         at: usize,
         /// Its value.
         byte: u8,
     },
-    /// An escape names half of a surrogate pair.
+    /// An escape encodes an unpaired surrogate.
     #[error("byte {at}: unpaired surrogate `\\u{unit:04x}`")]
     LoneSurrogate {
-        /// Where the backslash stands.
+        /// The backslash's offset.
         at: usize,
         /// The code unit.
         unit: u16,
     },
-    /// The value is good, but written in another way than RFC 8785 says.
+    /// The value is valid, but not encoded as RFC 8785 requires.
     #[error("byte {at}: the JSON is not in canonical form (RFC 8785)")]
     NotCanonical {
         /// The first byte that differs from the canonical form.
         at: usize,
     },
-    /// A number that this format does not have.
+    /// A number is not allowed in this format.
     #[error("byte {at}: number `{found}` {problem}")]
     Number {
-        /// Where it starts.
+        /// The number's offset.
         at: usize,
-        /// Its characters, as far as they were read and [`QUOTED_CHARS_MAX`] goes.
+        /// The characters read so far, truncated to [`QUOTED_CHARS_MAX`].
         found: String,
-        /// What is wrong with it.
+        /// The reason.
         problem: NumberProblem,
     },
-    /// More than [`DEPTH_MAX`] arrays and objects inside each other.
+    /// Arrays and objects are nested more than [`DEPTH_MAX`] levels deep.
     #[error("byte {at}: `{found}` is nested more than {DEPTH_MAX} levels deep")]
     TooDeep {
-        /// Where the bracket stands.
+        /// The bracket's offset.
         at: usize,
         /// The bracket.
         found: char,
     },
-    /// Something stands after the value.
+    /// The input continues after the value.
     #[error("byte {at}: unexpected {found} after the end of the value")]
     Trailing {
-        /// Where it starts.
+        /// The offset of the extra input.
         at: usize,
-        /// What stands there.
+        /// The first extra character.
         found: Found,
     },
-    /// The grammar of JSON is broken.
+    /// The input violates the JSON grammar.
     #[error("byte {at}: expected {expected}, found {found}")]
     Unexpected {
-        /// Where.
+        /// The error's offset.
         at: usize,
-        /// What could have stood there.
+        /// A description of the expected token.
         expected: &'static str,
-        /// What stands there.
+        /// The actual token.
         found: Found,
     },
 }
 
-/// Why a number was refused.
+/// The reason that a number was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NumberProblem {
     /// An `e` or `E` follows the digits.
@@ -538,7 +539,7 @@ impl fmt::Display for NumberProblem {
     }
 }
 
-/// What stands at a place where it must not.
+/// An unexpected token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
     /// A character, printed escaped.

@@ -1,4 +1,4 @@
-//! The reader: recursive descent over text known to be UTF-8, at most [`DEPTH_MAX`] calls deep.
+//! A recursive descent parser over valid UTF-8, at most [`DEPTH_MAX`] calls deep.
 
 use super::{
     DEPTH_MAX, Found, INT_MAX, JsonError, NumberProblem, Object, QUOTED_CHARS_MAX, Value,
@@ -27,14 +27,14 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
     }
 }
 
-/// `at` is always the boundary of a character: it moves over whole ASCII characters, and over
-/// runs that end before one.
+/// The parser's state. `at` is always on a character boundary: it only advances over ASCII
+/// characters and over runs that end before one.
 struct Parser<'a> {
     text: &'a str,
     at: usize,
 }
 
-/// A member as it stands in the text, before the object is put in order.
+/// An object member in input order, before sorting.
 struct Member {
     at: usize,
     key: String,
@@ -42,7 +42,7 @@ struct Member {
 }
 
 impl<'a> Parser<'a> {
-    /// Reads a value that `depth` arrays and objects enclose.
+    /// Parses a value at nesting level `depth`.
     fn value(&mut self, depth: usize) -> Result<Value, JsonError> {
         match self.peek() {
             Some(b'{') => self.object(depth).map(Value::Object),
@@ -109,7 +109,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Steps over an opening bracket and the space after it.
+    /// Skips an opening bracket and the whitespace after it.
     fn open(&mut self, found: char, depth: usize) -> Result<(), JsonError> {
         if depth >= DEPTH_MAX {
             return Err(JsonError::TooDeep { at: self.at, found });
@@ -186,7 +186,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Reads an escape, both halves of a surrogate pair included.
+    /// Parses an escape, including both halves of a surrogate pair.
     fn escape(&mut self) -> Result<char, JsonError> {
         let at = self.at;
         self.at += 1;
@@ -278,12 +278,12 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Errors travel in replies: what they quote is cut.
+/// Truncates quoted input, because errors are sent in responses.
 fn excerpt(text: &str) -> String {
     text.chars().take(QUOTED_CHARS_MAX).collect()
 }
 
-/// Sorts members by key; the sort keeps equal keys as they stood, so a duplicate is the later one.
+/// Sorts members by key. The sort is stable, so the later duplicate is the one reported.
 fn in_order(mut members: Vec<Member>) -> Result<Object, JsonError> {
     members.sort_by(|left, right| utf16_order(&left.key, &right.key));
     if let Some([_, again]) = members

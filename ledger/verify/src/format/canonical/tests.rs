@@ -282,7 +282,7 @@ proptest! {
             let at = at.index(bytes.len());
             bytes.splice(at..=at, [byte]);
         }
-        // Nothing makes the reader panic, and it reads no text in a meaning of its own.
+        // The parser never panics, and agrees with another parser on all input that it accepts.
         if let Ok(read) = parse(&bytes) {
             let other: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
             prop_assert_eq!(to_serde(&read), other);

@@ -1,4 +1,5 @@
-//! The identity of a computation's conditions: cache key, audit id and integrity anchor at once.
+//! A fingerprint identifies a computation's conditions. It serves as cache key, audit id and
+//! integrity anchor.
 //!
 //! ```text
 //! SHA3-256( "candor.fingerprint.v1/" || pattern || 0x0A || for each field: u32 length || bytes )
@@ -12,9 +13,9 @@
 //! | `semantic` | the same, `prompt_hash` being that of the canonical prompt |
 //! | `result-only` | `model_version`, `computation_type`, `parameters`, `hardware_class` |
 //!
-//! Every field is text with one spelling. An SDK gives what its user wrote to `normalise`; the
-//! server takes only what [`FingerprintFields::validate`] finds already so, because a server that
-//! mended fields would let two clients disagree about what they asked.
+//! Every field is text in a canonical form. SDKs pass user input through `normalise`. The server
+//! accepts only fields that pass [`FingerprintFields::validate`], because repairing them there
+//! could let two clients disagree about what they requested.
 
 use core::fmt;
 
@@ -24,13 +25,13 @@ use crate::format::digest::{TaggedDigest, sha3_256, write_tagged};
 use crate::format::shown;
 use crate::format::text::parse_hex;
 
-/// The longest name of a model, version, hardware class or computation type, in bytes.
+/// Maximum length in bytes of a model name, version, hardware class or computation type.
 pub const NAME_LEN_MAX: usize = 200;
 
-/// The longest `parameters` text, in bytes.
+/// Maximum length in bytes of `parameters`.
 ///
-/// Its quotes and backslashes are escaped once more inside an entry: 2 x 16 KiB, with four names
-/// and four short fields below 2 KiB, leaves 26 of the 60 KiB of a body to all else.
+/// Its quotes and backslashes are escaped again inside an entry, giving up to 2 x 16 KiB. The four
+/// names and four short fields take under 2 KiB, which leaves 26 of a body's 60 KiB.
 pub const PARAMETERS_LEN_MAX: usize = 16 * 1024;
 
 const _: () = assert!(2 * PARAMETERS_LEN_MAX + 4 * NAME_LEN_MAX + 4 * 100 < 34 * 1024);
@@ -41,17 +42,17 @@ const _: () = assert!(2 * PARAMETERS_LEN_MAX + 4 * NAME_LEN_MAX + 4 * 100 < 34 *
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fingerprint(pub [u8; 32]);
 
-/// A text that is no fingerprint.
+/// An error from parsing a fingerprint; holds the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a fingerprint: expected [fingerprint:][sha3-256:] and 64 lower-case hex \
      digits")]
 pub struct FingerprintError(pub String);
 
 impl Fingerprint {
-    /// Reads `fingerprint:sha3-256:<hex>`, `sha3-256:<hex>` or `<hex>`.
+    /// Parses `fingerprint:sha3-256:<hex>`, `sha3-256:<hex>` or `<hex>`.
     ///
     /// # Errors
-    /// Any other text, upper-case hex included.
+    /// Fails for any other text, including upper-case hex.
     pub fn parse(text: &str) -> Result<Self, FingerprintError> {
         let digits = ["fingerprint:sha3-256:", "sha3-256:"]
             .iter()
@@ -61,7 +62,7 @@ impl Fingerprint {
         Ok(Self(bytes))
     }
 
-    /// The fingerprint of each of these.
+    /// Computes the fingerprint of each set of fields.
     ///
     /// # Panics
     /// For a field of 4 GiB or more.
@@ -87,19 +88,19 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
-/// How a result may be found again.
+/// The cache pattern, which determines how a result can be looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pattern {
-    /// By exactly these conditions.
+    /// Looked up by exactly the same conditions.
     Exact,
-    /// Not at all: the fingerprint does not name the input. A record for audit alone.
+    /// Never looked up, because the fingerprint does not cover the input. Recorded only for audit.
     ResultOnly,
-    /// By a prompt that was found similar to the canonical one.
+    /// Looked up by a prompt that is similar to the canonical prompt.
     Semantic,
 }
 
 impl Pattern {
-    /// The word in preimages and entries.
+    /// Returns the name used in preimages and entries.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Exact => "exact",
@@ -108,10 +109,10 @@ impl Pattern {
         }
     }
 
-    /// Reads the word.
+    /// Parses a pattern's name.
     ///
     /// # Errors
-    /// Any other one; the error names the field `pattern`.
+    /// Fails for an unknown name; the error refers to the field `pattern`.
     pub fn parse(text: &str) -> Result<Self, FieldError> {
         [Self::Exact, Self::ResultOnly, Self::Semantic]
             .into_iter()
@@ -148,18 +149,18 @@ pub enum FingerprintFields {
 pub struct ExactFields {
     /// Printable ASCII without spaces, 1 to [`NAME_LEN_MAX`] bytes.
     pub model_name: String,
-    /// As `model_name`.
+    /// The same format as `model_name`.
     pub model_version: String,
     /// Tagged digest of the prompt.
     pub prompt_hash: String,
-    /// Canonical decimal, or empty: left to the provider, which differs from every number.
+    /// A canonical decimal, or empty for the provider's default, which differs from every number.
     pub temperature: String,
-    /// As `temperature`.
+    /// The same format as `temperature`.
     pub top_p: String,
-    /// Tagged digest of the system prompt, or empty: there is none, which differs from an empty
-    /// one.
+    /// Tagged digest of the system prompt, or empty if there is none. No system prompt differs from
+    /// an empty one.
     pub system_prompt_hash: String,
-    /// As `model_name`; the class of accelerator, such as `a100-80gb`.
+    /// The accelerator class, such as `a100-80gb`, in the same format as `model_name`.
     pub hardware_class: String,
     /// Everything else that can change the output: canonical JSON of an object of strings,
     /// integers and booleans, at most [`PARAMETERS_LEN_MAX`] bytes; `{}` when there is nothing.
@@ -169,28 +170,28 @@ pub struct ExactFields {
 /// The fields of the pattern `result-only`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResultOnlyFields {
-    /// As [`ExactFields::model_name`].
+    /// The same format as [`ExactFields::model_name`].
     pub model_version: String,
-    /// As [`ExactFields::model_name`].
+    /// The same format as [`ExactFields::model_name`].
     pub computation_type: String,
-    /// As [`ExactFields::parameters`].
+    /// The same format as [`ExactFields::parameters`].
     pub parameters: String,
-    /// As [`ExactFields::hardware_class`].
+    /// The same format as [`ExactFields::hardware_class`].
     pub hardware_class: String,
 }
 
-/// A field that is not what it must be; the caller's fault.
+/// An invalid field supplied by the caller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("field `{field}` {problem}")]
 pub struct FieldError {
-    /// Which field.
+    /// The field's name.
     pub field: &'static str,
-    /// What is wrong with it and what is wanted, continuing "field `x` ...".
+    /// A phrase that completes "field `x` ...".
     pub problem: String,
 }
 
 impl FingerprintFields {
-    /// Which pattern these are the fields of.
+    /// Returns the pattern that these fields belong to.
     pub fn pattern(&self) -> Pattern {
         match self {
             Self::Exact(_) => Pattern::Exact,
@@ -207,10 +208,10 @@ impl FingerprintFields {
         }
     }
 
-    /// Checks that every field is in its one spelling and within its limit.
+    /// Checks that every field is in canonical form and within its limit.
     ///
     /// # Errors
-    /// Names the first field that is not.
+    /// Names the first invalid field.
     pub fn validate(&self) -> Result<(), FieldError> {
         match self {
             Self::Exact(fields) | Self::Semantic(fields) => fields.validate(),
@@ -218,10 +219,10 @@ impl FingerprintFields {
         }
     }
 
-    /// Rewrites every field into its one spelling; see [`ExactFields::normalise`].
+    /// Converts every field to canonical form; see [`ExactFields::normalise`].
     ///
     /// # Errors
-    /// Names the first field that has none.
+    /// Names the first field that has no canonical form.
     pub fn normalise(self) -> Result<Self, FieldError> {
         Ok(match self {
             Self::Exact(fields) => Self::Exact(fields.normalise()?),
@@ -257,10 +258,10 @@ impl FingerprintFields {
             .collect()
     }
 
-    /// The fields of an entry's body, validated; other members are not looked at.
+    /// Extracts and validates the fields of an entry's body, ignoring other members.
     ///
     /// # Errors
-    /// Names the first field that is missing, no string, or not valid.
+    /// Names the first field that is missing, not a string, or invalid.
     pub fn from_object(pattern: Pattern, object: &Object) -> Result<Self, FieldError> {
         Self::from_texts(pattern, |field| match object.get(field) {
             Some(Value::Str(text)) => Ok(text.clone()),
@@ -268,7 +269,7 @@ impl FingerprintFields {
         })
     }
 
-    /// The same from whatever brings the text of a field.
+    /// Like [`Self::from_object`], but gets each field's text from `text_of`.
     pub(crate) fn from_texts(
         pattern: Pattern,
         text_of: impl FnMut(&'static str) -> Result<String, FieldError>,
@@ -284,14 +285,14 @@ impl FingerprintFields {
 }
 
 impl ExactFields {
-    /// Rewrites every field into its one spelling: bare hex digests get their tag, decimals lose
-    /// what does not count, `parameters` becomes canonical and, where empty, `{}`.
+    /// Converts every field to canonical form: bare hex digests get their tag, decimals lose
+    /// redundant characters, and `parameters` becomes canonical JSON, or `{}` if empty.
     ///
     /// # Errors
-    /// Names the first field that has no such spelling. Nothing is rounded or dropped, and names
+    /// Names the first field that has no canonical form. Nothing is rounded or dropped, and names
     /// are never changed.
     pub fn normalise(self) -> Result<Self, FieldError> {
-        // Most callers write them so already.
+        // Most callers already pass canonical fields.
         if self.validate().is_ok() {
             return Ok(self);
         }
@@ -333,7 +334,7 @@ impl ExactFields {
         check_parameters(&self.parameters)
     }
 
-    /// In the order of the preimage.
+    /// Returns the names and values in preimage order.
     fn named(&self) -> [(&'static str, &str); 8] {
         [
             ("model_name", &self.model_name),
@@ -364,10 +365,10 @@ impl ExactFields {
 }
 
 impl ResultOnlyFields {
-    /// Makes `parameters` canonical and, where empty, `{}`; as [`ExactFields::normalise`].
+    /// Converts `parameters` to canonical JSON, or `{}` if empty, like [`ExactFields::normalise`].
     ///
     /// # Errors
-    /// Names the first field that has no such spelling.
+    /// Names the first field that has no canonical form.
     pub fn normalise(self) -> Result<Self, FieldError> {
         let fields = Self {
             parameters: parameters(&self.parameters)?,
@@ -384,7 +385,7 @@ impl ResultOnlyFields {
         check_name("hardware_class", &self.hardware_class)
     }
 
-    /// In the order of the preimage.
+    /// Returns the names and values in preimage order.
     fn named(&self) -> [(&'static str, &str); 4] {
         [
             ("model_version", &self.model_version),
@@ -414,13 +415,13 @@ impl FieldError {
     }
 }
 
-/// The error for a field that is no text but of another kind, or is not there.
+/// Returns the error for a field that is missing or not a string.
 pub(crate) fn no_text(field: &'static str, kind: Option<&'static str>) -> FieldError {
     let problem = kind.map(|kind| format!("is {kind}, not a string"));
     FieldError::new(field, problem.unwrap_or_else(|| "is missing".to_owned()))
 }
 
-/// What is wrong with a name, if anything: continues "field `x` ...".
+/// Validates a name. An error is a phrase that completes "field `x` ...".
 #[doc(hidden)]
 pub fn name_problem(name: &str) -> Option<String> {
     if name.is_empty() {
@@ -440,7 +441,7 @@ pub fn name_problem(name: &str) -> Option<String> {
     ))
 }
 
-/// A character for people: as it is, or by its number where they would not see it.
+/// Describes a character for a message: literally, or by its code point if it is invisible.
 fn seen(char: char) -> String {
     let text = char.to_string();
     match char {
@@ -481,7 +482,7 @@ fn check_decimal(field: &'static str, text: &str) -> Result<(), FieldError> {
 }
 
 fn check_parameters(text: &str) -> Result<(), FieldError> {
-    // Canonical text is never longer than another spelling of it, so a longer one is not read.
+    // The limit applies to the canonical form, so longer text is rejected without parsing.
     let len = text.len();
     if len > PARAMETERS_LEN_MAX {
         let problem = format!("has `{len}` bytes, more than {PARAMETERS_LEN_MAX}");
@@ -502,7 +503,7 @@ fn check_spelling(field: &'static str, found: &str, wanted: &str) -> Result<(), 
     Err(FieldError::new(field, problem))
 }
 
-/// Empty text stays: it stands for "not given".
+/// Normalises text unless it is empty, which means "not given".
 fn or_empty(
     text: &str,
     normalise: impl FnOnce(&str) -> Result<String, FieldError>,
@@ -551,7 +552,7 @@ fn parameters(text: &str) -> Result<String, FieldError> {
     Ok(value.to_text())
 }
 
-/// A text for a message: escaped, and cut where it is long.
+/// Escapes and truncates text for a message.
 fn shown(text: &str) -> String {
     const CHARS_MAX: usize = 80;
     let start: String = text.chars().take(CHARS_MAX).collect();

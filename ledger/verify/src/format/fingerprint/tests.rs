@@ -74,7 +74,7 @@ fn what_two_users_mean_alike_is_one_fingerprint() {
     assert_eq!(spelled.clone().normalise(), Ok(canonical.clone()));
     assert_eq!(canonical.clone().normalise(), Ok(canonical.clone()));
     FingerprintFields::Exact(canonical).validate().unwrap();
-    // The server mends nothing.
+    // The server does not normalise.
     let refused = FingerprintFields::Exact(spelled).validate().unwrap_err();
     assert_eq!(refused.field, "prompt_hash");
     let none = ExactFields {
@@ -147,7 +147,7 @@ fn limits_are_reached_and_not_passed() {
     fields.parameters = format!(r#"{{"a":"{}"}}"#, "x".repeat(PARAMETERS_LEN_MAX - 8));
     assert_eq!(fields.parameters.len(), PARAMETERS_LEN_MAX);
     assert_eq!(fields.clone().normalise(), Ok(fields.clone()));
-    // The limit is one of the canonical text, however wide its user wrote it.
+    // The limit applies to the canonical form, whatever whitespace the input has.
     let wide = ExactFields {
         parameters: fields.parameters.replace(':', " :\n "),
         ..fields.clone()

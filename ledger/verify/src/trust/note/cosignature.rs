@@ -1,20 +1,20 @@
-//! What cosigners sign, as c2sp.org/tlog-cosignature v1.0.1 writes it.
+//! The messages that cosigners sign, as specified by c2sp.org/tlog-cosignature v1.0.1.
 
 use crate::format::text::{parse_base64_32, parse_decimal};
 
 /// Latest time of a cosignature: C2SP bounds it to 63 bits.
 pub(super) const COSIGNATURE_TIME_MAX: u64 = u64::MAX >> 1;
 
-/// With Ed25519: its statement's version, its time, the note text.
+/// Returns the Ed25519 message: the statement version, the time and the note text.
 #[doc(hidden)]
 pub fn cosigned_message(text: &str, time_unix_s: u64) -> String {
     format!("cosignature/v1\ntime {time_unix_s}\n{text}")
 }
 
-/// With ML-DSA-44: the cosigner's name, its time, and the tree that the text's first three lines
-/// state. Time 0 leaves open whether that tree was the newest.
+/// Returns the ML-DSA-44 message: the cosigner's name, the time, and the tree in the text's first
+/// three lines. Time 0 makes no claim that the tree was the newest.
 ///
-/// `None` for a text that states no tree, and for names that the form has no room for.
+/// Returns `None` if the text does not describe a tree, or a name does not fit the format.
 pub(super) fn cosigned_tree(name: &str, text: &str, time_unix_s: u64) -> Option<Vec<u8>> {
     let mut lines = text.split('\n');
     let (origin, size, root) = (lines.next()?, lines.next()?, lines.next()?);

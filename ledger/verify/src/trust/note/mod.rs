@@ -6,10 +6,9 @@
 //! — <key name> <base64(key id, 4 bytes || signature)> LF        one line for each signature
 //! ```
 //!
-//! Parsing is strict: UTF-8, no control byte but LF, canonical base64, single spaces. What
-//! [`Note::parse`] accepts, [`Note::encode`] writes byte for byte. Nothing here says whether a
-//! signature is good; see [`crate::trust::checkpoint::verify_note`] and
-//! [`crate::trust::policy::Policy`].
+//! Parsing is strict: UTF-8, no control bytes except LF, canonical base64 and single spaces.
+//! [`Note::encode`] reproduces the input of [`Note::parse`] byte for byte. Parsing does not verify
+//! signatures; see [`crate::trust::checkpoint::verify_note`] and [`crate::trust::policy::Policy`].
 //!
 //! Source: c2sp.org/signed-note v1.0.0.
 
@@ -24,22 +23,23 @@ mod vkey;
 pub use cosignature::cosigned_message;
 pub use vkey::{KeyKind, VerifierKey, VkeyError, key_id};
 
-/// Longest note in bytes.
+/// Maximum note size in bytes.
 ///
 /// Three log lines are 27 KiB; 61 further lines of the largest standardised witness signature
 /// (ML-DSA-44, 3,244 characters) under names of 255 bytes are 209 KiB: 236 KiB beside the text.
 pub const NOTE_LEN_MAX: usize = 256 * 1024;
 
-/// Most signature lines of a note: three of the log and 61 cosigners. C2SP asks for 16 or more.
+/// Maximum number of signature lines: three for the log and 61 for cosigners. C2SP requires at
+/// least 16.
 pub const NOTE_SIGNATURES_MAX: usize = 64;
 
-/// Before every signature line: em dash (U+2014), space.
+/// The prefix of every signature line: an em dash (U+2014) and a space.
 const LINE_START: &str = "\u{2014} ";
 
-/// A text and the signatures that stand under it, unchecked.
+/// A text and its unverified signatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
-    /// Everything up to and with the LF before the blank line: the bytes that are signed.
+    /// The signed bytes: everything up to and including the LF before the blank line.
     pub text: String,
     /// The signature lines in the note's order.
     pub signatures: Vec<NoteSignature>,
@@ -50,13 +50,14 @@ pub struct Note {
 pub struct NoteSignature {
     /// The key's name: not empty, no Unicode space, no `+`.
     pub name: String,
-    /// The first four bytes of a hash of name, type and key; a handle, not a commitment.
+    /// The first four bytes of a hash of the name, type and key. It identifies the key but does not
+    /// commit to it.
     pub key_id: [u8; 4],
-    /// The bytes after the key id, whose meaning the key's type decides.
+    /// The bytes after the key id. Their meaning depends on the key's type.
     pub blob: Vec<u8>,
 }
 
-/// Bytes that are no signed note.
+/// An error from parsing a signed note.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoteParseError {
     /// A control byte other than LF; CRLF line ends are the usual cause.
@@ -65,17 +66,17 @@ pub enum NoteParseError {
              editor or a file transfer changed the signed bytes, so use the original file"
     )]
     Control {
-        /// From 1.
+        /// The line number, from 1.
         line: usize,
         /// The byte.
         byte: u8,
     },
-    /// A signature line that is not of the one form.
+    /// A signature line is malformed.
     #[error("line {line} of the note is not a valid signature line: {problem}")]
     Line {
-        /// From 1, counted from the start of the note.
+        /// The line number in the note, from 1.
         line: usize,
-        /// What is wrong.
+        /// A description of the error.
         problem: &'static str,
     },
     /// A byte-order mark before the text, as some editors write.
@@ -88,31 +89,31 @@ pub enum NoteParseError {
     /// Bytes that are not UTF-8.
     #[error("the note is not UTF-8 after byte {valid_len}")]
     NotUtf8 {
-        /// Length of the valid start.
+        /// Length of the valid prefix.
         valid_len: usize,
     },
     /// Longer than [`NOTE_LEN_MAX`].
     #[error("the note has {len} bytes, the limit is {NOTE_LEN_MAX}")]
     TooLong {
-        /// The length found.
+        /// The actual length.
         len: usize,
     },
     /// More lines than [`NOTE_SIGNATURES_MAX`].
     #[error("the note has {count} signature lines, the limit is {NOTE_SIGNATURES_MAX}")]
     TooManySignatures {
-        /// The number found.
+        /// The actual number of lines.
         count: usize,
     },
 }
 
 impl Note {
-    /// Reads a note in its one spelling.
+    /// Parses a note, which must be in canonical form.
     ///
     /// # Errors
     /// [`NoteParseError`] names the line; nothing is repaired or skipped.
     pub fn parse(bytes: &[u8]) -> Result<Self, NoteParseError> {
         let whole = as_text(bytes)?;
-        // Signatures are long lines: one char is found many times faster than two.
+        // Signature lines are long, and searching for one character is much faster than for two.
         let mut breaks = whole.rmatch_indices('\n').map(|(at, _)| at);
         let is_blank_line = |end: &usize| whole[..*end].ends_with('\n');
         let end = breaks.find(is_blank_line);
@@ -138,7 +139,7 @@ impl Note {
         Ok(Self { text, signatures })
     }
 
-    /// Writes the note.
+    /// Encodes the note.
     pub fn encode(&self) -> String {
         let mut note = format!("{}\n", self.text);
         for signature in &self.signatures {
@@ -155,10 +156,10 @@ impl Note {
 }
 
 impl NoteSignature {
-    /// Reads `— <name> <base64>`, without LF, in its one spelling.
+    /// Parses a canonical `— <name> <base64>` line, without its LF.
     ///
     /// # Errors
-    /// A sentence about what is wrong.
+    /// A description of the error.
     pub fn parse(line: &str) -> Result<Self, &'static str> {
         let rest = line
             .strip_prefix(LINE_START)
@@ -205,7 +206,7 @@ pub(crate) fn is_key_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(forbidden)
 }
 
-/// The text is lines with one LF each, then comes the blank line.
+/// Returns the number of the first signature line, which follows the text and the blank line.
 fn first_signature_line(text: &str) -> usize {
     text.matches('\n').count() + 2
 }

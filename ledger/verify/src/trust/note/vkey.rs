@@ -8,7 +8,7 @@ use crate::format::digest::sha256_parts;
 use crate::format::text::{base64, parse_base64};
 use crate::trust::signature::{Algorithm, InvalidSignature, KeyError, PublicKey};
 
-/// What a key signs: the note text itself, or a statement about it with the cosigner's time.
+/// The kind of message that a key signs: the note text itself, or a timestamped statement about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyKind {
     /// Type 0x04, the text with Ed25519: nodes and witnesses.
@@ -28,7 +28,7 @@ impl KeyKind {
         Self::TreeCosignature,
     ];
 
-    /// The C2SP signature type, which stands before the raw key.
+    /// The C2SP signature type, which precedes the raw key.
     pub fn note_type(self) -> &'static [u8] {
         match self {
             Self::Cosignature => &[0x04],
@@ -37,7 +37,7 @@ impl KeyKind {
         }
     }
 
-    /// The family of the key.
+    /// The key's algorithm.
     pub fn algorithm(self) -> Algorithm {
         match self {
             Self::Cosignature => Algorithm::Ed25519,
@@ -57,7 +57,7 @@ impl fmt::Display for KeyKind {
     }
 }
 
-/// Somebody's public key as C2SP writes it: `<name>+<8 hex key id>+<base64(type || raw key)>`.
+/// A public key in the C2SP format: `<name>+<8 hex key id>+<base64(type || raw key)>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifierKey {
     name: String,
@@ -66,18 +66,18 @@ pub struct VerifierKey {
     key: PublicKey,
 }
 
-/// A text that is no verifier key.
+/// An error from parsing a verifier key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VkeyError {
     /// The key bytes are unusable.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The id is not the one that name, type and key give.
+    /// The id does not match the name, type and key.
     #[error("the key id is `{got}`, but the name and key hash to `{want}`")]
     KeyId {
-        /// Computed.
+        /// The computed id.
         want: String,
-        /// Written.
+        /// The id in the text.
         got: String,
     },
     /// Not three parts, not canonical base64, upper-case hex, or a bad name.
@@ -99,7 +99,7 @@ pub fn key_id(name: &str, signature_type: &[u8], key: &[u8]) -> [u8; 4] {
 }
 
 impl VerifierKey {
-    /// Reads a verifier key in its one spelling and checks its id.
+    /// Parses a canonical verifier key and checks its id.
     ///
     /// # Errors
     /// [`VkeyError`] says which part is wrong.
@@ -122,7 +122,7 @@ impl VerifierKey {
         }
     }
 
-    /// The log's key of this family.
+    /// Creates the verifier key for one of the log's keys.
     pub(crate) fn for_log(origin: &str, key: PublicKey) -> Self {
         Self::new(origin, KeyKind::Log(key.algorithm()), key)
     }
@@ -130,7 +130,7 @@ impl VerifierKey {
     /// A cosigner's key, which must be Ed25519.
     ///
     /// # Errors
-    /// [`KeyError`] for bytes that are no usable Ed25519 key.
+    /// [`KeyError`] if the bytes are not a valid Ed25519 key.
     pub fn for_cosigner(name: &str, key: &[u8; 32]) -> Result<Self, KeyError> {
         let key = PublicKey::from_bytes(Algorithm::Ed25519, key)?;
         Ok(Self::new(name, KeyKind::Cosignature, key))
@@ -145,17 +145,17 @@ impl VerifierKey {
         }
     }
 
-    /// The name that stands on its signature lines.
+    /// The name on the key's signature lines.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The id that stands in its signature lines.
+    /// The id in the key's signature lines.
     pub fn key_id(&self) -> [u8; 4] {
         self.key_id
     }
 
-    /// What it signs.
+    /// The kind of message that the key signs.
     pub fn kind(&self) -> KeyKind {
         self.kind
     }
@@ -170,7 +170,7 @@ impl VerifierKey {
         self.name == line.name && self.key_id == line.key_id
     }
 
-    /// Checks the bytes after the key id of a signature line over a note text.
+    /// Verifies a signature over a note text. `blob` holds the line's bytes after the key id.
     ///
     /// Returns the time of a cosignature in seconds since the Unix epoch, `None` for a log
     /// signature.

@@ -1,4 +1,4 @@
-//! Writing policies: our own form, and the weaker one of c2sp.org/tlog-policy.
+//! Rendering of policies, in Candor's format and in the weaker c2sp.org/tlog-policy format.
 
 use core::fmt;
 use std::collections::BTreeSet;
@@ -7,12 +7,12 @@ use super::parse::{HEADER, NONE};
 use super::{Cosigner, Group, Policy, Role, Threshold};
 use crate::format::text::base64;
 
-/// A policy in the C2SP form, and what it no longer demands.
+/// A policy in the C2SP format, with a warning about the requirements that it drops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct C2spExport {
     /// The policy file.
     pub text: String,
-    /// What a reader must know before using it.
+    /// The warning to read before using the file.
     pub warning: String,
 }
 
@@ -21,8 +21,8 @@ const WARNING: &str = "this C2SP policy is weaker than the policy it was made fr
      treats the operator's own nodes as witnesses; it has no pins";
 
 impl Policy {
-    /// Writes the policy in one spelling, which [`Policy::parse`] reads back as the same policy.
-    /// Comments and distrusted families are not part of it.
+    /// Renders the policy in a canonical form, which [`Policy::parse`] reads back as the same
+    /// policy. Comments and distrusted algorithms are omitted.
     pub fn to_text(&self) -> String {
         let mut lines = vec![HEADER.to_owned()];
         lines.extend(self.keysets.iter().map(|keys| {
@@ -45,13 +45,13 @@ impl Policy {
         lines.join("\n") + "\n"
     }
 
-    /// Writes what of this policy a C2SP tlog-policy can say.
+    /// Renders the parts of this policy that a C2SP tlog-policy can express.
     pub fn export_c2sp(&self) -> C2spExport {
         let mut lines: Vec<_> = WARNING
             .split("; ")
             .map(|part| format!("# {part}"))
             .collect();
-        // Key sets may share a key, and C2SP refuses it twice.
+        // Key sets may share a key, and C2SP rejects duplicates.
         let log_keys: BTreeSet<_> = self
             .keysets
             .iter()

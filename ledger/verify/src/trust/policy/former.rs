@@ -1,4 +1,4 @@
-//! Former members: who signed the checkpoints up to some size.
+//! Former members: the nodes that signed checkpoints up to a given size.
 
 use super::Policy;
 use crate::format::ids::TreeSize;
@@ -14,15 +14,16 @@ pub(super) struct Former {
 }
 
 impl Policy {
-    /// This policy with the former members that signed at this size as its quorum, if it names any.
+    /// Returns this policy with the former members at this size as its quorum, if it lists any.
     ///
-    /// [`Policy::check`] never counts former members: they must not pass for the log of today.
+    /// [`Policy::check`] never counts former members, so that they cannot impersonate the current
+    /// log.
     pub fn former_at(&self, size: TreeSize) -> Option<Self> {
         let former = self.former.iter().find(|it| size <= it.last_size)?;
         self.with_members(&former.members)
     }
 
-    /// This policy with one more `former` line, unless it has one for that size or a greater.
+    /// Adds a `former` line, unless there is already one for this size or a greater one.
     pub(crate) fn with_former(mut self, last_size: TreeSize, members: &[CosignerPublic]) -> Self {
         let key = |it: &CosignerPublic| VerifierKey::for_cosigner(&it.name, &it.key).ok();
         if let Some(keys) = members.iter().map(key).collect()

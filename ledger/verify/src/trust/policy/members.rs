@@ -1,15 +1,15 @@
-//! The members behind a quorum, and the same policy with others.
+//! Reading and replacing the members that make up a policy's quorum.
 //!
-//! Only a quorum that is the majority of nodes of one log says what a change of members means for
-//! it. Any other, such as one that demands witnesses too, only its author can adapt.
+//! A policy can follow membership changes only if its quorum is a majority of one log's nodes. Any
+//! other policy, such as one that also requires witnesses, must be adapted by its author.
 
 use super::{Cosigner, Group, Policy, Role, Threshold};
 use crate::trust::checkpoint::{CosignerPublic, majority, parse_cosigner_name};
 use crate::trust::note::VerifierKey;
 
 impl Policy {
-    /// The nodes of which the quorum is a majority, by ascending number; `None` when it is anything
-    /// else.
+    /// Returns the nodes of which the quorum is a majority, by ascending id, or `None` for any
+    /// other kind of quorum.
     pub fn members(&self) -> Option<Vec<CosignerPublic>> {
         let group = self.member_group()?;
         let found = group.members.iter().map(|name| self.node_named(name));
@@ -21,8 +21,8 @@ impl Policy {
         one_log.then_some(members)
     }
 
-    /// This policy with a majority of other members as its quorum; `None` when the quorum is not of
-    /// that kind, or the members cannot stand beside what else the policy names.
+    /// Returns this policy with a majority of `members` as its quorum. Returns `None` if the quorum
+    /// is not a majority of nodes, or the members conflict with the rest of the policy.
     ///
     /// Members keep their names; new ones are `node-<id>`, as in [`Policy::for_cluster`].
     #[must_use]
@@ -51,7 +51,7 @@ impl Policy {
         let changed = policy.groups.iter_mut().find(|g| g.name == group.name)?;
         changed.threshold = Threshold::AtLeast(majority(names.len()));
         changed.members = names;
-        // All that a written policy is held to, names and limits among it.
+        // Reparse to apply every rule for written policies, including names and limits.
         let mut checked = Self::parse(&policy.to_text()).ok()?;
         checked.distrusted = policy.distrusted;
         Some(checked)

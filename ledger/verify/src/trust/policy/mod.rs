@@ -1,4 +1,4 @@
-//! The trust policy: which keys an auditor believes, and who must have signed.
+//! The trust policy: the keys that an auditor trusts, and the signatures that are required.
 //!
 //! ```text
 //! candor-policy v1
@@ -11,11 +11,10 @@
 //! former <size> <vkey>...                        the members that signed up to this size
 //! ```
 //!
-//! Items are separated by spaces or tabs; empty lines and lines that start with `#` say nothing.
-//! Names are defined before use, and each is a member of at most one group, so that a cosigner
-//! counts in one way only. The rules are those of c2sp.org/tlog-policy with two differences: one
-//! `keyset` stands for three signatures, and `log` lines are refused because there they mean that
-//! any one of several keys is enough.
+//! Items are separated by spaces or tabs; empty lines and lines that start with `#` are ignored.
+//! Names are defined before use and belong to at most one group, so each cosigner counts only once.
+//! The rules are those of c2sp.org/tlog-policy with two differences: one `keyset` requires three
+//! signatures, and `log` lines are rejected because they would accept any one of several keys.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +36,7 @@ mod quorum;
 pub use export::C2spExport;
 pub use parse::{POLICY_GROUPS_MAX, POLICY_KEYS_MAX, POLICY_LEN_MAX, PolicyError, PolicyProblem};
 
-/// Whom an auditor trusts. Comes from the auditor's own hand, never from the log.
+/// An auditor's trust policy. It must come from the auditor, never from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     keysets: Vec<KeySet>,
@@ -46,19 +45,19 @@ pub struct Policy {
     /// `None` is `quorum none`.
     quorum: Option<String>,
     pins: Vec<Pin>,
-    /// By ascending size.
+    /// Sorted by ascending size.
     former: Vec<former::Former>,
     distrusted: BTreeSet<Algorithm>,
 }
 
-/// A root that the auditor knows from elsewhere.
+/// A root that the auditor knows from an independent source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pin {
-    /// Of which log.
+    /// The log's name.
     pub origin: String,
-    /// At which size.
+    /// The tree size.
     pub size: TreeSize,
-    /// The root there.
+    /// The root at that size.
     pub root: NodeHash,
 }
 
@@ -89,13 +88,14 @@ enum Threshold {
     AtLeast(usize),
 }
 
-/// What a policy makes of a note. Only [`PolicyVerdict::accepted`] is a yes.
+/// The result of checking a note against a policy. Only [`PolicyVerdict::accepted`] signals
+/// acceptance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyVerdict {
-    /// What was signed, when all three log signatures hold under one key set of the policy and no
-    /// known key's line fails; its `keyset` says which.
+    /// The checkpoint, if all three log signatures verify under one of the policy's key sets and no
+    /// known key's signature is invalid. Its `keyset` identifies the key set.
     pub checkpoint: Option<Checkpoint>,
-    /// Everything that speaks against the note; empty when it is accepted.
+    /// All reasons to reject the note; empty if it is accepted.
     pub refusals: Vec<Refusal>,
     /// The nodes of this log that the policy names and whose cosignature verified.
     pub vouched: Vec<Vouched>,
@@ -103,52 +103,52 @@ pub struct PolicyVerdict {
     pub witnessed: Vec<Witnessed>,
     /// Name and key id of lines by keys that the policy does not name.
     pub unknown: Vec<(String, [u8; 4])>,
-    /// What an accepted note still does not show, under this policy.
+    /// The limits of what an accepted note proves under this policy.
     pub caveats: Vec<Caveat>,
 }
 
-/// A node that vouched.
+/// A node's verified cosignature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vouched {
-    /// Its name in the policy.
+    /// The node's name in the policy.
     pub name: String,
-    /// Its number in the log.
+    /// The node's id in the log.
     pub node: NodeId,
-    /// When, by its own clock: seconds since the Unix epoch.
+    /// The signing time, in seconds since the Unix epoch by the node's own clock.
     pub time_unix_s: u64,
 }
 
-/// A witness that cosigned.
+/// A witness's verified cosignature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Witnessed {
-    /// Its name in the policy.
+    /// The witness's name in the policy.
     pub name: String,
-    /// When, by its own clock: seconds since the Unix epoch. 0 if it states none, and so leaves open
-    /// whether it knew a newer tree.
+    /// The signing time, in seconds since the Unix epoch by the witness's own clock. 0 means that
+    /// the witness makes no claim that this was the newest tree it knew.
     pub time_unix_s: u64,
 }
 
-/// Why a note is not accepted.
+/// A reason to reject a note.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The policy distrusts every family of the suite.
+    /// The policy distrusts every algorithm of the suite.
     #[error("the policy distrusts every signature algorithm")]
     NothingTrusted,
-    /// A log signature is missing or bad, or a known key's line fails.
+    /// A log signature is missing or invalid, or another known key's signature is invalid.
     #[error(transparent)]
     Note(#[from] NoteError),
-    /// The log signed another root than the auditor holds for this size: the log was rewritten, or
+    /// The signed root differs from the auditor's pin at this size: either the log was rewritten or
     /// the pin is wrong.
     #[error("at size `{size}` the note has root `{got}`, but the policy pins `{want}`")]
     Pin {
         /// The pinned size.
         size: TreeSize,
-        /// The auditor's.
+        /// The pinned root.
         want: NodeHash,
-        /// The note's.
+        /// The note's root.
         got: NodeHash,
     },
-    /// Too few of the cosigners that the policy demands.
+    /// Too few of the required cosigners signed.
     #[error("quorum `{quorum}` is not met without {}", list(missing))]
     Quorum {
         /// The name on the quorum line.
@@ -156,23 +156,23 @@ pub enum Refusal {
         /// The cosigners of every unmet group who did not sign.
         missing: Vec<String>,
     },
-    /// The checkpoint is by a key set that the policy does not name.
+    /// The checkpoint's key set is not in the policy.
     #[error("the policy has no key set `{keyset}` for `{origin}`")]
     UnknownKeySet {
-        /// The checkpoint's.
+        /// The checkpoint's origin.
         origin: String,
-        /// The checkpoint's, hex.
+        /// The checkpoint's key set id, in hex.
         keyset: String,
     },
 }
 
-/// A limit of what an accepted note shows, in words for its reader.
+/// A limit on what an accepted note proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Caveat {
-    /// The policy demands fewer than two nodes, and every node holds the log's keys.
+    /// The policy requires fewer than two nodes, and every node holds the log's keys.
     #[error("one compromised machine could have made this")]
     OneMachine,
-    /// The auditor considers this family broken; the verdict rests on the others.
+    /// The auditor considers this algorithm broken; the verdict relies on the others.
     #[error("`{0}` is distrusted: the verdict relies on the other signature algorithms")]
     Distrusted(Algorithm),
     /// Nobody outside the operator signed.
@@ -181,11 +181,11 @@ pub enum Caveat {
 }
 
 impl Policy {
-    /// A policy for one key set under which a majority of these members must have vouched; with no
-    /// members, `quorum none`. Members are named `node-<id>`, their group `nodes`.
+    /// Builds a policy for one key set that requires cosignatures from a majority of `members`, or
+    /// `quorum none` if there are none. Members are named `node-<id>`, and their group `nodes`.
     ///
     /// # Errors
-    /// [`PolicyError`] for a member whose bytes are no key, and for what no policy may hold.
+    /// [`PolicyError`] if a member's key is invalid, or the result breaks a rule for policies.
     pub fn for_cluster(keys: &KeySet, members: &[CosignerPublic]) -> Result<Self, PolicyError> {
         Self::parse(&Self::text_for_cluster(keys, members)?)
     }
@@ -193,7 +193,7 @@ impl Policy {
     /// The text of [`Policy::for_cluster`], as it is handed to clients and auditors.
     ///
     /// # Errors
-    /// [`PolicyError`] for a member whose bytes are no key.
+    /// [`PolicyError`] if a member's key is invalid.
     pub fn text_for_cluster(
         keys: &KeySet,
         members: &[CosignerPublic],
@@ -222,23 +222,23 @@ impl Policy {
         Ok(lines.join("\n") + "\n")
     }
 
-    /// The key sets that the policy believes, each by itself.
+    /// The trusted key sets; any one of them is sufficient.
     pub fn keysets(&self) -> &[KeySet] {
         &self.keysets
     }
 
-    /// The roots that the auditor knows already.
+    /// The pinned roots.
     pub fn pins(&self) -> &[Pin] {
         &self.pins
     }
 
-    /// Makes every verdict say that this family is considered broken. All three signatures must
-    /// still be there and verify: no verdict ever rests on fewer lines than the log writes.
+    /// Marks an algorithm as broken, which every verdict then reports. All three signatures must
+    /// still be present and valid: no verdict relies on fewer signatures than the log writes.
     pub fn distrust(&mut self, algorithm: Algorithm) {
         self.distrusted.insert(algorithm);
     }
 
-    /// Judges a note.
+    /// Checks a note against the policy.
     ///
     /// Cost: that of [`verify_note`], and 0.03 ms for each cosigner of the policy that signed.
     pub fn check(&self, note: &Note) -> PolicyVerdict {
@@ -253,7 +253,7 @@ impl Policy {
         match self.read(note, &mut verdict) {
             Ok(checkpoint) => self.judge(checkpoint, &mut verdict),
             Err(refusal) => {
-                // Signatures beside a failing one say nothing about anything.
+                // If one signature fails, the others count for nothing.
                 verdict.vouched.clear();
                 verdict.witnessed.clear();
                 verdict.refusals.push(refusal);
@@ -268,7 +268,7 @@ impl Policy {
         verdict
     }
 
-    /// Checks every line whose key the policy knows and sorts the lines by who made them.
+    /// Verifies every signature by a key in the policy, and groups the signatures by signer.
     fn read(&self, note: &Note, verdict: &mut PolicyVerdict) -> Result<Checkpoint, Refusal> {
         let checkpoint = Checkpoint::parse(&note.text).map_err(NoteError::from)?;
         let keys = self.key_set_of(&checkpoint)?;
@@ -290,7 +290,7 @@ impl Policy {
         Ok(checkpoint)
     }
 
-    /// Applies quorum and pins to what was found, and says what it leaves open.
+    /// Applies the quorum and pins to the verified signatures, and adds the caveats.
     fn judge(&self, checkpoint: Checkpoint, verdict: &mut PolicyVerdict) {
         let signers = verdict.signers();
         if let Some(quorum) = &self.quorum
@@ -337,7 +337,8 @@ impl Policy {
         self.cosigners.iter().find(|c| c.key.names(signature))
     }
 
-    /// A line by a key of another key set adds nothing, but a known key that fails rejects.
+    /// Verifies a signature by a key from another of the policy's key sets. A valid one adds
+    /// nothing, but an invalid one rejects the note.
     fn check_other_log_keys(
         &self,
         note: &Note,
@@ -353,15 +354,15 @@ impl Policy {
 }
 
 impl PolicyVerdict {
-    /// The checkpoint, when nothing speaks against it.
+    /// Returns the checkpoint if the policy accepts it.
     pub fn accepted(&self) -> Option<&Checkpoint> {
         self.checkpoint
             .as_ref()
             .filter(|_| self.refusals.is_empty())
     }
 
-    /// The cosigners whose clock, when they signed, stood more than `bound_ms` before the seal.
-    /// A sound bound is the log's `max_skew` and one second.
+    /// Returns the cosigners whose timestamp is more than `bound_ms` before the seal. A suitable
+    /// bound is the log's `max_skew` plus one second.
     pub fn early(&self, bound_ms: u64) -> Vec<(&str, u64)> {
         let Some(checkpoint) = &self.checkpoint else {
             return Vec::new();
@@ -375,7 +376,7 @@ impl PolicyVerdict {
             .collect()
     }
 
-    /// Name in the policy and time of everybody who cosigned.
+    /// Returns the policy name and timestamp of every cosigner.
     fn times(&self) -> impl Iterator<Item = (&str, u64)> {
         let nodes = self
             .vouched
@@ -392,7 +393,7 @@ impl PolicyVerdict {
         self.times().map(|(name, _)| name.to_owned()).collect()
     }
 
-    /// Counts a good cosignature. A node of another log has nothing to say about this one.
+    /// Counts a valid cosignature, unless it is by a node of a different log.
     fn count(&mut self, cosigner: &Cosigner, time_unix_s: u64, checkpoint: &Checkpoint) {
         let name = cosigner.name.clone();
         match &cosigner.role {

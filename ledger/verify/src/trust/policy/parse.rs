@@ -1,4 +1,4 @@
-//! Reading policies, line by line. People write them, so every refusal names line and cause.
+//! The policy parser. Policies are written by hand, so every error gives the line and the cause.
 
 use std::collections::BTreeSet;
 
@@ -11,36 +11,36 @@ use crate::trust::checkpoint::{CosignerPublic, parse_cosigner_name};
 use crate::trust::keyset::{KeySet, KeySetError};
 use crate::trust::note::{KeyKind, VerifierKey, VkeyError};
 
-/// Most key sets, most nodes and witnesses together, most pins of a policy; C2SP asks for 32. A
-/// note has room for 61 cosigners.
+/// The limit on each of key sets, cosigners (nodes plus witnesses) and pins. C2SP requires at least
+/// 32, and a note has room for 61 cosigners.
 pub const POLICY_KEYS_MAX: usize = 64;
 
-/// Most groups of a policy; C2SP asks for 32.
+/// Maximum number of groups. C2SP requires at least 32.
 pub const POLICY_GROUPS_MAX: usize = 64;
 
-/// Longest policy in bytes: 64 key sets of up to 4 KiB, and as much again for everything else.
+/// Maximum policy size in bytes: 64 key sets of up to 4 KiB, and as much again for the rest.
 pub const POLICY_LEN_MAX: usize = 512 * 1024;
 
-/// The quorum that demands nothing, and no name for anything else.
+/// The reserved name of the quorum that requires no cosignatures.
 pub(super) const NONE: &str = "none";
 
 /// The first line.
 pub(super) const HEADER: &str = "candor-policy v1";
 
-/// A text that is no policy.
+/// An error from parsing a policy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} of the policy: {problem}")]
 pub struct PolicyError {
-    /// From 1.
+    /// The line number, from 1.
     pub line: usize,
-    /// What is wrong there.
+    /// The cause.
     pub problem: PolicyProblem,
 }
 
-/// What is wrong with a line of a policy.
+/// The cause of a policy error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyProblem {
-    /// The name is a member already; a second membership would count its cosigners twice.
+    /// The name is already in a group. A second membership would count its cosigners twice.
     #[error("`{name}` is already a member of a group")]
     AlreadyMember {
         /// The member.
@@ -49,7 +49,7 @@ pub enum PolicyProblem {
     /// A control byte; CRLF line ends are the usual cause.
     #[error("control character U+{0:04X}: a policy may contain only LF and tab")]
     Control(u32),
-    /// The key stands in the policy already, perhaps under another name.
+    /// The key is already in the policy, possibly under another name.
     #[error("the key of `{name}` is already in the policy")]
     DuplicateKey {
         /// The second owner.
@@ -58,10 +58,10 @@ pub enum PolicyProblem {
     /// The name is taken.
     #[error("`{0}` is already defined")]
     DuplicateName(String),
-    /// Not the items that the line needs.
+    /// The line has the wrong items for its keyword.
     #[error("expected `{0}`")]
     Form(&'static str),
-    /// The three keys make no key set.
+    /// The three keys do not form a valid key set.
     #[error(transparent)]
     KeySet(#[from] KeySetError),
     /// A C2SP `log` line.
@@ -76,7 +76,7 @@ pub enum PolicyProblem {
     /// No quorum line.
     #[error("the policy has no `quorum` line; use `quorum none` to require no cosignatures")]
     NoQuorum,
-    /// A node's key is not named as a node of a log above.
+    /// A node's key is not named after a log defined on an earlier line.
     #[error(
         "the key is named `{0}`: expected `<origin>/node/<id>` with the origin of an \
              earlier `keyset` line"
@@ -85,31 +85,31 @@ pub enum PolicyProblem {
     /// The operator's own node as a witness.
     #[error("`{0}` is a node of the log, and a witness must be an outside party: use `node`")]
     NodeAsWitness(String),
-    /// A key that signs something else than cosignatures, or a node's that is not Ed25519.
+    /// The key is not a cosignature key, or is a node's key but not Ed25519.
     #[error("expected a cosignature key (type 0x04, or 0x06 for a witness), not `{0}`")]
     NotACosigner(KeyKind),
-    /// The first line is another.
+    /// The first line is not the policy header.
     #[error("expected `candor-policy v1` as the first line")]
     NotAPolicy,
-    /// The name is the quorum that demands nothing.
+    /// The name `none` is reserved.
     #[error("`none` is reserved and cannot name a node, witness, group or member")]
     Reserved,
-    /// A second quorum line, or a second pin of one size.
+    /// A second quorum line, a duplicate key set, or a second pin for one size.
     #[error("duplicate `{0}` line")]
     Second(&'static str),
-    /// The number of members wanted cannot be met, or demands nothing.
+    /// The threshold is zero, invalid, or greater than the number of members.
     #[error("invalid threshold `{got}` for {members} members: expected `all`, `any` or a number \
          from 1 to {members}")]
     Threshold {
-        /// What stands there.
+        /// The threshold as written.
         got: String,
-        /// How many members follow.
+        /// The number of members.
         members: usize,
     },
     /// More lines of a kind than the limit.
     #[error("more than {max} `{item}` lines")]
     TooMany {
-        /// The kind.
+        /// The kind of line.
         item: &'static str,
         /// The limit.
         max: usize,
@@ -117,22 +117,22 @@ pub enum PolicyProblem {
     /// Longer than [`POLICY_LEN_MAX`].
     #[error("the policy has {len} bytes, the limit is {POLICY_LEN_MAX}")]
     TooLong {
-        /// The length found.
+        /// The actual length.
         len: usize,
     },
-    /// The name is not defined above.
+    /// The name is not defined on an earlier line.
     #[error("`{0}` is not defined on an earlier line")]
     Undefined(String),
-    /// A line of no known kind.
+    /// The line starts with an unknown keyword.
     #[error("unknown keyword `{0}`: expected keyset, node, witness, group, quorum, pin or former")]
     UnknownItem(String),
-    /// A verifier key that is none.
+    /// A verifier key is invalid.
     #[error(transparent)]
     Vkey(#[from] VkeyError),
 }
 
 impl Policy {
-    /// Reads a policy.
+    /// Parses a policy.
     ///
     /// # Errors
     /// [`PolicyError`] for the first line that breaks a rule; nothing is skipped.
@@ -143,7 +143,7 @@ impl Policy {
             return Err(at(1)(PolicyProblem::TooLong { len }));
         }
         let mut reader = Reader::default();
-        // Not `str::lines`, which forgives CRLF.
+        // `str::lines` would accept CRLF.
         let lines = text.strip_suffix('\n').unwrap_or(text).split('\n');
         let count = lines.clone().count();
         for (line, content) in (1..).zip(lines) {
@@ -167,13 +167,13 @@ fn check_characters(line: &str) -> Result<(), PolicyProblem> {
     }
 }
 
-/// A policy while it is read.
+/// A partially parsed policy.
 #[derive(Default)]
 struct Reader {
     keysets: Vec<KeySet>,
     cosigners: Vec<Cosigner>,
     groups: Vec<Group>,
-    /// As written; `None` until its line comes.
+    /// The quorum as written; `None` until its line is parsed.
     quorum: Option<String>,
     pins: Vec<Pin>,
     former: Vec<Former>,
@@ -372,7 +372,7 @@ impl Reader {
         })
     }
 
-    /// The log above and the node that a key is named after.
+    /// Returns the origin and node id in a key's name, if an earlier `keyset` line has that origin.
     fn as_node(&self, key: &VerifierKey) -> Option<(String, NodeId)> {
         let (origin, node) = parse_cosigner_name(key.name())?;
         let known = self.keysets.iter().any(|keys| keys.origin() == origin);

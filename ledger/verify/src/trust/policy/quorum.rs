@@ -1,5 +1,5 @@
-//! Groups and the quorum. Each name is a member of at most one group, so groups form trees and
-//! every question about them is answered member by member.
+//! Evaluation of groups and the quorum. Each name is in at most one group, so groups form trees
+//! that can be evaluated recursively.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,8 @@ impl Policy {
         }
     }
 
-    /// The cosigners below a name who did not sign and are not in a group that is met without them.
+    /// Returns the cosigners under `name` that did not sign, except those in groups that are
+    /// already satisfied.
     pub(super) fn missing(&self, name: &str, signers: &BTreeSet<String>) -> Vec<String> {
         if self.is_met(name, signers) {
             return Vec::new();
@@ -56,7 +57,7 @@ impl Policy {
 }
 
 impl Group {
-    /// How many members must be met.
+    /// Returns the number of members that must be satisfied.
     pub(super) fn needed(&self) -> usize {
         match self.threshold {
             Threshold::All => self.members.len(),

@@ -1,6 +1,6 @@
-//! Ed25519 (RFC 8032), always by `verify_strict`: canonical encodings, no small-order points, and
-//! the same answer as every other strict implementation. Never in batches, whose answer can vary
-//! from run to run when a key is malicious.
+//! Ed25519 (RFC 8032), always through `verify_strict`: canonical encodings, no small-order points,
+//! and the same result as every other strict implementation. Batch verification is never used,
+//! because its result can vary between runs for a malicious key.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::Verifier;
 
 pub(super) fn decode(bytes: &[u8]) -> Option<Arc<dyn Verifier>> {
     let key = VerifyingKey::from_bytes(bytes.try_into().ok()?).ok()?;
-    // Under a small-order key one signature fits many messages. The bytes must also be the
-    // point's one encoding, or two key sets could hold one key.
+    // With a small-order key, one signature is valid for many messages. The encoding must also be
+    // canonical, or the same key could appear in two different key sets.
     let canonical = key.to_edwards().compress().as_bytes() == bytes;
     if canonical && !key.is_weak() {
         Some(Arc::new(key))

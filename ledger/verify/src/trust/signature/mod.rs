@@ -1,12 +1,11 @@
-//! The signature families and their public keys: the three of suite 1, and what witnesses may use.
+//! Signature algorithms and public keys: the three of suite 1, and those that witnesses may use.
 //!
-//! Ed25519 (RFC 8032) rests on an elliptic curve, ML-DSA-65 (FIPS 204) on a lattice,
-//! SLH-DSA-SHA2-128f (FIPS 205) on a hash function alone: what breaks one family leaves the two
-//! others standing. All are used in pure mode with an empty context over the note text, so that
-//! OpenSSL, Node and Python check them without this crate.
+//! Ed25519 (RFC 8032) relies on an elliptic curve, ML-DSA-65 (FIPS 204) on a lattice, and
+//! SLH-DSA-SHA2-128f (FIPS 205) on a hash function alone, so breaking one leaves the other two
+//! intact. All sign the note text in pure mode with an empty context, so OpenSSL, Node and Python
+//! can verify them without this crate.
 //!
-//! None of the post-quantum implementations beneath has been audited by a third party. That of
-//! SLH-DSA is our own on some processors.
+//! Neither of the underlying post-quantum implementations has been audited by a third party.
 
 use core::fmt;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ mod ed25519;
 mod ml_dsa;
 pub(crate) mod slh_dsa;
 
-/// A signature algorithm with its parameter set; each stands for one hardness family.
+/// A signature algorithm with its parameter set. Each relies on one hardness assumption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Algorithm {
     /// Ed25519, RFC 8032, checked strictly: an elliptic curve.
@@ -31,7 +30,7 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    /// The algorithms of suite 1 in the order in which keys and lines stand.
+    /// The algorithms of suite 1, in the order of keys and signature lines.
     pub const SUITE_1: [Self; 3] = [Self::Ed25519, Self::MlDsa65, Self::SlhDsaSha2128f];
 
     /// The name in key files, errors and verdicts.
@@ -44,7 +43,7 @@ impl Algorithm {
         }
     }
 
-    /// The name that its standard gives it, for people.
+    /// The display name, as written in the algorithm's standard.
     pub fn title(self) -> &'static str {
         match self {
             Self::Ed25519 => "Ed25519",
@@ -59,7 +58,7 @@ impl Algorithm {
         Self::SUITE_1.into_iter().find(|a| a.name() == name)
     }
 
-    /// Bytes of a raw public key.
+    /// The length of a raw public key in bytes.
     pub fn public_key_len(self) -> usize {
         match self {
             Self::Ed25519 | Self::SlhDsaSha2128f => 32,
@@ -68,7 +67,7 @@ impl Algorithm {
         }
     }
 
-    /// Bytes of a signature; there is no other length.
+    /// The exact length of a signature in bytes.
     pub fn signature_len(self) -> usize {
         match self {
             Self::Ed25519 => 64,
@@ -78,8 +77,8 @@ impl Algorithm {
         }
     }
 
-    /// The C2SP signature type of the family: what stands before the raw key in a vkey and in the
-    /// preimage of a key id. An Ed25519 key that cosigns has another.
+    /// The C2SP signature type, which precedes the raw key in a vkey and in a key id's preimage.
+    /// Ed25519 cosignature keys have a different type.
     pub fn note_type(self) -> &'static [u8] {
         match self {
             Self::Ed25519 => &[0x01],
@@ -96,10 +95,10 @@ impl fmt::Display for Algorithm {
     }
 }
 
-/// A public key of one family, decoded once when it is made.
+/// A public key, decoded once on construction.
 ///
-/// Cost: decoding is about 0.1 ms for ML-DSA-65 and next to nothing for the others; clones share
-/// the decoded form (some 30 KiB for ML-DSA-65).
+/// Cost: decoding takes about 0.1 ms for ML-DSA-65 and is negligible for the others. Clones share
+/// the decoded form (about 30 KiB for ML-DSA-65).
 #[derive(Clone)]
 pub struct PublicKey {
     algorithm: Algorithm,
@@ -107,23 +106,23 @@ pub struct PublicKey {
     verifier: Arc<dyn Verifier>,
 }
 
-/// Bytes that are no public key.
+/// An error from decoding a public key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The encoding has another length than the standard's.
+    /// The key has the wrong length.
     #[error("an `{algorithm}` public key must have {want} bytes, not {got}")]
     Length {
-        /// The family asked for.
+        /// The requested algorithm.
         algorithm: Algorithm,
         /// The standard's length.
         want: usize,
-        /// The length found.
+        /// The actual length.
         got: usize,
     },
-    /// The bytes decode to nothing, or to a key under which anybody could sign.
+    /// The bytes cannot be decoded, or encode a weak key for which anyone could sign.
     #[error("invalid or weak `{algorithm}` public key")]
     Unusable {
-        /// The family asked for.
+        /// The requested algorithm.
         algorithm: Algorithm,
     },
 }
@@ -135,10 +134,10 @@ pub enum KeyError {
 pub struct InvalidSignature;
 
 impl PublicKey {
-    /// Decodes a raw key as its standard encodes it.
+    /// Decodes a raw key in its standard encoding.
     ///
     /// # Errors
-    /// [`KeyError`] for another length and for weak or undecodable keys.
+    /// [`KeyError`] if the key has the wrong length, is weak or cannot be decoded.
     pub fn from_bytes(algorithm: Algorithm, bytes: &[u8]) -> Result<Self, KeyError> {
         let want = algorithm.public_key_len();
         if bytes.len() != want {
@@ -162,12 +161,12 @@ impl PublicKey {
         })
     }
 
-    /// The family.
+    /// The key's algorithm.
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 
-    /// The raw key as its standard encodes it.
+    /// The raw key in its standard encoding.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -182,8 +181,8 @@ impl PublicKey {
         self.verify_with_context(message, &[], signature)
     }
 
-    /// Checks a signature made under a context string, which no signature of Candor is; published
-    /// test cases need it. Ed25519 in pure mode has no context and refuses any.
+    /// Verifies a signature with a context string. Candor never signs with one, but published test
+    /// vectors do. Pure Ed25519 has no context and rejects a non-empty one.
     #[doc(hidden)]
     pub fn verify_with_context(
         &self,
@@ -216,9 +215,9 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// What every family does with a decoded public key.
+/// A decoded public key of any algorithm.
 trait Verifier: Send + Sync {
-    /// Whether the signature is one by this key over the message under the context.
+    /// Returns whether the signature is valid for this key, message and context.
     fn verifies(&self, message: &[u8], context: &[u8], signature: &[u8]) -> bool;
 }
 

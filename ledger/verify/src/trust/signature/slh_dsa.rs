@@ -12,7 +12,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Arc<dyn Verifier>> {
 
 impl Verifier for VerifyingKey<Sha2_128f> {
     fn verifies(&self, message: &[u8], context: &[u8], signature: &[u8]) -> bool {
-        // 17 KiB, which belongs on the heap.
+        // The signature is 17 KiB, so keep it on the heap.
         Signature::try_from(signature)
             .map(Box::new)
             .is_ok_and(|s| self.try_verify_with_context(message, context, &s).is_ok())

@@ -18,7 +18,7 @@ fn verifies_rfc_8032_and_refuses_a_signature_of_another_length_or_context() {
         key.verify(&[0x72], &[&signature[..], &[0]].concat())
             .is_err()
     );
-    // s + L: the same point equation, a second spelling; malleable verifiers accept it.
+    // s + L satisfies the same point equation with a second encoding; lenient verifiers accept it.
     let order = hex::decode("edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010");
     let mut malleable = signature.clone();
     let mut carry = 0_u16;
@@ -32,7 +32,7 @@ fn verifies_rfc_8032_and_refuses_a_signature_of_another_length_or_context() {
 
 #[test]
 fn refuses_ed25519_keys_that_anybody_could_use_or_that_have_two_spellings() {
-    // The eight points of small order, and two spellings of y = 1 that are not canonical.
+    // The eight points of small order, and two non-canonical encodings of y = 1.
     for hex_key in [
         "0100000000000000000000000000000000000000000000000000000000000000",
         "ecffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
@@ -44,9 +44,9 @@ fn refuses_ed25519_keys_that_anybody_could_use_or_that_have_two_spellings() {
         "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac03fa",
         "0100000000000000000000000000000000000000000000000000000000000080",
         "eeffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
-        // A sound key, y = 3, in its second spelling y + p.
+        // A valid key, y = 3, in the non-canonical encoding y + p.
         "f0ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
-        // No point at all.
+        // Not a point on the curve.
         "0200000000000000000000000000000000000000000000000000000000000000",
     ] {
         let bytes = hex::decode(hex_key).unwrap();

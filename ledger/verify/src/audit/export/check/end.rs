@@ -1,4 +1,5 @@
-//! The end of a check: what is missing, whether it was committed, and the three verdicts.
+//! The final step of an export check: missing entries, the consistency proof and the three
+//! verdicts.
 
 use super::{Bound, ExportCheck, ExportQuestion, ExportReport, GENESIS_FILE, receipt_entry};
 use crate::audit::export::{CHECKPOINT_FILE, Export};
@@ -12,7 +13,7 @@ use crate::tree::{Frontier, verify_consistency};
 use crate::trust::keyset::KeySet;
 
 impl ExportCheck<'_> {
-    /// Ends the check, and holds what was found against the question.
+    /// Finishes the check and compares the export with what the auditor requested.
     pub fn finish(mut self, question: &ExportQuestion) -> ExportReport {
         let committed = self.check_committed();
         if committed {
@@ -49,7 +50,7 @@ impl ExportCheck<'_> {
         }
     }
 
-    /// Whether the lines are those that the checkpoint commits to; a finding where they are not.
+    /// Returns whether the checkpoint commits to the lines, and records a finding if it does not.
     fn check_committed(&mut self) -> bool {
         let Some(checked) = &self.checkpoint else {
             let (code, problem) = ("checkpoint-missing", "there is no checkpoint");
@@ -85,7 +86,7 @@ impl ExportCheck<'_> {
         false
     }
 
-    /// Checks the ledger's first entry, which tells with which cluster, keys and members it began.
+    /// Checks the genesis entry, which names the ledger's initial cluster, keys and members.
     fn check_genesis(&mut self) {
         let (Some(receipt), Some(checkpoint)) = (&self.genesis, &self.checkpoint) else {
             let (code, problem) = ("genesis-not-shown", "the file is missing");
@@ -129,7 +130,7 @@ impl ExportCheck<'_> {
     fn check_range(&mut self, question: &ExportQuestion) {
         let Export { from, to, .. } = self.export;
         let (first, last) = (self.first, self.last());
-        // The first entry is from before the time asked for, or the ledger's very first.
+        // The first entry must precede the requested time, or be the ledger's first.
         let starts = |bound| match bound {
             Bound::Seq(seq) => from <= seq,
             Bound::Time(time) => from == Seq(0) || first.is_some_and(|first| first < time),
@@ -159,14 +160,14 @@ impl ExportCheck<'_> {
         }
     }
 
-    /// Time of the entry at the last position, where it is shown.
+    /// Returns the time of the last entry in the range, if it is disclosed.
     fn last(&self) -> Option<Micros> {
         let size = self.frontier.as_ref().map(Frontier::size);
         let is_whole = size.is_some_and(|size| size.covers(self.export.to));
         self.time.filter(|_| is_whole && self.before.is_some())
     }
 
-    /// INV-10: starts from "not proved".
+    /// Computes the three verdicts. INV-10: each defaults to "not proved".
     fn tests(&self) -> Tests {
         let tamper_evident = self.tamper_evident();
         let checked = self.checkpoint.as_ref();

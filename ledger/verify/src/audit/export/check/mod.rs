@@ -1,4 +1,4 @@
-//! Checking an export with public keys alone.
+//! Verification of an export with public keys alone.
 //!
 //! ```text
 //! the checkpoint      policy: three signatures, quorum
@@ -7,10 +7,10 @@
 //! at the end          frontier + lines -> root at `to + 1` -> path -> the root that was signed
 //! ```
 //!
-//! The caller brings the bytes: of the small files ([`ExportCheck::push_file`]), then of the lines.
-//! Memory holds the last event of each subject in the range.
+//! The caller supplies the bytes: first the small files ([`ExportCheck::push_file`]), then the
+//! lines. The last event of each subject in the range is kept in memory.
 //!
-//! The rules of the ledger as a whole are not replayed: that takes all entries from the first on.
+//! The ledger's rules are not fully replayed: that requires every entry from the first.
 
 use std::collections::BTreeMap;
 
@@ -32,20 +32,20 @@ use crate::trust::policy::Policy;
 
 mod end;
 
-/// One end of the range that was asked for.
+/// One end of the requested range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// This entry.
+    /// An entry's position.
     Seq(Seq),
-    /// Whatever happened at this time.
+    /// A point in time.
     Time(Micros),
 }
 
 impl Bound {
-    /// Reads where a range starts: an entry's number, a time in UTC, or a day.
+    /// Parses the start of a range: a sequence number, a timestamp or a date.
     ///
     /// # Errors
-    /// Any other text.
+    /// [`TimeError`] for any other text.
     pub fn parse_start(text: &str) -> Result<Self, TimeError> {
         match text.parse() {
             Ok(seq) => Ok(Self::Seq(Seq(seq))),
@@ -53,10 +53,10 @@ impl Bound {
         }
     }
 
-    /// Reads where a range ends, itself included: a day is taken whole.
+    /// Parses the inclusive end of a range. A date includes the entire day.
     ///
     /// # Errors
-    /// Any other text.
+    /// [`TimeError`] for any other text.
     pub fn parse_end(text: &str) -> Result<Self, TimeError> {
         match text.parse() {
             Ok(seq) => Ok(Self::Seq(Seq(seq))),
@@ -65,82 +65,83 @@ impl Bound {
     }
 }
 
-/// What the auditor asked for. An export of something else is refused by name, however genuine.
+/// The log, tenant and range that the auditor requested. An export that does not match is rejected,
+/// even if it is genuine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExportQuestion {
-    /// The log.
+    /// The log's name.
     pub origin: Option<String>,
-    /// Whose entries must be shown.
+    /// The tenant whose entries must be disclosed.
     pub tenant: Option<String>,
-    /// From where on.
+    /// The start of the range.
     pub from: Option<Bound>,
-    /// Up to where, itself included.
+    /// The end of the range, inclusive.
     pub to: Option<Bound>,
 }
 
-/// Everything that checking an export gave.
+/// The result of checking an export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportReport {
-    /// What the whole comes to.
+    /// The overall outcome.
     pub outcome: Outcome,
-    /// Which log it says it is of.
+    /// The log's name, as stated in the export.
     pub origin: String,
-    /// Whose entries are shown; `""` when all are.
+    /// The tenant whose entries are disclosed; `""` for all tenants.
     pub tenant: String,
     /// The first position.
     pub from: Seq,
-    /// The last, itself included.
+    /// The last position, inclusive.
     pub to: Seq,
     /// Ledger size of the checkpoint.
     pub size: TreeSize,
-    /// Entries shown.
+    /// The number of disclosed entries.
     pub shown: u64,
-    /// Positions shown as leaf hashes alone.
+    /// The number of positions given only as leaf hashes.
     pub hidden: u64,
-    /// Time of the entry at the first position, where it is shown.
+    /// The time of the first entry in the range, if it is disclosed.
     pub first: Option<Micros>,
-    /// Time of the entry at the last position, where it is shown.
+    /// The time of the last entry in the range, if it is disclosed.
     pub last: Option<Micros>,
     /// The checkpoint.
     pub checkpoint: Option<NoteReport>,
     /// The three tests.
     pub tests: Tests,
-    /// What is wrong, in the order found.
+    /// The findings, in the order of detection.
     pub findings: Vec<Finding>,
-    /// What the verdicts rest on and do not say.
+    /// Assumptions and limits of the verdicts.
     pub caveats: Vec<String>,
 }
 
-/// A check under way.
+/// An export check in progress.
 pub struct ExportCheck<'p> {
     policy: &'p Policy,
     members: Members<'p>,
     export: Export,
     note: Vec<u8>,
     checkpoint: Option<CheckedNote>,
-    /// The tree so far; `None` when the frontier in the export cannot be one.
+    /// The tree so far; `None` if the export's frontier is invalid.
     frontier: Option<Frontier>,
-    /// Hash of the line before, where it was an entry.
+    /// The hash of the previous line, if that was a disclosed entry.
     before: Option<ChainHash>,
-    /// Time of the newest entry shown.
+    /// The time of the newest disclosed entry.
     time: Option<Micros>,
     lives: BTreeMap<(String, String), Walk>,
     shown: u64,
     hidden: u64,
     first: Option<Micros>,
     genesis: Option<Vec<u8>>,
-    /// Whether a pin of the policy lies in the range.
+    /// Whether one of the policy's pins is within the range.
     compared: bool,
     findings: Vec<Finding>,
-    /// What is wrong between entries. It counts only where the checkpoint commits to them: then the
-    /// cluster did it.
+    /// Rule violations between entries. They are reported only if the checkpoint commits to the
+    /// entries, which proves that the cluster caused them.
     broken_rules: Vec<Finding>,
     caveats: Vec<String>,
     stopped: bool,
 }
 
 impl<'p> ExportCheck<'p> {
-    /// A check of the folder that this `export.json` describes. Bring the files of
+    /// Starts checking the directory that `export` describes. Push the files in
     /// [`super::DIGESTED_FILES`] first, then the lines.
     pub fn new(export: Export, policy: &'p Policy) -> Self {
         let mut findings = Vec::new();
@@ -172,17 +173,18 @@ impl<'p> ExportCheck<'p> {
             broken_rules: Vec::new(),
             caveats: Vec::new(),
         };
-        // The range before this one may have ended here, under a checkpoint that was pinned.
+        // A pinned checkpoint may end exactly where this range starts.
         check.compare_pins();
         check
     }
 
-    /// Takes the receipts of [`super::MEMBERS_FILE`]. Call it before [`ExportCheck::push_file`].
+    /// Applies the receipts from [`super::MEMBERS_FILE`]. Call this before
+    /// [`ExportCheck::push_file`].
     pub fn follow(&mut self, changes: &[Receipt]) {
         self.members = Members::follow(self.policy, changes);
     }
 
-    /// Takes one of the files that `export.json` names by their digests.
+    /// Checks one of the files whose digests `export.json` lists.
     pub fn push_file(&mut self, name: &str, bytes: &[u8]) {
         let found = sha3_256(bytes);
         if let Some(expected) = self.export.files.get(name).filter(|hash| **hash != found) {
@@ -198,7 +200,8 @@ impl<'p> ExportCheck<'p> {
         }
     }
 
-    /// Takes the next line, without LF. `false` when no more is taken: the findings say why.
+    /// Checks the next line, without its LF. Returns `false` once the check has stopped; the
+    /// findings say why.
     pub fn push_line(&mut self, line: &[u8]) -> bool {
         let Some(seq) = self.next_seq() else {
             return false;
@@ -219,12 +222,12 @@ impl<'p> ExportCheck<'p> {
         !self.stopped
     }
 
-    /// Adds a finding of the caller.
+    /// Adds a finding made by the caller.
     pub fn report(&mut self, finding: Finding) {
         self.findings.push(finding);
     }
 
-    /// Adds to what the report says besides verdicts.
+    /// Adds a caveat to the report.
     pub fn remark(&mut self, caveat: String) {
         self.caveats.push(caveat);
     }
@@ -297,7 +300,7 @@ impl<'p> ExportCheck<'p> {
         self.grow(leaf_hash(line));
     }
 
-    /// An entry is of the tenant that the export names, or the log's own.
+    /// Checks that an entry belongs to the export's tenant or to the log itself.
     fn check_owner(&mut self, entry: &Entry) {
         let tenant = &self.export.tenant;
         if tenant.is_empty() || entry.tenant.is_empty() || entry.tenant == *tenant {
@@ -348,7 +351,7 @@ impl<'p> ExportCheck<'p> {
         self.compare_pins();
     }
 
-    /// Holds the tree so far against what the policy pins of it.
+    /// Compares the current root with the policy's pins at this size.
     fn compare_pins(&mut self) {
         let Some(frontier) = &self.frontier else {
             return;
@@ -376,7 +379,7 @@ impl<'p> ExportCheck<'p> {
     }
 }
 
-/// Entry 0 of a receipt under this very checkpoint, or what is wrong with it.
+/// Verifies that a receipt proves entry 0 under the export's own checkpoint, and returns the entry.
 fn receipt_entry(receipt: &[u8], note: &[u8], checkpoint: &CheckedNote) -> Result<Entry, String> {
     let receipt = Receipt::parse(receipt).map_err(|error| error.to_string())?;
     if receipt.note().encode().as_bytes() != note {
@@ -390,7 +393,7 @@ fn receipt_entry(receipt: &[u8], note: &[u8], checkpoint: &CheckedNote) -> Resul
     verify_inclusion(&leaf, proof.index, size, &proof.path, root)
         .map_err(|error| error.to_string())?;
     let entry = Entry::parse(&receipt.entry).map_err(|error| error.to_string())?;
-    // A log that lies may have committed another entry of this kind further on.
+    // A dishonest log could have committed a second genesis entry at a later position.
     if (proof.index, entry.seq) != (Seq(0), Seq(0)) {
         return Err(format!("the receipt is for entry {}, not for the first entry", proof.index));
     }
