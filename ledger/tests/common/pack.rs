@@ -1,4 +1,5 @@
-//! An export of a sample, as an exporter would write it. Included by tests of several crates.
+//! An export of a sample ledger, as an exporter would write it. Included by tests of several
+//! crates.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use crate::sample::{ORIGIN, Sample};
 /// The files by name.
 pub(crate) type Folder = BTreeMap<&'static str, Vec<u8>>;
 
-/// What an exporter writes who may read this tenant's entries, or everybody's.
+/// Builds the export of an exporter who may read this tenant's entries, or all entries.
 pub(crate) fn pack(sample: &Sample, from: u64, to: u64, tenant: Option<&str>) -> Folder {
     let size = sample.sealed();
     let note = sample.notes[&size.0].clone();

@@ -1,7 +1,7 @@
-//! A small ledger made by hand, entry by entry, with real keys: what `decide` would make, and what
-//! it never would.
+//! A small hand-built ledger with real keys. It can hold valid entries as well as entries that
+//! `decide` would never append.
 //!
-//! Deterministic, so that a failure repeats. Included by tests of several crates.
+//! Deterministic, so that failures are reproducible. Included by tests of several crates.
 #![allow(dead_code, reason = "no test uses all of it")]
 
 use std::collections::BTreeMap;
@@ -25,13 +25,13 @@ use candor_ledger::tree::{MemoryNodes, inclusion_path, leaf_hash, root_at};
 pub(crate) const ORIGIN: &str = "log.example/audit";
 pub(crate) const TENANT: &str = "acme";
 
-/// Who asks for everything.
+/// The actor of every request.
 const ACTOR: &str = "alice";
 
-/// The fewest that a genesis may ask for, so that a test needs few entries for a second file.
+/// The minimum that a genesis allows, so that a test reaches a second file with few entries.
 pub(crate) const ENTRIES_PER_FILE: u64 = 256;
 
-/// Where every sample starts: 2025-05-14T10:01:01Z.
+/// The start time of every sample: 2025-05-14T10:01:01Z.
 const START_S: u64 = 1_747_216_861;
 
 /// A ledger and the keys of its log and three nodes.
@@ -40,7 +40,7 @@ pub(crate) struct Sample {
     pub(crate) cosigners: Vec<CosignerKey>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) lines: Vec<Vec<u8>>,
-    /// The kept notes by size.
+    /// The stored notes by size.
     pub(crate) notes: BTreeMap<u64, String>,
     pub(crate) nodes: MemoryNodes,
     time: Micros,
@@ -51,7 +51,7 @@ pub(crate) struct Sample {
 }
 
 impl Sample {
-    /// A ledger of genesis and the seal over it. Ledgers of one seed have the same keys.
+    /// Creates a ledger with a genesis and its seal. Ledgers with the same seed have the same keys.
     pub(crate) fn new(seed: &str) -> Self {
         let mut sample = Self::empty(seed);
         let genesis = sample.genesis();
@@ -60,7 +60,7 @@ impl Sample {
         sample
     }
 
-    /// So many entries under three checkpoints: a write, and hits on it.
+    /// Creates a ledger of this size under three checkpoints: one write, and hits on it.
     pub(crate) fn of_hits(seed: &str, entries: usize) -> Self {
         let mut sample = Self::new(seed);
         let write = sample.write("what?", b"the output");
@@ -73,8 +73,9 @@ impl Sample {
         sample
     }
 
-    /// Decisions up to entry 299, of which each twentieth lacks its model. Then a record of an unknown
-    /// kind, four steps in a model's life of which the last is out of order, and an erasure.
+    /// Creates decisions up to entry 299, of which every twentieth lacks its model. Then appends a
+    /// record of an unknown kind, four model lifecycle steps of which the last is out of order, and
+    /// an erasure.
     pub(crate) fn of_records(seed: &str) -> Self {
         let mut sample = Self::new(seed);
         let rules = Body::Rules(RulesChange { rules: RULES_V2 });
@@ -103,7 +104,7 @@ impl Sample {
         sample
     }
 
-    /// The keys, and a ledger without an entry.
+    /// Creates the keys and an empty ledger.
     pub(crate) fn empty(seed: &str) -> Self {
         let fill = |of: &str| bytes_from(&format!("{seed} {of}"));
         let cosigner = |node: u64| {
@@ -124,13 +125,13 @@ impl Sample {
         }
     }
 
-    /// Appends an entry with everything around the body as it should be.
+    /// Appends an entry with this body and correct values for all other fields.
     pub(crate) fn push(&mut self, tenant: &str, subject: Subject, body: Body) -> Seq {
         let entry = self.next(tenant, subject, body);
         self.push_entry(entry)
     }
 
-    /// The same, by a given actor.
+    /// Like [`Sample::push`], with the given actor.
     pub(crate) fn push_by(&mut self, actor: &str, subject: Subject, body: Body) -> Seq {
         let entry = Entry {
             actor: actor.to_owned(),
@@ -139,7 +140,7 @@ impl Sample {
         self.push_entry(entry)
     }
 
-    /// What [`Sample::push`] would append.
+    /// Returns the entry that [`Sample::push`] would append.
     pub(crate) fn next(&mut self, tenant: &str, subject: Subject, body: Body) -> Entry {
         let key = (tenant.to_owned(), subject.to_string());
         let last = self.ends.get(&key).copied();
@@ -175,12 +176,12 @@ impl Sample {
         seq
     }
 
-    /// Closes the group and keeps its checkpoint, signed by the log and all nodes.
+    /// Appends a seal and stores its checkpoint, signed by the log and all nodes.
     pub(crate) fn seal(&mut self) -> TreeSize {
         self.seal_by(&[1, 2, 3])
     }
 
-    /// The same, cosigned by these nodes only.
+    /// Like [`Sample::seal`], cosigned by these nodes only.
     pub(crate) fn seal_by(&mut self, nodes: &[u64]) -> TreeSize {
         let seal = Seal {
             keyset: self.keys.key_set().id(),
@@ -193,13 +194,13 @@ impl Sample {
         size
     }
 
-    /// Signs and keeps the checkpoint over the seal before `size`.
+    /// Signs and stores the checkpoint for the seal before `size`.
     pub(crate) fn keep_checkpoint(&mut self, size: TreeSize, nodes: &[u64]) {
         let note = self.sign(&self.checkpoint(size), nodes);
         self.notes.insert(size.0, note);
     }
 
-    /// What the checkpoint over the seal before `size` states.
+    /// Returns the checkpoint for the seal before `size`.
     pub(crate) fn checkpoint(&self, size: TreeSize) -> Checkpoint {
         let at = usize::try_from(size.0 - 1).unwrap();
         Checkpoint {
@@ -299,7 +300,7 @@ impl Sample {
         self.push(TENANT, subject, Body::Revoke(revocation))
     }
 
-    /// A record of one member.
+    /// A record with a single field.
     fn record(&mut self, subject: &str, kind: &str, (key, value): (&str, &str)) {
         let add = AddRecord {
             subject: Subject::parse(subject).unwrap(),
@@ -334,7 +335,7 @@ impl Sample {
         self.push(TENANT, erase.subject, Body::Erase(Box::new(body)));
     }
 
-    /// An auditor's signed finding about a subject, as of the newest checkpoint.
+    /// An auditor's signed verdict on a subject, as of the newest checkpoint.
     pub(crate) fn attestation(&self, subject: &Subject, result: Verdict) -> Attestation {
         let key = AttestKey::generate(&mut bytes_from("auditor")).unwrap();
         let size = self.sealed();
@@ -351,7 +352,7 @@ impl Sample {
         attestation
     }
 
-    /// Everybody's policy: this key set, and two of the three nodes.
+    /// The default policy: this key set, and two of the three nodes.
     pub(crate) fn policy(&self) -> Policy {
         Policy::for_cluster(self.keys.key_set(), &self.members()).unwrap()
     }
@@ -382,7 +383,7 @@ impl Sample {
         })
     }
 
-    /// Writes the files of a node's `ledger` folder.
+    /// Writes the files of a node's `ledger` directory.
     pub(crate) fn write_folder(&self, ledger: &std::path::Path) {
         use std::fs;
         for folder in ["entries", "tree", "checkpoints"] {
@@ -448,7 +449,7 @@ impl Sample {
     }
 }
 
-/// A version 7 UUID of a time, told apart by a count.
+/// A version 7 UUID with this timestamp, made unique by a counter.
 pub(crate) fn request_id(unix_millis: u64, count: u16) -> RequestId {
     let mut bytes = [0; 16];
     bytes[..6].copy_from_slice(&unix_millis.to_be_bytes()[2..]);
@@ -457,7 +458,7 @@ pub(crate) fn request_id(unix_millis: u64, count: u16) -> RequestId {
     RequestId::from_bytes(bytes).unwrap()
 }
 
-/// What was computed for a prompt.
+/// The fingerprint fields for a prompt.
 pub(crate) fn fields(prompt: &str) -> FingerprintFields {
     FingerprintFields::Exact(ExactFields {
         model_name: "tiny".to_owned(),
@@ -501,7 +502,7 @@ fn first_16(bytes: [u8; 32]) -> [u8; 16] {
     *bytes.first_chunk().unwrap()
 }
 
-/// The claims' evidence when there is nothing wrong with it.
+/// Finishes evidence that is expected to be well-formed.
 pub(crate) fn finished(builder: EvidenceBuilder) -> Evidence {
     builder.finish().unwrap()
 }

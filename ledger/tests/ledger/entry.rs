@@ -1,4 +1,4 @@
-//! The one spelling of an entry, over at least one entry of every operation.
+//! The canonical encoding of entries, tested on at least one entry of every operation.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use candor_ledger::entry::{
 use candor_ledger::fingerprint::NAME_LEN_MAX;
 use serde_json::{Value, json};
 
-/// Keys that may be missing from a body; each may also be there.
+/// The optional keys of a body.
 const OPTIONAL: [&str; 11] = [
     "as_of_time",
     "content",
@@ -118,7 +118,7 @@ fn what_a_newer_version_might_have_written_could_not_be_checked() {
     unknown("cache.verify", "/body", "result", json!("likely"));
     unknown("ledger.genesis", "/body", "suite", json!(2));
     unknown("ledger.member", "/body", "action", json!("pause"));
-    // The version is looked at before anything that depends on it.
+    // The version is checked before anything that depends on it.
     let newer = json!({"v": 2, "anything": read_miss});
     assert!(matches!(
         parse(&newer),
@@ -232,7 +232,7 @@ fn the_members_of_a_genesis_are_read_alone_too() {
     assert_eq!(follows.former.unwrap().size.0, 7);
 }
 
-/// The whole entries of the vectors, and the one operation that no command can make yet.
+/// The complete entries of the vectors, and the one operation that the vectors lack.
 fn lines() -> Vec<String> {
     let vectors: Value = serde_json::from_str(include_str!("../vectors/fold.json")).unwrap();
     let commands = vectors["stories"][0]["commands"].as_array().unwrap().iter();
@@ -273,7 +273,7 @@ fn lines() -> Vec<String> {
     lines
 }
 
-/// Of every operation the entry with the longest body.
+/// The entry with the longest body for each operation.
 fn samples() -> BTreeMap<String, Value> {
     let mut samples: BTreeMap<String, Value> = BTreeMap::new();
     for line in lines() {
@@ -296,7 +296,7 @@ fn objects_in(entry: &Value) -> Vec<String> {
     while next < paths.len() {
         let path = paths[next].clone();
         for (key, value) in at(entry, &path).as_object().unwrap() {
-            // Their keys are the caller's.
+            // Their keys are chosen by the caller.
             if matches!(key.as_str(), "content" | "record") {
                 continue;
             }

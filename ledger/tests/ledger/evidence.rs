@@ -1,4 +1,5 @@
-//! Evidence from a small signed ledger: what is proved, what is refused, and what is never said.
+//! Evidence from a small signed ledger: proved claims, rejected input, and claims that are never
+//! proved.
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, ReadHit, Subject};
@@ -33,7 +34,7 @@ fn subject() -> String {
     fingerprint("what?").to_string()
 }
 
-/// Evidence of the whole story with every claim that it can prove.
+/// Evidence of the complete lifecycle with every claim that it can prove.
 fn good_evidence() -> (Sample, Evidence) {
     let (sample, seqs) = story();
     let evidence = sample
@@ -103,7 +104,7 @@ fn whole_evidence_proves_its_claims_and_says_what_it_does_not_show() {
     assert!(one_machine(&report));
 }
 
-/// Where in the rendered file the bytes of each kind lie: entries, paths, checkpoint, signatures.
+/// The byte ranges of entries, paths, checkpoint and signatures in the rendered file.
 fn flippable(evidence: &Evidence, file: &str) -> [Vec<usize>; 4] {
     let span = |text: &str| {
         let json = serde_json::to_string(text).unwrap();
@@ -124,7 +125,8 @@ fn flippable(evidence: &Evidence, file: &str) -> [Vec<usize>; 4] {
     ]
 }
 
-/// An accepted flip may only have turned a cosigner's line into a stranger's, who is reported.
+/// An accepted bit flip may only have turned a cosigner's line into one by an unknown key, which is
+/// reported.
 fn assert_only_a_stranger_came(evidence: &Evidence, report: &Report, sample: &Sample, case: &str) {
     let note = Note::parse(evidence.notes[0].as_bytes()).unwrap();
     let named = |name: &str, id: [u8; 4]| {
@@ -172,7 +174,7 @@ fn no_flipped_byte_of_entries_paths_checkpoint_or_signatures_is_accepted() {
     for (kind, places) in flippable(&evidence, &file).iter().enumerate() {
         for flip in 0..FLIPS_PER_KIND {
             let at = places[draw(places.len())];
-            // Every other one keeps the byte ASCII, so that it gets past UTF-8.
+            // Every other flip keeps the byte ASCII, so that it passes UTF-8 validation.
             let mask = u8::try_from(1 + draw(if flip % 2 == 0 { 255 } else { 127 })).unwrap();
             let mut bytes = file.clone().into_bytes();
             bytes[at] ^= mask;
@@ -262,7 +264,7 @@ fn a_changed_checkpoint_under_known_keys_is_tampered_whatever_line_was_changed()
         let report = verify(&changed, &sample.policy());
         assert_eq!(codes(&report)[0], "signature-bad", "{line}");
         assert_eq!(report.outcome, Outcome::Tampered, "{line}");
-        // Nor does it help to take a signature away as well.
+        // Removing a signature as well does not hide the change.
         let fewer = with_note(&changed, |note| drop(note.signatures.remove(0)));
         let report = verify(&fewer, &sample.policy());
         assert_eq!(codes(&report)[0], "signature-bad", "{line}");
@@ -289,7 +291,7 @@ fn genuine_evidence_about_something_else_is_refused_by_name() {
         assert_eq!(report.outcome, Outcome::PolicyNotMet);
         assert_eq!(verdicts(&report), [Verdict::NotProved; 3]);
     }
-    // The header rewritten to what was asked: the entries say otherwise.
+    // The header is rewritten to match the request, but the entries contradict it.
     let rewrites: [fn(&mut Evidence); 3] = [
         |evidence| evidence.tenant = "rival".to_owned(),
         |evidence| evidence.subject = "decision:7".to_owned(),
@@ -316,7 +318,7 @@ fn evidence_that_omits_events_is_never_called_complete() {
         let evidence = sample.evidence(TENANT, &subject(), seqs);
         verify(&evidence.claim(claim).finish().unwrap(), &policy)
     };
-    // The newest is omitted: nothing contradicts, and nothing is called complete.
+    // The newest event is omitted: nothing is contradicted, but completeness is not proved.
     let report = shown(&seqs[..4], Claim::SubjectLifecycle { from_n: 1, to_n: 4 });
     assert_eq!(report.outcome, Outcome::Proved);
     assert_eq!(report.tests.complete.verdict, Verdict::NotProved);
@@ -326,12 +328,12 @@ fn evidence_that_omits_events_is_never_called_complete() {
     assert_eq!(verdicts(&report), [Verdict::NotProved]);
     assert_eq!(report.outcome, Outcome::CouldNotCheck);
     assert_eq!(report.require_complete().outcome, Outcome::CouldNotCheck);
-    // Nor when all are there, for nothing shows that they are.
+    // Completeness is not proved with all events either, because nothing shows that they are all.
     assert_eq!(
         verdicts(&shown(&seqs, Claim::SubjectComplete)),
         [Verdict::NotProved]
     );
-    // One in between is omitted: the ordinals show it.
+    // An event in between is omitted: the ordinals reveal it.
     let holed = [&seqs[..2], &seqs[3..]].concat();
     let report = shown(&holed, Claim::SubjectLifecycle { from_n: 1, to_n: 5 });
     assert_eq!(verdicts(&report), [Verdict::NotProved]);
@@ -400,7 +402,7 @@ fn a_disclosure_that_the_events_shown_forbid_is_found_under_good_signatures() {
     );
     assert_eq!(verdicts(&report), [Verdict::Refuted]);
     assert_eq!(report.outcome, Outcome::Tampered);
-    // With the revocation left out the ordinals show a hole, and nothing is proved of the row.
+    // Without the revocation the ordinals reveal a gap, and the sequence is not proved.
     let claim = Claim::SubjectLifecycle { from_n: 1, to_n: 3 };
     let evidence = sample
         .evidence(TENANT, &subject(), &[write, hit])
@@ -466,7 +468,7 @@ fn a_checkpoint_that_contradicts_its_seal_or_another_of_its_size_proves_misbehav
     }
 }
 
-/// INV-10: what this version does not know is never proved, and not called tampered either.
+/// INV-10: unknown input is never reported as proved, nor as tampered.
 #[test]
 fn what_could_not_be_checked_is_never_called_proved() {
     let (sample, seqs) = story();
@@ -507,7 +509,7 @@ fn what_could_not_be_checked_is_never_called_proved() {
             "{to}"
         );
     }
-    // Nor a checkpoint of another version, by keys that the policy does not know.
+    // The same holds for a checkpoint of another version, signed by keys outside the policy.
     let mut evidence = good_evidence().1;
     evidence.notes[0] = evidence.notes[0].replace("candor 1\n", "candor 2\n");
     let report = verify(&evidence, &Sample::new("others").policy());
@@ -543,9 +545,9 @@ fn a_value_that_no_entry_names_is_never_beside_proved() {
     assert_eq!(codes(&report), ["value-not-named"]);
     assert_eq!(report.findings[0].place, "values[1]");
     assert_eq!(report.outcome, Outcome::CouldNotCheck);
-    // What the file claims of its entries is as true as before.
+    // The file's claims about its entries still hold.
     assert_eq!(verdicts(&report), [Verdict::Proved; 3]);
-    // A hit names its output as well as the write does.
+    // A hit refers to its output just as the write does.
     let hit = sample
         .evidence(TENANT, &subject(), &[evidence.entries[1].index])
         .value(OUTPUT)
@@ -577,7 +579,7 @@ fn an_attestation_counts_only_under_the_signature_of_the_auditor_it_names() {
         let bad = expected == Verdict::Refuted;
         assert_eq!(codes(&report).contains(&"entry-attestation"), bad);
     }
-    // Another name in the file or in the checkpoint makes no genuine attestation a forged one.
+    // A changed origin in the file or checkpoint does not make a genuine attestation look forged.
     let evidence = sample
         .evidence(TENANT, &subject.to_string(), &[good])
         .claim(Claim::Entry { seq: good })

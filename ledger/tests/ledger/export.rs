@@ -1,4 +1,4 @@
-//! Exports of a small signed ledger: what is proved of them, and that no falsified one passes.
+//! Exports of a small signed ledger: genuine ones are proved, and falsified ones are rejected.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +71,7 @@ fn every_range_of_a_ledger_proves_itself_and_says_whether_it_is_complete() {
     assert_eq!(report.tests.tamper_evident.verdict, Verdict::Proved);
     assert_eq!(report.tests.complete.verdict, Verdict::NotProved);
     assert_eq!((report.shown, report.hidden), (16, 13));
-    // Not a single entry: that proves nothing of anybody's.
+    // No entry is disclosed, so nothing is proved.
     let report = checked(&pack(&sample, 2, 2, Some(OTHER)), &sample);
     assert_eq!(
         (report.outcome, first(&report).0),
@@ -110,11 +110,11 @@ fn what_is_cut_added_hidden_or_another_s_is_named() {
     );
     let added = with(&whole, &|lines| lines.push(sample.lines[21].clone()));
     assert_eq!(first(&added), ("entry-out-of-order", Some(21)));
-    // Of all that are said to be shown one is hidden.
+    // One entry is hidden although the export claims to disclose all.
     let hidden = hidden_line(leaf_hash(&sample.lines[9])).into_bytes();
     let hide = |lines: &mut Vec<Vec<u8>>| lines[5].clone_from(&hidden);
     assert_eq!(first(&with(&whole, &hide)), ("entry-hidden", Some(9)));
-    // One of the tenant's own, which its next event names.
+    // One of the tenant's own entries is hidden, although its next event refers to it.
     let own = pack(&sample, 4, 20, Some(OTHER));
     let hidden = (4..=20)
         .find(|seq| sample.entries[*seq].tenant == OTHER)
@@ -125,7 +125,7 @@ fn what_is_cut_added_hidden_or_another_s_is_named() {
         first(&report),
         ("entry-hidden", Some(u64::try_from(hidden).unwrap()))
     );
-    // Another tenant's, in its own right place.
+    // Another tenant's entry is disclosed at its correct position.
     let foreign = (4..=20)
         .find(|seq| sample.entries[*seq].tenant == TENANT)
         .unwrap();
@@ -136,7 +136,7 @@ fn what_is_cut_added_hidden_or_another_s_is_named() {
         first(&report),
         ("entry-foreign", Some(u64::try_from(foreign).unwrap()))
     );
-    // An entry rewritten: the next one names another hash. The last one: nothing but the root tells.
+    // A rewritten entry breaks the next one's `prev`. Only the root reveals a rewritten last entry.
     let rewrite = |line: &Vec<u8>| -> Vec<u8> {
         let text = String::from_utf8(line.clone()).unwrap();
         text.replacen("\"actor\":\"alice\"", "\"actor\":\"mallo\"", 1)
@@ -179,7 +179,8 @@ fn an_export_of_something_else_and_one_of_other_keys_are_refused_by_name() {
     assert_eq!(ask(from(Bound::Seq(Seq(3)))), uncovered);
     assert_eq!(ask(to(Bound::Seq(Seq(20)))), good);
     assert_eq!(ask(to(Bound::Seq(Seq(21)))), uncovered);
-    // Events of one time may stand in a row, so the time of an end is not covered by it.
+    // Consecutive events may share a timestamp, so the range does not cover the time of its own
+    // ends.
     assert_eq!(ask(from(Bound::Time(time(5)))), good);
     assert_eq!(ask(from(Bound::Time(time(4)))), uncovered);
     assert_eq!(ask(to(Bound::Time(time(19)))), good);
@@ -196,18 +197,18 @@ fn an_export_of_something_else_and_one_of_other_keys_are_refused_by_name() {
         ..ExportQuestion::default()
     };
     assert_eq!(ask(question), (Outcome::PolicyNotMet, Some("other-origin")));
-    // Keys inside the folder make nothing true.
+    // Keys inside the export are not trusted.
     let others = Sample::new("others").policy();
     let report = check(&folder, &others, &ExportQuestion::default()).unwrap();
     assert_eq!(report.outcome, Outcome::PolicyNotMet, "{report:#?}");
     assert_ne!(report.tests.tamper_evident.verdict, Verdict::Proved);
-    // A pin of the auditor's inside the range, its ends included.
+    // The auditor's pin is within the range, including its ends.
     let root = |of: &Sample, size| candor_ledger::tree::root_at(&of.nodes, TreeSize(size)).unwrap();
     let rewritten = Some("history-rewritten");
     for (size, of, code) in [
         (11, 11, None),
         (11, 12, rewritten),
-        // Where the export before this one may have ended.
+        // The size at which the previous export may have ended.
         (4, 4, None),
         (4, 5, rewritten),
         (21, 21, None),
@@ -243,7 +244,8 @@ fn another_origin_in_an_export_makes_no_genuine_attestation_a_forged_one() {
     assert!(!codes.contains(&"entry-attestation"), "{codes:?}");
 }
 
-/// Any bit of any file: what is still read as an export is refused, and the finding has a place.
+/// Flips every bit of every file. Whatever still parses as an export is rejected, with a located
+/// finding.
 #[test]
 fn no_flipped_bit_of_an_export_is_accepted() {
     let seed = std::env::var("CANDOR_SEED").unwrap_or_else(|_| "export".to_owned());

@@ -1,4 +1,4 @@
-//! The crate from outside. One program, so that it is linked once.
+//! Integration tests, in one program so that the crate is linked only once.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

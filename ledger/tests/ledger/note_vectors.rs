@@ -158,7 +158,7 @@ fn a_witness_may_cosign_the_tree_with_ml_dsa_44() {
         Some(verdict.witnessed[0].time_unix_s),
         witness["time"].as_u64()
     );
-    // Without a time it says that the tree is consistent, not that it was the newest: no early one.
+    // A cosignature without a time claims consistency but not freshness, so it is not early.
     let timeless = check(cosigned("timeless_line"));
     assert!(timeless.accepted().is_some(), "{:?}", timeless.refusals);
     assert_eq!(timeless.early(0), []);
@@ -210,7 +210,7 @@ fn the_attestation_of_the_script_verifies() {
     assert!(key.verify(other.as_bytes(), &signature).is_err());
 }
 
-/// Checks Rust's secret half against the script's.
+/// Checks the Rust secret keys against the script's.
 #[cfg(feature = "sign")]
 mod sign {
     use candor_ledger::entry::{Attestation, Subject, Verdict};

@@ -1,4 +1,4 @@
-//! Programs that were written against older names go on compiling.
+//! Programs written against former names still compile.
 
 use candor_ledger::entry::{State, SubjectState};
 use candor_ledger::fold::{CodecError, Decision, FoldError, HistoryError};

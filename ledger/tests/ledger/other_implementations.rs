@@ -1,4 +1,4 @@
-//! What we sign, judged by implementations that share no code with those we sign with.
+//! Our signatures, verified by independent implementations.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn bytes_from(seed: u64) -> impl FnMut(&mut [u8]) + use<> {
     }
 }
 
-/// A note of this seed: other keys, another text and other randomness for each.
+/// Returns a note whose keys, text and randomness depend on the seed.
 fn signed(seed: u64) -> (SigningKeys, Note) {
     let mut fill = bytes_from(seed);
     let keys = SigningKeys::generate(ORIGIN, &mut fill).unwrap();
@@ -86,8 +86,8 @@ fn fips205_verifies_our_slh_dsa_signatures() {
     });
 }
 
-/// Has the signatures of one family verified as they are, under a context, and with one bit changed,
-/// which stands `step` bytes further on for each seed.
+/// Verifies one algorithm's signatures unchanged, with a context, and with one bit flipped. The
+/// flipped bit moves by `step` bytes for each seed.
 fn judge(
     family: usize,
     seeds: u64,

@@ -1,4 +1,4 @@
-//! An export read as the auditor's tool reads a folder.
+//! Reads an export in the same way as the auditor's tool.
 
 use candor_ledger::export::check::{ExportCheck, ExportQuestion, ExportReport};
 use candor_ledger::export::{DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export};
@@ -7,7 +7,7 @@ use candor_ledger::verify::{Fault, Finding};
 
 use crate::pack::Folder;
 
-/// `None` where the folder is not readable as an export.
+/// Returns `None` if the files cannot be read as an export.
 pub(crate) fn check(
     folder: &Folder,
     policy: &Policy,

@@ -1,4 +1,4 @@
-//! The full audit of a small signed ledger: what passes, and where each falsification is found.
+//! The full audit of a small signed ledger: valid ledgers pass, and each falsification is located.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use candor_ledger::verify::{Fault, Outcome, Verdict};
 
 use crate::sample::{ORIGIN, Sample, TENANT, fields, fingerprint, request_id};
 
-/// A ledger with writes, hits, a revocation and three kept checkpoints.
+/// A ledger with writes, hits, a revocation and three stored checkpoints.
 fn story() -> Sample {
     let mut sample = Sample::new("replay");
     let write = sample.write("what?", b"the output");
@@ -30,7 +30,7 @@ fn story() -> Sample {
     sample
 }
 
-/// What lies in a folder: lines and notes.
+/// The contents of a ledger directory: lines and notes.
 #[derive(Clone)]
 pub(crate) struct Files {
     lines: Vec<Vec<u8>>,
@@ -77,7 +77,7 @@ pub(crate) fn codes(report: &LedgerReport) -> Vec<&'static str> {
     report.findings.iter().map(|finding| finding.code).collect()
 }
 
-/// The one thing wrong is this, here.
+/// Asserts that this is the only finding.
 fn assert_tampered(report: &LedgerReport, code: &str, seq: u64) {
     assert_eq!(codes(report), [code], "{:?}", report.findings);
     assert_eq!(report.findings[0].seq, Some(Seq(seq)));
@@ -251,7 +251,7 @@ fn an_older_ledger_put_in_place_is_found_by_a_checkpoint_kept_from_before() {
     let sample = story();
     let policy = sample.policy();
     let newest = sample.notes.last_key_value().unwrap().1.clone();
-    // Entries and checkpoints cut back together: consistent in itself.
+    // Entries and checkpoints are truncated together, so the ledger is self-consistent.
     let mut older = files(&sample);
     older.lines.truncate(5);
     older.notes.retain(|size, _| *size <= 5);
@@ -282,7 +282,7 @@ fn an_older_ledger_put_in_place_is_found_by_a_checkpoint_kept_from_before() {
         audit(&files(&sample), &pinned, None).outcome,
         Outcome::Proved
     );
-    // Only the checkpoints cut back.
+    // Only the checkpoints are truncated.
     let mut unkept = files(&sample);
     unkept.notes.retain(|size, _| *size <= 5);
     assert_tampered(&audit(&unkept, &policy, Some(&newest)), "rolled-back", 5);
@@ -362,12 +362,13 @@ fn a_majority_of_the_members_that_the_ledger_names_must_have_vouched() {
     sample.write("what?", b"the output");
     sample.seal_by(&[2]);
     sample.seal();
-    // The auditor demands no nodes; the ledger itself does.
+    // The auditor's policy requires no nodes, but the ledger itself does.
     let lax = Policy::for_cluster(sample.keys.key_set(), &[]).unwrap();
     let report = audit(&files(&sample), &lax, None);
     assert_eq!(codes(&report), ["majority-not-met"]);
     assert_eq!(report.outcome, Outcome::Tampered);
-    // A member that leaves before the next seal frees a checkpoint that two of three did not sign.
+    // A member that leaves before the next seal lowers the majority for a checkpoint that two of
+    // three did not sign.
     let mut sample = Sample::new("members");
     sample.write("what?", b"the output");
     sample.seal_by(&[1]);
@@ -390,7 +391,7 @@ fn checkpoints_that_were_taken_away_are_missed() {
     unkept.notes.remove(&5);
     let report = audit(&unkept, &sample.policy(), None);
     assert_tampered(&report, "checkpoint-missing", 4);
-    // The last seal's may still wait: what it covers is then not sealed.
+    // The last seal's checkpoint may still be pending; its entries are then unsealed.
     let mut waiting = files(&sample);
     let newest = sample.sealed().0;
     waiting.notes.remove(&newest);
@@ -405,7 +406,7 @@ fn checkpoints_that_were_taken_away_are_missed() {
     );
 }
 
-/// INV-10 for a whole ledger.
+/// INV-10 for an entire ledger.
 #[test]
 fn a_ledger_that_could_not_be_checked_is_not_called_proved() {
     let sample = story();

@@ -1,5 +1,5 @@
-//! A cluster whose members are all replaced, for auditors and clients who know only the first or
-//! only the last of them.
+//! A cluster whose members are all replaced, as seen by auditors and clients who know only the
+//! first or only the last members.
 
 use candor_ledger::checkpoint::CosignerPublic;
 use candor_ledger::entry::{Body, Member, MemberChange, Subject};
@@ -16,8 +16,7 @@ use candor_ledger::verify::{Outcome, Verdict};
 use crate::replay::{audit, codes, files};
 use crate::sample::{ORIGIN, Sample};
 
-/// Nodes 4, 5 and 6 take the places of 1, 2 and 3, one at a time: each change with the checkpoint
-/// over it.
+/// Nodes 4, 5 and 6 replace 1, 2 and 3, one at a time. Each change comes with its checkpoint.
 fn replaced() -> (Sample, Vec<(Seq, TreeSize)>) {
     let mut sample = Sample::new("succession");
     for node in 4..=6 {
@@ -30,7 +29,7 @@ fn replaced() -> (Sample, Vec<(Seq, TreeSize)>) {
     for (new, old) in [(4, 1), (5, 2), (6, 3)] {
         let join = join(&sample, new);
         let seq = change(&mut sample, join);
-        // One of those that were there is down.
+        // One of the previous members is down.
         changes.push((seq, sample.seal_by(&[new - 2, new - 1, new])));
         sample.write(&format!("{new}"), b"an output");
         let seq = change(&mut sample, MemberChange::Leave(NodeId(old)));
@@ -95,7 +94,7 @@ fn an_auditor_follows_the_members_from_the_first_and_back_from_the_last() {
             report.caveats
         );
     }
-    // Members whom nobody trusted signed for: they say of themselves that they are members.
+    // Members that no trusted signature vouches for, and that only claim to be members.
     let mut forged = Sample::new("succession");
     forged.cosigners = sample.cosigners;
     for new in [4, 5, 6] {
@@ -125,7 +124,7 @@ fn a_policy_follows_each_change_that_the_members_before_it_signed_and_no_other()
     }
     assert_eq!(nodes(&followed.policy().members().unwrap()), [4, 5, 6]);
     assert!(followed.policy().check(&newest).accepted().is_some());
-    // Who knows the later members already has nothing to learn.
+    // A policy that already has the later members needs no update.
     let mut late = Succession::new(&policy_of(&sample, &[4, 5, 6])).unwrap();
     assert!(steps.iter().all(|step| late.follow(step) == Ok(false)));
 
@@ -146,7 +145,7 @@ fn a_policy_follows_each_change_that_the_members_before_it_signed_and_no_other()
     }
     let again = begun.follow(&steps[0]);
     assert!(matches!(again, Err(SuccessionError::Order { .. })));
-    // With the steps between left out, the next one is signed by strangers.
+    // With the intermediate steps omitted, the next change is signed by unknown keys.
     let jump = begun.follow(&steps[5]);
     assert!(matches!(jump, Err(SuccessionError::NotProved { .. })));
 }

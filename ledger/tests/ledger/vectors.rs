@@ -1,4 +1,4 @@
-//! Our formats against vectors made by the independent scripts beside them.
+//! Our formats, checked against vectors from the independent scripts in `vectors/`.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use candor_ledger::canonical;

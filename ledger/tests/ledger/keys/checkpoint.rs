@@ -26,7 +26,7 @@ fn a_good_note_names_the_members_that_vouched() {
     assert!(verified.unknown.is_empty());
     assert!(verified.vouched.len() >= majority(3));
     assert_eq!([1, 2, 3, 4, 5, 6, 7].map(majority), [1, 2, 2, 3, 3, 4, 4]);
-    // A verifier who knows no members learns that two unknown keys signed, and no more.
+    // A verifier that knows no members only learns that two unknown keys signed.
     let verified = verify_note(&note, keys.key_set(), &[]).unwrap();
     assert_eq!((verified.vouched.len(), verified.unknown.len()), (0, 2));
     assert_eq!(verified.unknown[0].0, format!("{ORIGIN}/node/1"));
@@ -112,7 +112,7 @@ fn rejects_a_note_with_one_signature_of_another_key_set() {
     ));
     let foreign = good_note(&other);
     for at in 0..3 {
-        // Under its own key id the foreign line is an unknown one, and ours is missing.
+        // Under its own key id the foreign line is unknown, and ours is missing.
         let mut note = good_note(&keys);
         note.signatures[at] = foreign.signatures[at].clone();
         let error = verify_note(&note, keys.key_set(), &[]).unwrap_err();
@@ -122,7 +122,7 @@ fn rejects_a_note_with_one_signature_of_another_key_set() {
         let error = verify_note(&note, keys.key_set(), &[]).unwrap_err();
         assert!(matches!(error, NoteError::BadSignature { .. }), "{error}");
     }
-    // A whole note of another key set of the same log is not ours either.
+    // A complete note from another key set of the same log is rejected too.
     let error = verify_note(&foreign, keys.key_set(), &[]).unwrap_err();
     assert!(matches!(error, NoteError::KeySet { .. }), "{error}");
 }
@@ -132,7 +132,7 @@ fn counts_members_and_keys_never_lines() {
     let keys = log_keys("a");
     let checkpoint = checkpoint(&keys, 5, NodeHash([7; 32]));
     let note = note_by(&keys, &[1], &checkpoint);
-    // The same line twice, and a second good line by the same key.
+    // The same line twice, and a second valid line by the same key.
     let later = cosigner(1)
         .sign(note.text.as_bytes(), SEALED_S + 1)
         .unwrap();
@@ -173,7 +173,7 @@ fn swapped_names_vouch_for_nobody() {
     );
     note.signatures[3].name = two;
     note.signatures[4].name = one;
-    // The key id holds the name: with swapped names the ids belong to nobody.
+    // The key id covers the name, so with swapped names the ids match no key.
     let verified = verify_note(&note, keys.key_set(), &members(&[1, 2])).unwrap();
     assert_eq!((verified.vouched.len(), verified.unknown.len()), (0, 2));
     // With swapped ids as well, known keys fail.
@@ -225,7 +225,7 @@ fn lines_of_unknown_keys_are_accepted_and_reported() {
 fn a_member_whose_bytes_are_no_key_can_have_signed_nothing() {
     let keys = log_keys("a");
     let mut note = good_note(&keys);
-    // The identity point: under it anybody could sign.
+    // The identity point, for which anyone could sign.
     let mut identity = [0; 32];
     identity[0] = 1;
     let broken = CosignerPublic::new(ORIGIN, NodeId(3), identity);

@@ -14,7 +14,7 @@ use candor_ledger::tree::NodeHash;
 
 pub(crate) const ORIGIN: &str = "log.example/audit";
 
-/// When the fixture's checkpoints were sealed, in seconds.
+/// The seal time of the fixture's checkpoints, in seconds.
 pub(crate) const SEALED_S: u64 = 1_747_216_861;
 
 /// The same bytes for the same seed, on every machine.
@@ -73,12 +73,12 @@ pub(crate) fn note_by(keys: &SigningKeys, nodes: &[u64], checkpoint: &Checkpoint
     assemble_note(&text, &log_lines, &node_lines)
 }
 
-/// A good note over five entries, vouched for by nodes 1 and 2.
+/// A valid note over five entries, cosigned by nodes 1 and 2.
 pub(crate) fn good_note(keys: &SigningKeys) -> Note {
     note_by(keys, &[1, 2], &checkpoint(keys, 5, NodeHash([7; 32])))
 }
 
-/// Somebody outside the log, who cosigns whatever is put before it.
+/// An outside witness that cosigns any text.
 pub(crate) struct Witness(SigningKey, String);
 
 pub(crate) fn witness(name: &str) -> Witness {

@@ -95,7 +95,7 @@ fn a_quorum_that_is_not_met_names_who_is_missing() {
         refused.refusals[0].to_string(),
         "quorum `both` is not met without `n1`, `n2`"
     );
-    // What was found is still told: the checkpoint is validly signed by the log.
+    // The verdict still reports that the log validly signed the checkpoint.
     assert!(refused.checkpoint.is_some());
     assert_eq!(refused.vouched.len(), 1);
     // A node that the policy does not name counts for nothing.
@@ -360,7 +360,7 @@ fn problem(text: &str, line: usize) -> PolicyProblem {
     error.problem
 }
 
-/// A policy of four good lines, and these.
+/// A policy with four valid lines, followed by these.
 fn base(lines: &[&str]) -> String {
     let (keys, first, second) = (keyset_line(&log_keys("a")), node_line(1), node_line(2));
     [&["candor-policy v1", &keys, &first, &second], lines]

@@ -134,7 +134,7 @@ fn refuses_every_other_spelling_of_a_proof() {
     assert_eq!(line(&path, &format!("{path}\r")), 3);
     let hashes = format!("{path}\n").repeat(PROOF_PATH_MAX);
     assert_eq!(line(&format!("{path}\n"), &hashes), 3 + PROOF_PATH_MAX);
-    // A cut anywhere before the last line feed.
+    // Truncated anywhere before the last line feed.
     for end in [0, 10, 60, 80, 300, 5_000, text.len() - 1] {
         assert!(
             Receipt::parse(&text.as_bytes()[..end]).is_err(),

@@ -74,7 +74,7 @@ fn a_damaged_slh_dsa_secret_is_refused_when_it_is_read() {
         bytes[at] ^= 1;
         let damaged = text.replace(secret, &candor_ledger::text::base64(&bytes));
         let error = SigningKeys::parse_secret_text(&damaged).err();
-        // A flip in SK.prf leaves a valid key: it decides nothing but the hedge.
+        // A bit flip in SK.prf leaves a valid key, because it affects only the hedging.
         let want = KeyFileError::Secret {
             line: 6,
             algorithm: Algorithm::SlhDsaSha2128f,

@@ -1,4 +1,4 @@
-//! Test cases that others published. They lie beside this repository, not in it.
+//! Test cases published by others. They are stored outside this repository.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! The proof cases of transparency-dev/merkle, most of them mutated so that they must be refused.
+//! The proof cases of transparency-dev/merkle, most of them mutated so that they must be rejected.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use candor_ledger::ids::{Seq, TreeSize};
@@ -44,7 +44,7 @@ fn judge(file: &str, expected: usize, verify: fn(&Value) -> Option<()>) -> (usiz
     (accepted, refused)
 }
 
-/// A hash; `None` where a mutation left other than 32 bytes, which nothing here can hold.
+/// Parses a hash; `None` if a mutation left it with a length other than 32 bytes.
 fn hash(text: &Value) -> Option<NodeHash> {
     let bytes = BASE64_STANDARD.decode(text.as_str().unwrap()).unwrap();
     bytes.try_into().ok().map(NodeHash)

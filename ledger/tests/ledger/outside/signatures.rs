@@ -1,6 +1,7 @@
 //! The signature verification cases of NIST's ACVP for FIPS 204 and FIPS 205, pure mode.
 //!
-//! Ours have an empty context, theirs mostly have not; the verifier beneath is the same.
+//! Our signatures have an empty context and most of theirs do not, but the underlying verifier is
+//! the same.
 
 use candor_ledger::signature::{Algorithm, PublicKey};
 use serde_json::Value;
@@ -20,8 +21,8 @@ fn slh_dsa_sha2_128f_cases_are_judged_as_nist_says() {
     assert_eq!(judged, (1, 6), "accepted and refused");
 }
 
-/// Runs every case, compares with its `testPassed`, and counts verdicts. What is accepted must be
-/// refused with one bit changed anywhere, and under another context.
+/// Runs every case, compares with its `testPassed`, and counts verdicts. An accepted signature must
+/// be rejected with any bit flipped, and with another context.
 fn judge(algorithm: Algorithm, file: &str, expected: usize) -> (usize, usize) {
     let cases = outside_cases(file, expected);
     let (mut accepted, mut refused) = (0, 0);

@@ -1,4 +1,4 @@
-//! Evidence checked by a program that shares no code with us, `vectors/verify_evidence.py`.
+//! Evidence checked by the independent verifier `vectors/verify_evidence.py`.
 //!
 //! `$CANDOR_PYTHON` names a Python with `cryptography` and `slh-dsa`.
 

@@ -1,9 +1,9 @@
-//! A Python with the packages of `.ci/requirements.txt`, for programs that share no code with us.
+//! Runs the independent verifiers with a Python that has the packages in `.ci/requirements.txt`.
 
 mod evidence;
 mod exports;
 
-/// The one that `$CANDOR_PYTHON` names.
+/// The interpreter that `$CANDOR_PYTHON` names.
 fn python() -> String {
     std::env::var("CANDOR_PYTHON").expect("CANDOR_PYTHON must name a Python")
 }

@@ -1,4 +1,4 @@
-//! Records of decisions, how they are found again, and erasure: rules version 2.
+//! Decision records, their indexes, and erasure: rules version 2.
 
 use candor_ledger::entry::{Body, Erase, RecordRead, Refusal, Subject};
 use candor_ledger::ids::Seq;
@@ -22,7 +22,7 @@ fn read(subject: Subject, seq: u64, text: &str) -> Operation {
     }))
 }
 
-/// Entries that are found by a name, in the order in which they are found.
+/// Returns the entries indexed under a name, in index order.
 fn found(world: &World, by: Index, name: &str) -> Vec<u64> {
     let within = Prefix::indexed(TENANT, by, name);
     let (mut found, mut after) = (Vec::new(), None);
@@ -104,11 +104,11 @@ fn erased_bytes_are_neither_kept_nor_disclosed_nor_taken_again() {
         digest: output("a"),
     }));
     refuses(&world, decision("1"), body, Rule::State);
-    // A record may still name them: what it says counts, and they stay away.
+    // A record may still refer to them. It is accepted, and they stay erased.
     let asked = world.request(add(decision("2"), &["a", "c"]));
     let ruling = world.command(&[candor_ledger::rules::Item::Client(asked)], false);
     assert_eq!(ruling.values.len(), 1);
-    // The requests brought the bytes again, so whoever keeps requests is told to forget them again.
+    // The requests carried the bytes again, so the request store must erase them again.
     let forgotten = [(TENANT.to_owned(), output("a"))];
     assert_eq!(ruling.erased, forgotten);
     let asked = world.request(set(exact("prompt"), "a", 1_000));

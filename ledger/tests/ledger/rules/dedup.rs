@@ -126,7 +126,7 @@ fn beyond_the_window_a_retry_is_stale_and_the_ids_above_the_floor_are_new() {
         answered(world.send(request(10))).replayed,
         "still remembered"
     );
-    // The fourth one is the smallest of all: it takes effect, and is forgotten at once.
+    // The fourth id is the smallest: it takes effect, and is evicted at once.
     assert!(!answered(world.send(request(5))).replayed);
     let stale = |world: &World, floor| Outcome::RequestIdStale {
         ledger_time: world.now,
@@ -136,7 +136,7 @@ fn beyond_the_window_a_retry_is_stale_and_the_ids_above_the_floor_are_new() {
         let expected = stale(&world, 5);
         assert_eq!(world.send(request(random)), expected);
     }
-    // The fifth pushes 10 out; 15 was never seen, but is above the floor.
+    // The fifth evicts 10. 15 was never seen, but is above the floor.
     assert!(!answered(world.send(request(40))).replayed);
     let expected = stale(&world, 10);
     assert_eq!(world.send(request(10)), expected);

@@ -1,4 +1,4 @@
-//! Limits of requests, each reached and passed.
+//! Request limits, each tested at and beyond its value.
 
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest};
 use candor_ledger::entry::{Former, Genesis, MEMBERS_MAX, MemberChange, Model, Subject, Told};
@@ -17,10 +17,10 @@ use crate::rules::support::{
     set, supersede,
 };
 
-/// DESIGN: a body has at most 60 KiB, which leaves 5 of an entry to all else.
+/// A body has at most 60 KiB, which leaves 5 KiB of an entry for the other fields.
 const BODY_LEN_MAX: usize = 60 * 1024;
 
-/// A name of the most bytes that JSON escapes, and that subjects escape.
+/// A name with the maximum number of bytes that JSON and subjects must escape.
 fn longest(escaped: char) -> String {
     escaped.to_string().repeat(NAME_LEN_MAX)
 }
@@ -31,7 +31,7 @@ fn longest_set() -> Set {
         algorithm: DigestAlgorithm::HmacSha3_256,
         bytes: [0xff; 32],
     };
-    // Quotes of a text inside a text inside the entry: the worst that a parameter can be.
+    // Quotes in a string inside a string inside the entry: the worst case for a parameter.
     let quotes = "\\\"".repeat((PARAMETERS_LEN_MAX - 8) / 2);
     Set {
         fields: FingerprintFields::Exact(ExactFields {

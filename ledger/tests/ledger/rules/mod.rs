@@ -1,4 +1,5 @@
-//! The rules of the product, from outside: what commands append, what replays refuse.
+//! The rules through their public API: the entries that commands append, and those that replays
+//! reject.
 
 mod adversary;
 mod decisions;

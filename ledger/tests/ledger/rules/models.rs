@@ -1,4 +1,4 @@
-//! Models that give way, time that passes, and the bounds of both.
+//! Model supersession, expiry, and their limits.
 
 use candor_ledger::entry::{Body, MissReason, Refusal, Subject, SupersedeBy};
 use candor_ledger::fingerprint::{Fingerprint, FingerprintFields};
@@ -49,7 +49,7 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
         })
     );
 
-    // Sixteen are left, all of them overdue by now; none may expire before it followed its model.
+    // Sixteen are left, all overdue by now; none may expire before it is superseded with its model.
     world.wait(TTL_MS);
     let mut ticks = Vec::new();
     for _ in 0..3 {
@@ -119,7 +119,7 @@ fn successors_are_followed_so_far_and_no_further() {
     for index in 1..SUCCESSORS_MAX {
         world.ask(supersede(at(index), at(index + 1)));
     }
-    // 64 results stand in a row, the last of them ACTIVE; one more is one too many.
+    // 64 results form a chain whose last is ACTIVE; one more exceeds the limit.
     let answer = answered(world.ask(supersede(at(SUCCESSORS_MAX + 1), at(1)))).answer;
     assert_eq!(answer, Answer::Superseded { version: 1 });
     let last = answered(world.ask(supersede(at(SUCCESSORS_MAX), at(0)))).answer;
@@ -129,7 +129,7 @@ fn successors_are_followed_so_far_and_no_further() {
     world.ask(set(late.clone(), "Paris", TTL_MS));
     let refused = refusal(&mut world, supersede(late.fingerprint(), at(1)));
     assert_eq!(refused, Refusal::SuccessorChainTooLong { successor });
-    // From the middle the way is shorter, and leads back.
+    // From the middle the chain is shorter, and forms a cycle.
     let circle = refusal(&mut world, supersede(at(0), at(2)));
     let successor = Subject::Fingerprint(at(2));
     assert_eq!(circle, Refusal::SuccessorCircular { successor });

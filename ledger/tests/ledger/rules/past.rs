@@ -1,4 +1,5 @@
-//! The past told from a few entries is the past that a replica stopped there would tell.
+//! A point-in-time lookup, reconstructed from a few entries, matches a replica stopped at that
+//! point.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
@@ -19,7 +20,7 @@ const PROMPTS: usize = 5;
 const STEPS: usize = 3_000;
 const QUESTIONS: usize = 1_000;
 
-/// Numbers from a seed that is printed, so that a failure can be run again.
+/// Random numbers from a printed seed, so that a failure can be reproduced.
 struct Random {
     seed: u64,
     count: u64,
@@ -55,7 +56,7 @@ fn computations() -> Vec<FingerprintFields> {
     all
 }
 
-/// A ledger in which everything happens that can happen to a result.
+/// A ledger with every event that a result can have.
 fn busy(random: &mut Random, all: &[FingerprintFields]) -> World {
     let mut world = World::with(Params {
         entries_per_operation_max: 3,
@@ -96,7 +97,7 @@ fn busy(random: &mut Random, all: &[FingerprintFields]) -> World {
     world
 }
 
-/// What a reader takes from the entries before `size`.
+/// Reconstructs the state from the entries before `size`.
 fn told(entries: &[Entry], size: TreeSize, about: &Subject) -> Result<Past, PastError> {
     let before = &entries[..usize::try_from(size.0).unwrap()];
     let events: Vec<_> = before
@@ -115,7 +116,7 @@ fn told(entries: &[Entry], size: TreeSize, about: &Subject) -> Result<Past, Past
     rules::past(size, before.last().unwrap().time, &events, gave_way)
 }
 
-/// What a lookup is answered at once by a node of this state.
+/// Returns the result of a live lookup on a node with this state.
 fn asked(state: &MemoryState, about: &FingerprintFields) -> Outcome {
     let time = rules::log(state).unwrap().unwrap().time;
     let request = rules::Request {
@@ -159,7 +160,7 @@ fn the_past_told_from_entries_is_what_a_replica_stopped_there_answers() {
         match asked(&replica, about) {
             Outcome::Hit(hit) => assert_eq!(past.state, Effective::Active(hit.held)),
             Outcome::Miss(miss) => assert_eq!(past.state.miss(), Some(miss.reason)),
-            // A `result-only` record answers no lookup; its state has to be right all the same.
+            // A `result-only` record cannot be looked up, but its state must still be correct.
             other => assert!(
                 matches!(other, Outcome::Malformed(_)) && one == 0,
                 "{other:?}"

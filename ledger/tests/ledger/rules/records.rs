@@ -1,4 +1,4 @@
-//! Keys and records: one byte form each, and keys in the order in which they are walked.
+//! Keys and records have one encoding each, and keys sort in scan order.
 
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::fingerprint::Fingerprint;

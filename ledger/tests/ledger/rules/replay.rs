@@ -1,4 +1,4 @@
-//! INV-5 and INV-8: whatever is asked, the entries alone give the same state.
+//! INV-5 and INV-8: for any requests, the entries alone reproduce the state.
 
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::FingerprintFields;
@@ -11,7 +11,7 @@ use crate::rules::support::{
     World, exact, exact_of, get, model, model_supersede, result_only, revocation, set, supersede,
 };
 
-/// One thing that a command may hold, by numbers that proptest can shrink.
+/// One item of a command, described by numbers that proptest can shrink.
 type Step = (u8, usize, usize, u64);
 
 proptest! {
@@ -55,7 +55,7 @@ proptest! {
             outcomes.extend(apart.command(&[item], false).outcomes);
         }
         prop_assert_eq!(batch.outcomes, outcomes);
-        // Nonces differ by command, and chains with them; nothing else does.
+        // Only nonces, and therefore chain hashes, differ between commands.
         let facts = |world: &World| -> Vec<_> {
             let entries = world.entries.iter();
             entries.map(|e| (e.time, e.subject.clone(), e.n, e.body.clone())).collect()
@@ -89,7 +89,7 @@ fn item(world: &mut World, (kind, one, other, number): Step) -> Item {
         }
     };
     let request = world.request(operation);
-    // Some come twice, or under an id that another has.
+    // Some requests are repeated, or reuse another request's id.
     let random = number % 97;
     let request_id = crate::rules::support::request_id(world.now.as_millis(), random);
     let request_id = if number % 5 == 0 {

@@ -1,4 +1,4 @@
-//! A ledger in memory that is asked, and checked from its bytes after everything asked.
+//! An in-memory ledger that runs requests and is then verified from its bytes.
 
 use std::sync::{Mutex, OnceLock};
 
@@ -56,7 +56,7 @@ impl World {
         }
     }
 
-    /// Goes on under the newest rules.
+    /// Upgrades to the newest rules.
     pub(crate) fn upgraded(mut self) -> Self {
         let admin = Admin {
             actor: "operator".to_owned(),
@@ -93,7 +93,7 @@ impl World {
         ruling
     }
 
-    /// Has a client ask, under a new request id.
+    /// Sends a client request with a new request id.
     pub(crate) fn ask(&mut self, operation: Operation) -> Outcome {
         let request = self.request(operation);
         self.send(request)
@@ -118,7 +118,7 @@ impl World {
         self.command(&[Item::Tick], false).outcomes.pop().unwrap()
     }
 
-    /// INV-5: folds all bytes again with `evolve` alone, and finds the same state.
+    /// INV-5: replays all entries with `evolve` alone, and checks that the state is the same.
     pub(crate) fn check(&self) {
         let replayed = replay(&self.lines).unwrap();
         assert_eq!(replayed.digest(), self.state.digest());
@@ -148,7 +148,7 @@ pub(crate) fn replay(lines: &[Vec<u8>]) -> Result<MemoryState, rules::EvolveErro
                     finding.seq.map(|seq| seq.0),
                     size.map_or(Some(0), |size| Some(size.0))
                 );
-                // It has words of its own for a wrong place or chain.
+                // The audit has its own messages for a wrong position or chain hash.
                 if finding.code == "rule-broken" {
                     assert_eq!(finding.problem, shown(&error.to_string()).to_string());
                 }
@@ -160,7 +160,7 @@ pub(crate) fn replay(lines: &[Vec<u8>]) -> Result<MemoryState, rules::EvolveErro
     Ok(state)
 }
 
-/// Where an audit, which has a state of its own, stops.
+/// Returns where an audit, which keeps its own state, stops.
 pub(crate) fn audit(lines: &[Vec<u8>]) -> Option<Finding> {
     let mut replay = Replay::new(policy());
     let lines: Vec<&[u8]> = lines.iter().map(Vec::as_slice).collect();
@@ -172,7 +172,7 @@ pub(crate) fn audit(lines: &[Vec<u8>]) -> Option<Finding> {
     None
 }
 
-/// Of the log that these tests are about; nobody signs here.
+/// A policy for the log under test. Nothing is signed here.
 fn policy() -> &'static Policy {
     static POLICY: OnceLock<Policy> = OnceLock::new();
     POLICY.get_or_init(|| {
@@ -184,8 +184,8 @@ fn policy() -> &'static Policy {
     })
 }
 
-/// A ledger of nothing but its genesis. Decoding the post-quantum keys takes longer than all other
-/// work of a test, so each is made, and folded, once.
+/// A ledger with only its genesis. Decoding the post-quantum keys takes longer than the rest of a
+/// test, so each is built and replayed only once.
 struct First {
     params: Params,
     entry: Entry,
@@ -237,7 +237,7 @@ pub(crate) fn genesis(params: Params) -> Genesis {
     }
 }
 
-/// Keys that decode; nobody signs with them here.
+/// Valid public keys that are never used for signing.
 pub(crate) fn keys(fill: u8) -> LogKeys {
     // RFC 8032 section 7.1, test 1.
     let ed25519 = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
@@ -320,7 +320,7 @@ pub(crate) fn get(fingerprint: Fingerprint) -> Operation {
     })
 }
 
-/// A question about the ledger of so many entries.
+/// A point-in-time lookup at this ledger size.
 pub(crate) fn read_as_of(fingerprint: Fingerprint, size: u64) -> Operation {
     Operation::ReadAsOf(ReadAsOf {
         fingerprint,
@@ -343,7 +343,7 @@ pub(crate) fn set(fields: FingerprintFields, text: &str, ttl_ms: u64) -> Operati
     }))
 }
 
-/// A record with these texts as content, by their own names.
+/// A record with these texts as contents, each under its own text as the role.
 pub(crate) fn add(subject: Subject, contents: &[&str]) -> Operation {
     let record = r#"{"model":"credit/risk","model_version":"3","person":"p-7","trace_id":"t-1"}"#;
     let Ok(Value::Object(record)) = canonical::parse(record.as_bytes()) else {
@@ -403,7 +403,7 @@ pub(crate) fn subject(fields: &FingerprintFields) -> Subject {
     Subject::Fingerprint(fields.fingerprint())
 }
 
-/// An attestation under a key that nobody has to trust, over the first entry.
+/// An attestation of the first entry under an untrusted key.
 pub(crate) fn attest_by_anyone(subject: Subject) -> Operation {
     let key = SigningKey::from_bytes(&[0x42; 32]);
     let mut attest = Attest {

@@ -1,4 +1,4 @@
-//! The table in FORMAT.md, cell by cell: it is the specification that this test runs.
+//! Runs every cell of the table in FORMAT.md, which is the specification.
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::fingerprint::{Fingerprint, FingerprintFields};
@@ -71,7 +71,7 @@ impl Case {
         case
     }
 
-    /// Version 1, output R, is revoked; version 2, output A, is what the state is about.
+    /// Version 1 (output R) is revoked; the state applies to version 2 (output A).
     fn reach(&mut self, state: &str, before: &FingerprintFields) {
         let (fields, fingerprint) = (self.fields.clone(), self.fields.fingerprint());
         let world = &mut self.world;
@@ -95,7 +95,8 @@ impl Case {
                 world.ask(supersede(fingerprint, self.successor));
             }
             "MODEL GONE" => {
-                // One result may follow at once; the one before in order takes the place.
+                // Only one result is superseded at once, and the one that sorts first takes that
+                // slot.
                 world.ask(set(before.clone(), "before", 100 * TTL_MS));
                 world.ask(model_supersede(
                     model("checkpoint-1"),
@@ -106,7 +107,7 @@ impl Case {
         }
     }
 
-    /// What the operation appends and what state is left, as the table writes it.
+    /// Returns the appended entries and the resulting state in the table's notation.
     fn ask(&mut self, operation: &str) -> String {
         let before = self.state();
         let size = self.world.entries.len();
@@ -162,7 +163,7 @@ impl Case {
     }
 }
 
-/// An entry as the table writes it.
+/// Formats an entry in the table's notation.
 fn shown(entry: &Entry) -> String {
     let particular = match &entry.body {
         Body::ReadHit(body) => format!(" v{}", body.version),

@@ -67,7 +67,7 @@ fn stamp(command: &Value) -> Stamp {
     }
 }
 
-/// The outcome in the words of the vectors.
+/// Formats the outcome in the notation of the vectors.
 fn shown(outcome: &Outcome) -> String {
     let answer = match outcome {
         Outcome::AlreadyInitialised => return "already_initialised".to_owned(),

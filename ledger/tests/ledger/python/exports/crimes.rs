@@ -1,5 +1,5 @@
-//! What only the cluster itself can do: entries and checkpoints that break the rules, under good
-//! signatures.
+//! Misbehaviour that only the cluster itself is capable of: validly signed entries and checkpoints
+//! that break the rules.
 
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::digest::ChainHash;
@@ -17,7 +17,7 @@ use candor_ledger::tree::inclusion_path;
 use super::{Case, OTHER, damage, pack};
 use crate::sample::{Sample, TENANT, fingerprint};
 
-/// Each crime in an export of everything, and in one that starts after the write.
+/// Returns each violation in a full export, and in one that starts after the write.
 pub(crate) fn all() -> Vec<Case> {
     let mut cases = Vec::new();
     for (name, commit) in CRIMES {
@@ -36,7 +36,8 @@ pub(crate) fn all() -> Vec<Case> {
     cases
 }
 
-/// Genesis, three writes of two tenants, a hit; no checkpoint yet. Of the same keys as the story.
+/// Genesis, three writes by two tenants and a hit, without a checkpoint yet. Uses the same keys as
+/// the sample ledger.
 fn honest() -> Sample {
     let mut sample = Sample::empty("python");
     let genesis = sample.genesis();
@@ -55,7 +56,7 @@ const HIT: u64 = 4;
 
 type Crime = fn(&mut Sample);
 
-/// Not all are crimes in every export, and some in none: then both must accept.
+/// Some of these are violations in only some exports or in none; both verifiers must then accept.
 const CRIMES: [(&str, Crime); 31] = [
     ("nothing", |_| ()),
     ("time goes back", |s| {
@@ -198,7 +199,7 @@ fn hit_body(sample: &Sample) -> Body {
     sample.entries[4].body.clone()
 }
 
-/// One more hit on the write, which the cluster spoiled.
+/// Appends another hit on the write, corrupted by the cluster.
 fn push_changed(sample: &mut Sample, change: fn(&mut Entry)) {
     let mut entry = sample.next(TENANT, subject("what?"), hit_body(sample));
     change(&mut entry);
@@ -240,7 +241,7 @@ fn miss(sample: &mut Sample, reason: MissReason) {
     );
 }
 
-/// A second genesis, with other members, shown as if it were the first.
+/// A second genesis with other members, presented as the first.
 fn genesis_of_another_place() -> Case {
     let mut sample = damage::story();
     let mut genesis = sample.genesis();

@@ -1,4 +1,4 @@
-//! Exports of a good ledger, and what becomes of them on the way.
+//! Exports of a valid ledger, damaged in transit.
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::Subject;
@@ -52,7 +52,7 @@ pub(crate) fn good(sample: &Sample) -> Vec<Case> {
     ranges.into_iter().map(case).collect()
 }
 
-/// What chance and what a forger without keys would do.
+/// Damage by accident, or by a forger without keys.
 pub(crate) fn damaged(good: &[Case], sample: &Sample, seed: &str) -> Vec<Case> {
     let mut cases: Vec<Case> = (0..FLIPS).map(|round| flipped(good, seed, round)).collect();
     for round in 0..CHANGES_OF_LINES {
@@ -79,7 +79,8 @@ pub(crate) fn damaged(good: &[Case], sample: &Sample, seed: &str) -> Vec<Case> {
 const FLIPS: usize = 300;
 const CHANGES_OF_LINES: usize = 105;
 
-/// One bit of one file; every second time the forger mends what states digests or copies the note.
+/// Flips one bit of one file. In every other case the forger also updates the digests and the copy
+/// of the note.
 fn flipped(good: &[Case], seed: &str, round: usize) -> Case {
     let number = |end: usize, of: &str| random(end, &format!("{seed} {of} {round}"));
     let picked = &good[number(good.len(), "folder")];
@@ -117,7 +118,7 @@ pub(crate) fn mend(folder: &mut Folder, note_too: bool) {
     folder.insert(EXPORT_FILE, export.render().into_bytes());
 }
 
-/// Lines cut, doubled, swapped, hidden, or shown that were hidden.
+/// Lines removed, duplicated, swapped, hidden, or disclosed although they were hidden.
 fn with_changed_lines(
     folder: &Folder,
     sample: &Sample,
@@ -207,7 +208,7 @@ fn of_two_folders(good: &[Case]) -> Vec<Case> {
         .collect()
 }
 
-/// The order of signature lines says nothing; two of one key do.
+/// The order of signature lines is irrelevant, but two lines by one key are an error.
 fn swapped_signatures(picked: &Case, how: usize, at: usize) -> Case {
     let mut folder = picked.folder.clone();
     let note = String::from_utf8(folder[CHECKPOINT_FILE].clone()).unwrap();

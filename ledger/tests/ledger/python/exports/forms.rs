@@ -1,7 +1,7 @@
-//! Lines that nearly have the form of an entry: which of them are entries, and which could be one
-//! day's.
+//! Nearly valid entries: each is valid, malformed, or possibly valid in a future version.
 //!
-//! None is committed, so a line in form ends as `range-not-committed`, any other as what it is.
+//! None is committed, so a well-formed line yields `range-not-committed` and any other its parse
+//! error.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ pub(crate) fn mutated(sample: &Sample, seed: &str) -> Vec<Case> {
     by_chance.chain(other_kinds).collect()
 }
 
-/// Everywhere a subject is named in a body, in each form that this takes, one of the other kind.
+/// Replaces each subject in a body, in each of its forms, with one of the other kind.
 fn named_of_another_kind(lines: &[Value]) -> Vec<(String, Value)> {
     let fingerprint = "fingerprint:sha3-256:".to_owned() + &"a".repeat(64);
     let mut found = BTreeMap::new();
@@ -71,7 +71,7 @@ fn lines_of_the_first_story() -> Vec<Value> {
         .collect()
 }
 
-/// Changes a value of the entry, of its body, or of what lies in that; and says which, and how.
+/// Changes a value in the entry, its body or a nested object, and describes the change.
 fn mutate(entry: &mut Value, number: &dyn Fn(usize, &str) -> usize) -> String {
     let (mut at, mut path) = (entry, String::new());
     loop {

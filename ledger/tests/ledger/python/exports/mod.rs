@@ -1,5 +1,5 @@
-//! Exports checked by a program that shares no code with us, `vectors/verify_export.py`: whatever
-//! is done to one, both say the same of it.
+//! Exports checked by the independent verifier `vectors/verify_export.py`, which must agree with
+//! ours on every modification.
 //!
 //! `$CANDOR_PYTHON` names a Python with `cryptography` and `slh-dsa`.
 
@@ -28,7 +28,7 @@ use crate::sample::{ORIGIN, Sample};
 
 const OTHER: &str = "globex";
 
-/// A folder, and what it is.
+/// An export and its description.
 struct Case {
     name: String,
     folder: Folder,
@@ -66,7 +66,7 @@ fn a_program_without_our_code_says_the_same_of_every_export_good_or_not() {
     assert_eq!(count, 0, "of {}: {disagreements:#?}", cases.len());
 }
 
-/// The same policy, and of one size the root, of another one a root that is wrong.
+/// The same policy with a correct pin at one size and a wrong pin at another.
 fn pinned(sample: &Sample) -> Policy {
     let root = |size| root_at(&sample.nodes, TreeSize(size)).unwrap();
     let (right, wrong) = (root(10), root(5));
@@ -74,7 +74,7 @@ fn pinned(sample: &Sample) -> Policy {
     Policy::parse(&(sample.policy().to_text() + &pins)).unwrap()
 }
 
-/// What Python, in one process, and we say of each folder.
+/// Returns the verdicts of the Python verifier, run in one process, and of ours on each export.
 fn judged<'a>(
     python: &str,
     cases: &'a [Case],
@@ -122,7 +122,7 @@ fn start(python: &str, cases: &[Case], policy: &Policy, place: &Path) -> Child {
     command.stdout(Stdio::piped()).spawn().unwrap()
 }
 
-/// What the other program should say of an export that is proved.
+/// The facts that the Python verifier should report for a proved export.
 fn facts(case: &Case, report: &ExportReport) -> Value {
     let checkpoint = report.checkpoint.as_ref().unwrap();
     let nodes = checkpoint.vouched.iter().map(|node| format!("node-{node}"));
@@ -148,8 +148,8 @@ fn facts(case: &Case, report: &ExportReport) -> Value {
     })
 }
 
-/// Whether both accept, with the same facts, or both refuse, for one reason: Python's first must be
-/// among ours. Then that reason; else what we say.
+/// Checks that both verifiers accept with the same facts, or both reject for a shared reason:
+/// Python's first must be among ours. Returns that reason, or our verdict if they disagree.
 fn agreed(case: &Case, said: &Value, report: Option<ExportReport>) -> Result<String, String> {
     let theirs = said["refused"].as_str();
     let ours = match report {
@@ -165,7 +165,7 @@ fn agreed(case: &Case, said: &Value, report: Option<ExportReport>) -> Result<Str
     agreed.map(str::to_owned).ok_or(format!("{ours:?}"))
 }
 
-/// The lines of a folder, for whoever changes them.
+/// Returns an export's lines for modification.
 fn lines(folder: &Folder) -> Vec<Vec<u8>> {
     let text = folder[ENTRIES_FILE].strip_suffix(b"\n").unwrap();
     text.split(|byte| *byte == b'\n')
@@ -180,7 +180,7 @@ fn with_lines(folder: &Folder, lines: &[Vec<u8>]) -> Folder {
     folder
 }
 
-/// A number below `end`, the same for the same words.
+/// Returns a number below `end`, derived deterministically from the text.
 fn random(end: usize, words: &str) -> usize {
     let bytes = sha3_256(words.as_bytes());
     let number = u64::from_be_bytes(*bytes.first_chunk().unwrap());

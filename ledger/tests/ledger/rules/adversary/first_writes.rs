@@ -1,4 +1,4 @@
-//! An audit has a fast path for the first write of a result. It must refuse what the rules refuse.
+//! The audit's fast path for a result's first write must reject whatever the rules reject.
 
 use candor_ledger::entry::{Body, Entry, LOG_ACTOR, Params, ParamsChange, Write};
 use candor_ledger::fingerprint::FingerprintFields;
@@ -61,7 +61,8 @@ fn every_lie_in_a_first_write_is_found() {
     refused(&world, &first_write(&world, &gave_way), Rule::Refusal);
 }
 
-/// [`replay`] demands the same words from both, and these tell a used id from one below the floor.
+/// [`replay`] requires the same message from both, which distinguishes a used id from one below the
+/// floor.
 #[test]
 fn an_audit_remembers_the_same_requests_as_the_rules_while_the_window_shrinks() {
     let mut world = World::new();

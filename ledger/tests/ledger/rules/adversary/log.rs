@@ -1,4 +1,4 @@
-//! Lies about the log itself.
+//! Forged entries about the log itself.
 
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{

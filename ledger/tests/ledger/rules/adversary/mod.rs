@@ -1,4 +1,4 @@
-//! A cluster that lies: entries of the right form, in an unbroken chain, that the rules forbid.
+//! A dishonest cluster: well-formed, correctly chained entries that the rules forbid.
 
 use candor_ledger::canonical;
 use candor_ledger::digest::sha3_256;
@@ -27,14 +27,14 @@ mod rewritten;
 const TTL_MS: u64 = 60_000;
 const REQUEST: [u8; 32] = [0; 32];
 
-/// As the tests of records use it: see [`forge`] and [`refused`].
+/// Combines [`forge`] and [`refused`], for the tests of records.
 #[track_caller]
 pub(super) fn refuses(world: &World, subject: Subject, body: Body, rule: Rule) {
     refused(world, &forge(world, TENANT, subject, body), rule);
 }
 
-/// Puts an entry at the end of a ledger as only its own cluster can: position, chain, lifecycle and
-/// digest of the request are right, whatever the body says.
+/// Appends an entry as only the cluster itself could: position, chain, lifecycle and request digest
+/// are correct, whatever the body contains.
 fn forge(world: &World, tenant: &str, subject: Subject, body: Body) -> Entry {
     let lifecycle = rules::lifecycle(&world.state, tenant, &subject).unwrap();
     let log = rules::log(&world.state).unwrap().unwrap();
@@ -65,7 +65,7 @@ fn forge(world: &World, tenant: &str, subject: Subject, body: Body) -> Entry {
     entry
 }
 
-/// Writes the digest of what the entry says into its body, where the entry repeats the request.
+/// Writes the request digest into the body, if the entry contains its request.
 fn sign_request(entry: &mut Entry) {
     let mut args = entry.body.to_object();
     args.remove("request");
@@ -99,7 +99,7 @@ fn evolve(state: &MemoryState, entry: &Entry) -> Result<Changes, EvolveError> {
     rules::evolve(state, entry, &entry.encode())
 }
 
-/// An audit, which has ways of its own for most entries, must find the same.
+/// An audit, which has fast paths for most entries, must reach the same result.
 fn evolve_and_audit(world: &World, entry: &Entry) -> Result<Changes, EvolveError> {
     let evolved = evolve(&world.state, entry);
     let mut lines = world.lines.clone();
@@ -128,7 +128,7 @@ fn accepted(world: &World, entry: &Entry) {
     evolve_and_audit(world, entry).unwrap();
 }
 
-/// Something of everything: what the entries of the tests below lie about.
+/// A ledger with a result in every state, for the forged entries below.
 struct Scene {
     world: World,
     /// ACTIVE, version 2, output `A`; output `R` of version 1 is revoked.
@@ -136,7 +136,7 @@ struct Scene {
     /// ACTIVE by its entries, with a deadline that has passed; then one with a later deadline.
     overdue: FingerprintFields,
     overdue_later: FingerprintFields,
-    /// Gave way to `active`.
+    /// Superseded by `active`.
     gone: FingerprintFields,
     /// A `result-only` record.
     record: FingerprintFields,

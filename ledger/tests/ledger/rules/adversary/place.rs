@@ -1,4 +1,4 @@
-//! Lies about position, author, subject and request.
+//! Entries with a forged position, author, subject or request.
 
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{

@@ -1,4 +1,4 @@
-//! An audit has a fast path for records. It must refuse what the rules refuse.
+//! The audit's fast path for records must reject whatever the rules reject.
 
 use candor_ledger::entry::{Body, Entry, LOG_ACTOR, Params, RecordAdd, Subject};
 use candor_ledger::ids::Seq;

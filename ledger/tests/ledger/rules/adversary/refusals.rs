@@ -1,4 +1,4 @@
-//! Lies about what the rules forbid.
+//! Forged refusals.
 
 use candor_ledger::entry::{Model, Op, Refusal, Subject, SubjectState};
 use candor_ledger::fingerprint::FingerprintFields;
@@ -18,11 +18,11 @@ fn what_the_state_allows_cannot_be_refused() {
     let scene = Scene::new();
     let (active, overdue, gone) = (&scene.active, &scene.overdue, &scene.gone);
     let lies: [Lie<'_>; 17] = [
-        // The state is another.
+        // The state is wrong.
         (active, CacheWrite, Superseded, gave_way(active)),
         (active, CacheRevoke, Absent, Refusal::Absent),
         (overdue, CacheRevoke, Active, mismatch("y")),
-        // The state is right, and forbids nothing of the kind.
+        // The state is correct, but does not forbid the operation.
         (active, CacheWrite, Active, output_revoked("A")),
         (active, CacheWrite, Active, Refusal::RevokedLimit),
         (active, CacheWrite, Active, other_model("same", "same")),
@@ -117,7 +117,7 @@ fn a_set_for_a_model_that_gave_way_is_refused_for_that_model_and_no_other() {
         successor: successor(),
     };
     refused(world, &forged(active, Superseded, by_state), Rule::Refusal);
-    // Of a fingerprint that was never set nobody knows the model.
+    // The model of a fingerprint that was never set is unknown.
     accepted(world, &forged(&never, Absent, of(&other)));
     refused(world, &forged(&never, Absent, of(&new)), Rule::Refusal);
 }

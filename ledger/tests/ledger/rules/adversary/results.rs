@@ -1,4 +1,4 @@
-//! Lies about results and models.
+//! Forged entries about results and models.
 
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::TaggedDigest;
@@ -61,7 +61,7 @@ fn nothing_is_disclosed_once_its_bytes_are_erased_or_its_model_gave_way() {
         forge(world, TENANT, subject(fields), Body::ReadHit(body))
     };
     let mut erased = world(Params::DEFAULT);
-    // Only the first of them follows the model at once; the others are ACTIVE by their entries.
+    // Only the first is superseded at once; the others are still ACTIVE by their entries.
     let mut gave_way = world(Params {
         entries_per_operation_max: 2,
         ..Params::DEFAULT
@@ -116,7 +116,7 @@ fn only_what_is_active_at_its_place_is_disclosed() {
     };
     refused(world, &hit(&scene, &active, body), Rule::Semantic);
 
-    // Nor may a lookup find nothing where there is something, or not say why.
+    // A lookup also may not miss an active result, or give the wrong reason.
     for (fields, wrong, right) in [
         (&active, MissReason::Absent, None),
         (&active, MissReason::Expired, None),
@@ -187,7 +187,7 @@ fn results_are_written_only_where_and_as_the_rules_allow() {
     refused(world, &with(&scene.gone, |_| ()), Rule::Refusal);
     let other_subject = scene.forge(&scene.overdue, write_body(active, 2, "A"));
     refused(world, &other_subject, Rule::Fingerprint);
-    // Overdue: the next version, even of the same bytes.
+    // An overdue result gets the next version, even for the same value.
     refused(
         world,
         &with(&scene.overdue, |w| w.version = 1),

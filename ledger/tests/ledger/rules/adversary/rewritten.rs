@@ -1,4 +1,4 @@
-//! Whole ledgers rewritten by their own cluster.
+//! Entire ledgers rewritten by their own cluster.
 
 use candor_ledger::canonical;
 use candor_ledger::digest::ChainHash;
@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::{Scene, TTL_MS};
 use crate::rules::support::{exact_of, get, model, replay, set};
 
-/// Every entry of a ledger is changed in turn where the rules leave no choice, and the ledger
-/// chained anew behind it, as its own cluster could: a replay names the entry.
+/// Changes each entry in turn in a field that the rules determine, and rechains the ledger as its
+/// own cluster could. A replay must name that entry.
 #[test]
 fn a_replay_names_the_entry_that_a_rewritten_ledger_lies_about() {
     let mut scene = Scene::new();
@@ -75,7 +75,7 @@ fn lies_about(entry: &Value) -> Vec<Value> {
     lies
 }
 
-/// The ledger with another entry at one place, and every `prev` behind it made to fit.
+/// Returns the ledger with one entry replaced and every later `prev` recomputed.
 fn rewritten(lines: &[Vec<u8>], at: usize, lie: &Value) -> Vec<Vec<u8>> {
     let mut rewritten = lines[..at].to_vec();
     for (place, line) in lines.iter().enumerate().skip(at) {
