@@ -30,9 +30,9 @@ impl Writer {
     }
 
     /// Creates an empty writer that reuses the buffer's allocation.
-    pub(crate) fn within(mut room: Vec<u8>) -> Self {
-        room.clear();
-        Self(room)
+    pub(crate) fn reusing(mut buffer: Vec<u8>) -> Self {
+        buffer.clear();
+        Self(buffer)
     }
 
     /// Returns the bytes written so far.
@@ -154,7 +154,7 @@ impl Writer {
 #[derive(Debug)]
 pub struct Reader<'a> {
     what: &'static str,
-    whole: usize,
+    total_len: usize,
     rest: &'a [u8],
 }
 
@@ -162,8 +162,12 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Creates a reader. `what` names the decoded type in errors.
     pub fn new(what: &'static str, bytes: &'a [u8]) -> Self {
-        let (whole, rest) = (bytes.len(), bytes);
-        Self { what, whole, rest }
+        let (total_len, rest) = (bytes.len(), bytes);
+        Self {
+            what,
+            total_len,
+            rest,
+        }
     }
 
     /// Fails if any bytes remain.
@@ -180,7 +184,7 @@ impl<'a> Reader<'a> {
         Malformed {
             what: self.what,
             problem,
-            at: self.whole.saturating_sub(self.rest.len()),
+            at: self.total_len.saturating_sub(self.rest.len()),
         }
     }
 

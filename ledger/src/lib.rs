@@ -3,9 +3,9 @@
 //! Receipts, evidence files and exports are verified by the trusted core, `candor-verify`. This crate
 //! re-exports its modules and adds what nodes and a full audit need:
 //!
-//! | module | holds |
+//! | module | contents |
 //! | --- | --- |
-//! | [`rules`] | which entry may follow which: `decide` makes entries, `evolve` checks them |
+//! | [`rules`] | which entry may follow which: `decide` builds entries, `evolve` checks them |
 //! | [`replay`] | the audit of a whole ledger, which runs `evolve` on every entry |
 //! | `fast` | parsers for the most frequent entries; [`replay::Mode::Plain`] turns them off |
 //! | [`tile`], [`codec`] | C2SP tiles, and the binary encoding of a node's state |
@@ -26,23 +26,24 @@ pub mod tile;
 
 #[doc(inline)]
 pub use candor_verify::{
-    canonical, checkpoint, decimal, digest, entry, evidence, export, fingerprint, ids, note,
-    policy, proof, receipt, shown, succession, text, time, tree, verify,
+    canonical, checkpoint, decimal, digest, entry, escape, evidence, export, fingerprint, ids,
+    note, policy, proof, receipt, succession, text, time, tree, verify,
 };
 
-/// The older name of [`rules`], with the older names of what is in it.
+#[doc(hidden)]
+pub use candor_verify::shown;
+
+/// The former name of [`rules`], with the former names of its items.
+#[doc(hidden)]
 pub mod fold {
-    #[doc(no_inline)]
     pub use crate::codec::Malformed as CodecError;
-    #[doc(no_inline)]
     pub use crate::rules::*;
-    #[doc(no_inline)]
     pub use crate::rules::{
         EvolveError as FoldError, PastError as HistoryError, Ruling as Decision,
     };
 }
 
-/// Public keys and signatures; with feature `sign` also what is in [`signing`].
+/// Public keys and signatures; with feature `sign`, also the secret keys of [`signing`].
 pub mod signature {
     pub use candor_verify::signature::*;
 

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_gives_back_its_entries_and_nothing_from_a_shorter_or_longer_one() {
+    fn a_bundle_round_trips_and_a_wrong_length_is_rejected() {
         let longest = vec![b'x'; usize::from(u16::MAX)];
         let lines: [&[u8]; 3] = [b"", b"{}", &longest];
         let mut bundle = Vec::new();

@@ -26,14 +26,14 @@ pub(crate) struct Envelope<S = Fingerprint> {
     pub(crate) subject: S,
     pub(crate) n: u64,
     pub(crate) subject_prev: Option<Seq>,
-    pub(crate) asker: Arc<Asker>,
+    pub(crate) caller: Arc<Caller>,
     pub(crate) request_id: RequestId,
     nonce: NonceText,
 }
 
 /// The tenant and actor of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Asker {
+pub(crate) struct Caller {
     pub(crate) tenant: String,
     pub(crate) actor: String,
 }
@@ -44,14 +44,14 @@ pub(super) struct Recent<T>(Vec<Arc<T>>);
 
 impl<S> Envelope<S> {
     /// Parses from the end of the body to the end of the line. `subject` is called just after the
-    /// subject's opening quote, and `asker` receives the tenant.
+    /// subject's opening quote, and `caller` receives the tenant.
     #[inline]
     pub(super) fn read<'a>(
         line: &mut Line<'a>,
         op: Op,
         times: &mut TimeParser,
         subject: impl FnOnce(&mut Line<'a>) -> Option<S>,
-        asker: impl FnOnce(&[u8]) -> Option<Arc<Asker>>,
+        caller: impl FnOnce(&[u8]) -> Option<Arc<Caller>>,
     ) -> Option<Self> {
         let n = line.after(b"},\"n\":")?.number()?;
         let nonce = NonceText::read(line.after(b",\"nonce\":\"")?.part(nonce::TEXT_LEN)?)?;
@@ -83,7 +83,7 @@ impl<S> Envelope<S> {
             subject,
             n,
             subject_prev,
-            asker: asker(tenant)?,
+            caller: caller(tenant)?,
             request_id,
             nonce,
         })
@@ -92,7 +92,7 @@ impl<S> Envelope<S> {
 
 impl Envelope {
     pub(super) fn to_entry(&self, body: Body) -> Entry {
-        let Asker { tenant, actor } = Asker::clone(&self.asker);
+        let Caller { tenant, actor } = Caller::clone(&self.caller);
         Entry {
             seq: self.seq,
             prev: self.prev,
@@ -109,7 +109,7 @@ impl Envelope {
     }
 }
 
-impl Asker {
+impl Caller {
     fn read(tenant: &[u8], actor: &[u8]) -> Option<Self> {
         Some(Self {
             tenant: name(tenant)?,
@@ -138,11 +138,11 @@ impl Asker {
     }
 }
 
-impl Recent<Asker> {
-    pub(super) fn read(&mut self, tenant: &[u8], actor: &[u8]) -> Option<Arc<Asker>> {
+impl Recent<Caller> {
+    pub(super) fn read(&mut self, tenant: &[u8], actor: &[u8]) -> Option<Arc<Caller>> {
         self.find_or_add(
-            |asker| asker.tenant.as_bytes() == tenant && asker.actor.as_bytes() == actor,
-            || Asker::read(tenant, actor),
+            |caller| caller.tenant.as_bytes() == tenant && caller.actor.as_bytes() == actor,
+            || Caller::read(tenant, actor),
         )
     }
 }

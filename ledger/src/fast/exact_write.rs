@@ -4,13 +4,13 @@
 use core::str::from_utf8;
 use std::sync::Arc;
 
-use super::envelope::{Asker, Envelope, Recent};
+use super::envelope::{Caller, Envelope, Recent};
 use super::hash_with;
 use super::line::{Line, name};
 use super::time::TimeParser;
 use candor_verify::canonical::parse_canonical;
 use candor_verify::digest::TaggedDigest;
-use candor_verify::entry::{Body, Entry, Op, Told, Write, media_type_problem};
+use candor_verify::entry::{Body, Entry, Metadata, Op, Write, media_type_problem};
 use candor_verify::fingerprint::{ExactFields, FingerprintFields};
 
 /// An entry with a [`Write`] of pattern `exact`.
@@ -18,7 +18,7 @@ use candor_verify::fingerprint::{ExactFields, FingerprintFields};
 pub(crate) struct ExactWrite {
     pub(crate) envelope: Envelope,
     pub(crate) settings: Arc<Settings>,
-    pub(crate) own: Own,
+    pub(crate) unique: UniqueFields,
 }
 
 /// The members of the body that many writes share.
@@ -33,21 +33,21 @@ pub(crate) struct Settings {
 
 /// The members of the body that differ from write to write.
 #[derive(Clone, Debug)]
-pub(crate) struct Own {
+pub(crate) struct UniqueFields {
     prompt_hash: TaggedDigest,
     pub(crate) output_hash: [u8; 32],
     pub(crate) output_len: u64,
     pub(crate) ttl_ms: u64,
     pub(crate) version: u64,
     pub(crate) request: [u8; 32],
-    pub(crate) told: Told,
+    pub(crate) metadata: Metadata,
 }
 
 /// A parser for a sequence of writes.
 #[derive(Debug, Default)]
 pub(crate) struct ExactWrites {
     times: TimeParser,
-    askers: Recent<Asker>,
+    callers: Recent<Caller>,
     settings: Recent<Settings>,
     buffer: Vec<u8>,
 }
@@ -58,10 +58,10 @@ impl ExactWrites {
         let line = &mut Line(bytes);
         let actor = line.after(b"{\"actor\":\"")?.text()?;
         let mut raw = RawBody::default();
-        let own = raw.read(line.after(b",\"body\":{")?)?;
-        let asker = |tenant: &[u8]| self.askers.read(tenant, actor);
+        let unique = raw.read(line.after(b",\"body\":{")?)?;
+        let caller = |tenant: &[u8]| self.callers.read(tenant, actor);
         let times = &mut self.times;
-        let envelope = Envelope::read(line, Op::CacheWrite, times, Line::fingerprint, asker)?;
+        let envelope = Envelope::read(line, Op::CacheWrite, times, Line::fingerprint, caller)?;
         let settings = self
             .settings
             .find_or_add(|known| raw.has(known), || raw.settings())?;
@@ -74,7 +74,7 @@ impl ExactWrites {
         let write = ExactWrite {
             envelope,
             settings,
-            own,
+            unique,
         };
         Some((write, [fingerprint, request]))
     }
@@ -85,21 +85,21 @@ impl ExactWrite {
         let Self {
             envelope,
             settings,
-            own,
+            unique,
         } = self;
         let write = Write {
             fields: FingerprintFields::Exact(ExactFields {
-                prompt_hash: own.prompt_hash.to_string(),
+                prompt_hash: unique.prompt_hash.to_string(),
                 ..settings.fields.clone()
             }),
-            output_hash: own.output_hash,
-            output_len: own.output_len,
+            output_hash: unique.output_hash,
+            output_len: unique.output_len,
             media_type: settings.media_type.clone(),
-            ttl_ms: own.ttl_ms,
-            version: own.version,
-            told: own.told.clone(),
+            ttl_ms: unique.ttl_ms,
+            version: unique.version,
+            told: unique.metadata.clone(),
             semantic: None,
-            request: own.request,
+            request: unique.request,
         };
         envelope.to_entry(Body::Write(Box::new(write)))
     }
@@ -123,18 +123,18 @@ struct RawBody<'a> {
 }
 
 impl<'a> RawBody<'a> {
-    fn read(&mut self, line: &mut Line<'a>) -> Option<Own> {
+    fn read(&mut self, line: &mut Line<'a>) -> Option<UniqueFields> {
         let start = line.0;
-        let mut told = self.read_up_to_output(line)?;
+        let mut metadata = self.read_up_to_output(line)?;
         let output_hash = line.after(b",\"output_hash\":\"")?.digest()?;
         let output_len = line.after(b",\"output_len\":")?.number()?;
         if let Some(line) = line.after(b",\"output_tokens\":") {
-            told.output_tokens = Some(line.number()?);
+            metadata.output_tokens = Some(line.number()?);
         }
         self.quoted_parameters = line.after(b",\"parameters\":")?.quoted()?;
         line.after(b",\"pattern\":\"exact\"")?;
         if let Some(line) = line.after(b",\"person\":\"") {
-            told.person = Some(tagged(line.text()?)?);
+            metadata.person = Some(tagged(line.text()?)?);
         }
         self.prompt_hash = from_utf8(line.after(b",\"prompt_hash\":\"")?.text()?).ok()?;
         self.before_request = line.since(start)?;
@@ -144,44 +144,44 @@ impl<'a> RawBody<'a> {
         self.temperature = line.after(b",\"temperature\":\"")?.text()?;
         self.top_p = line.after(b",\"top_p\":\"")?.text()?;
         if let Some(line) = line.after(b",\"trace_id\":\"") {
-            told.trace_id = Some(name(line.text()?)?);
+            metadata.trace_id = Some(name(line.text()?)?);
         }
         let ttl_ms = line.after(b",\"ttl_ms\":")?.number()?;
         self.after_request = line.since(start)?;
-        Some(Own {
+        Some(UniqueFields {
             prompt_hash: TaggedDigest::parse_tagged(self.prompt_hash)?,
             output_hash,
             output_len,
             ttl_ms,
             version: line.after(b",\"version\":")?.number()?,
             request,
-            told,
+            metadata,
         })
     }
 
-    fn read_up_to_output(&mut self, line: &mut Line<'a>) -> Option<Told> {
-        let mut told = Told::default();
+    fn read_up_to_output(&mut self, line: &mut Line<'a>) -> Option<Metadata> {
+        let mut metadata = Metadata::default();
         if let Some(line) = line.after(b"\"decision\":\"") {
-            told.decision = Some(name(line.text()?)?);
+            metadata.decision = Some(name(line.text()?)?);
             line.after(b",")?;
         }
         self.hardware_class = line.after(b"\"hardware_class\":\"")?.text()?;
         if let Some(line) = line.after(b",\"input_tokens\":") {
-            told.input_tokens = Some(line.number()?);
+            metadata.input_tokens = Some(line.number()?);
         }
         if let Some(line) = line.after(b",\"latency_ms\":") {
-            told.latency_ms = Some(line.number()?);
+            metadata.latency_ms = Some(line.number()?);
         }
         self.media_type = line.after(b",\"media_type\":\"")?.text()?;
         if let Some(line) = line.after(b",\"model_checksum\":\"") {
-            told.model_checksum = Some(tagged(line.text()?)?);
+            metadata.model_checksum = Some(tagged(line.text()?)?);
         }
         self.model_name = line.after(b",\"model_name\":\"")?.text()?;
         self.model_version = line.after(b",\"model_version\":\"")?.text()?;
         if let Some(line) = line.after(b",\"observed_model_version\":\"") {
-            told.observed_model_version = Some(name(line.text()?)?);
+            metadata.observed_model_version = Some(name(line.text()?)?);
         }
-        Some(told)
+        Some(metadata)
     }
 
     fn has(&self, settings: &Settings) -> bool {
@@ -224,8 +224,8 @@ impl<'a> RawBody<'a> {
         let mut digits = hex::Buffer::<32>::new();
         let digits = digits.format(&envelope.subject.0).as_bytes();
         let subject = [b"fingerprint:sha3-256:", digits];
-        let (asker, args) = (&envelope.asker, [self.before_request, self.after_request]);
-        asker.append_request(&args, Op::CacheWrite, &subject, bytes);
+        let (caller, args) = (&envelope.caller, [self.before_request, self.after_request]);
+        caller.append_request(&args, Op::CacheWrite, &subject, bytes);
     }
 }
 
@@ -258,22 +258,22 @@ mod tests {
         "time":"2026-05-14T10:00:48.640000Z","v":1}"#;
 
     #[test]
-    fn a_write_is_read_and_hashed_in_one_go_as_member_by_member() {
+    fn the_fast_path_parses_and_hashes_writes_like_the_general_parser() {
         for body in [PLAIN, FULL] {
             let text = ENTRY.replace("BODY", body).replace("HEX", &"5a".repeat(32));
             let line = text.replace([' ', '\n'], "").into_bytes();
             for changed in mutations(&line) {
                 // Parse the original first, so that its settings are cached.
                 let mut writes = ExactWrites::default();
-                assert!(is_taken(&mut writes, &line));
-                is_taken(&mut writes, &changed);
+                assert!(is_accepted(&mut writes, &line));
+                is_accepted(&mut writes, &changed);
             }
         }
     }
 
     /// Returns whether the fast path accepts the line. Panics if it disagrees with the general
     /// parser.
-    fn is_taken(writes: &mut ExactWrites, line: &[u8]) -> bool {
+    fn is_accepted(writes: &mut ExactWrites, line: &[u8]) -> bool {
         let Some((write, [fingerprint, request])) = writes.read(line) else {
             return false;
         };

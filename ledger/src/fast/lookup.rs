@@ -1,7 +1,7 @@
 //! Single-pass parsing and encoding of lookups. They make up most of a ledger, and each kind has a
 //! fixed layout.
 
-use super::envelope::{Asker, Envelope, Recent};
+use super::envelope::{Caller, Envelope, Recent};
 use super::json::plain_len;
 use super::line::Line;
 use super::time::TimeParser;
@@ -29,7 +29,7 @@ pub(crate) struct Hit {
 #[derive(Debug, Default)]
 pub(crate) struct Lookups {
     times: TimeParser,
-    askers: Recent<Asker>,
+    callers: Recent<Caller>,
 }
 
 impl Lookups {
@@ -46,8 +46,8 @@ impl Lookups {
             }),
         };
         let op = hit.map_or(Op::CacheReadMiss, |_| Op::CacheReadHit);
-        let asker = |tenant: &[u8]| self.askers.read(tenant, actor);
-        let envelope = Envelope::read(line, op, &mut self.times, Line::fingerprint, asker)?;
+        let caller = |tenant: &[u8]| self.callers.read(tenant, actor);
+        let envelope = Envelope::read(line, op, &mut self.times, Line::fingerprint, caller)?;
         Some(Lookup { envelope, hit })
     }
 }
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_is_written_in_one_go_as_member_by_member() {
+    fn the_fast_path_encodes_lookups_like_the_general_encoder() {
         for entry in entries() {
             for number in [0, 9, 10, 4_999, INT_MAX.cast_unsigned()] {
                 let entry = Entry {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_is_read_in_one_go_as_member_by_member() {
+    fn the_fast_path_parses_lookups_like_the_general_parser() {
         for entry in entries() {
             let bytes = entry.encode();
             let mut lookups = Lookups::default();

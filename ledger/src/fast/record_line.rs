@@ -4,7 +4,7 @@
 use core::ops::Range;
 use core::str::from_utf8;
 
-use super::envelope::{Asker, Envelope, Recent};
+use super::envelope::{Caller, Envelope, Recent};
 use super::hash_with;
 use super::json::object_len;
 use super::line::Line;
@@ -38,7 +38,7 @@ pub(crate) struct RecordBody {
 #[derive(Debug, Default)]
 pub(crate) struct RecordLines {
     times: TimeParser,
-    askers: Recent<Asker>,
+    callers: Recent<Caller>,
     buffer: Vec<u8>,
 }
 
@@ -56,14 +56,14 @@ impl RecordLines {
             matches!(parsed, Subject::Decision(_) | Subject::Model(_))
                 .then(|| SubjectKey::of_text(subject))
         };
-        let asker = |tenant: &[u8]| self.askers.read(tenant, actor);
-        let envelope = Envelope::read(line, Op::RecordAdd, &mut self.times, key, asker)?;
+        let caller = |tenant: &[u8]| self.callers.read(tenant, actor);
+        let envelope = Envelope::read(line, Op::RecordAdd, &mut self.times, key, caller)?;
         let before_request = bytes.get(start..body.record.end)?;
         let schema = bytes.get(body.schema.clone())?;
         let args = [before_request, b",\"schema\":\"", schema, b"\""];
-        let (asker, subject) = (&envelope.asker, [subject.as_bytes()]);
+        let (caller, subject) = (&envelope.caller, [subject.as_bytes()]);
         let request = hash_with(&mut self.buffer, |bytes| {
-            asker.append_request(&args, Op::RecordAdd, &subject, bytes);
+            caller.append_request(&args, Op::RecordAdd, &subject, bytes);
         });
         let record = RecordLine {
             envelope,
@@ -177,27 +177,30 @@ mod tests {
         "time":"2026-05-14T10:00:48.640000Z","v":1}"#;
 
     #[test]
-    fn a_record_is_read_and_hashed_in_one_go_as_member_by_member() {
+    fn the_fast_path_parses_and_hashes_records_like_the_general_parser() {
         let record = r#"{"a":[-1,null,{"z":true}],"f":"é\n\u0001","request":0,"version":{}}"#;
         for line in [line(0, "{}", "decision:d"), line(3, record, "model:a%2F/1")] {
-            assert!(is_taken(&line));
+            assert!(is_accepted(&line));
             for changed in mutations(&line) {
-                is_taken(&changed);
+                is_accepted(&changed);
             }
         }
     }
 
     #[test]
-    fn a_record_is_taken_up_to_its_limits_and_no_further() {
+    fn a_record_is_accepted_only_within_its_limits() {
         for more in [0, 1] {
             let long = format!(r#"{{"a":"{}"}}"#, "x".repeat(RECORD_LEN_MAX - 8 + more));
             let [open, close] = ["[", "]"].map(|it| it.repeat(RECORD_DEPTH_MAX - 1 + more));
             let deep = format!(r#"{{"a":{open}{close}}}"#);
             for (contents, record) in [(CONTENTS_MAX + more, "{}"), (0, &long), (0, &deep)] {
-                assert_eq!(is_taken(&line(contents, record, "decision:d")), more == 0);
+                assert_eq!(
+                    is_accepted(&line(contents, record, "decision:d")),
+                    more == 0
+                );
             }
         }
-        assert!(!is_taken(&line(0, "[]", "decision:d")));
+        assert!(!is_accepted(&line(0, "[]", "decision:d")));
     }
 
     fn line(contents: usize, record: &str, subject: &str) -> Vec<u8> {
@@ -217,7 +220,7 @@ mod tests {
 
     /// Returns whether the fast path accepts the line. Panics if it disagrees with the general
     /// parser.
-    fn is_taken(line: &[u8]) -> bool {
+    fn is_accepted(line: &[u8]) -> bool {
         let Some((read, request)) = RecordLines::default().read(line) else {
             return false;
         };

@@ -58,18 +58,19 @@ impl Replay<'_> {
             checkpoint.size
         );
         let finding = Finding::tampered("entries-missing", seq, problem);
-        self.findings.push(finding.but(checkpoint.size, size));
+        self.findings
+            .push(finding.with_mismatch(checkpoint.size, size));
     }
 
     /// Finishes the audit. A known root that was never reached is reported as a rollback.
     pub fn finish(mut self) -> LedgerReport {
-        self.majority_is_due();
+        self.require_majority();
         let open = self.trust.end();
         self.findings.extend(open);
         if self.stopped.is_none() {
             self.check_rollback();
             self.check_age();
-            self.check_kept();
+            self.check_stored();
         }
         if self.size() == TreeSize(0) && self.stopped.is_none() {
             let (code, problem) = ("ledger-empty", "the ledger has no entries");
@@ -119,7 +120,7 @@ impl Replay<'_> {
         );
         let finding = Finding::tampered("rolled-back", Seq(sealed.0), problem);
         let expected = format!("a checkpoint of size {} or more", known.size);
-        self.findings.push(finding.but(expected, sealed));
+        self.findings.push(finding.with_mismatch(expected, sealed));
     }
 
     /// Checks that the newest checkpoint is as recent as the auditor requires.
@@ -133,7 +134,7 @@ impl Replay<'_> {
             let (fault, place) = (Fault::PolicyNotMet, "the newest checkpoint");
             let finding = Finding::new(fault, "time-ahead", place, problem);
             let expected = format!("sealed at {until} or earlier");
-            self.findings.push(finding.but(expected, sealed));
+            self.findings.push(finding.with_mismatch(expected, sealed));
         }
         let (Some(since), Some(sealed)) = (self.sealed_since, newest) else {
             return;
@@ -144,27 +145,28 @@ impl Replay<'_> {
             let (fault, place) = (Fault::PolicyNotMet, "the newest checkpoint");
             let finding = Finding::new(fault, "too-old", place, problem);
             let expected = format!("sealed at {since} or later");
-            self.findings.push(finding.but(expected, sealed));
+            self.findings.push(finding.with_mismatch(expected, sealed));
         }
     }
 
     /// Checks that every seal has a stored checkpoint, because the log stores each checkpoint
     /// before it seals again. Only the last seal's, which may be in progress, and old, pruned ones
     /// may be missing.
-    fn check_kept(&mut self) {
+    fn check_stored(&mut self) {
         let last = self
             .log()
             .and_then(|log| log.last_seal)
             .and_then(Seq::size_including);
-        self.unkept.retain(|(size, _)| Some(*size) != last);
-        let Some((size, _)) = self.unkept.front() else {
+        self.missing_checkpoints
+            .retain(|(size, _)| Some(*size) != last);
+        let Some((size, _)) = self.missing_checkpoints.front() else {
             return;
         };
-        let more = match self.unkept.len() - 1 {
+        let more = match self.missing_checkpoints.len() - 1 {
             0 => String::new(),
             more => format!(", and neither are {more} later ones"),
         };
-        if self.unkept_excused {
+        if self.allow_missing_checkpoints {
             self.caveats.push(format!(
                 "the checkpoint of size {size} is not available{more}: pruned in the \
                      meantime, or withheld"
@@ -191,14 +193,11 @@ impl Replay<'_> {
     /// INV-10: defaults to "not proved". "Proved" requires a replay to the end of an accepted
     /// checkpoint, with no finding of tampering and none that prevented a check.
     fn tamper_evident(&self) -> Judgement {
-        if let Some(judgement) = Judgement::of_gravest(&self.findings) {
+        if let Some(judgement) = Judgement::of_most_severe(&self.findings) {
             return judgement;
         }
         match self.accepted() {
-            None => Judgement::new(
-                Verdict::NotProved,
-                "the policy accepts no checkpoint",
-            ),
+            None => Judgement::new(Verdict::NotProved, "the policy accepts no checkpoint"),
             Some((size, sealed)) => Judgement::new(
                 Verdict::Proved,
                 format!(
@@ -211,10 +210,7 @@ impl Replay<'_> {
 
     fn independently_verifiable(&self) -> Judgement {
         let Some((_, report)) = &self.newest else {
-            return Judgement::new(
-                Verdict::NotProved,
-                "there is no readable checkpoint",
-            );
+            return Judgement::new(Verdict::NotProved, "there is no readable checkpoint");
         };
         let of_trust = |f: &&Finding| {
             matches!(
@@ -251,7 +247,10 @@ impl Replay<'_> {
         if tamper_evident.verdict != Verdict::Proved {
             return Judgement {
                 verdict: tamper_evident.verdict,
-                reasons: vec!["the entries could not all be verified against the signed checkpoint".to_owned()],
+                reasons: vec![
+                    "the entries could not all be verified against the signed checkpoint"
+                        .to_owned(),
+                ],
             };
         }
         let sealed = self.sealed();

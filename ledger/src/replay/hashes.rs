@@ -16,7 +16,7 @@ impl Replay<'_> {
         let checked = check_note(place.to_owned(), note, self.policy, &mut self.findings);
         let checkpoint = checked.checkpoint?;
         self.checkpoints += 1;
-        self.keep_known_of(&checkpoint.origin);
+        self.retain_known_roots(&checkpoint.origin);
         let size = checkpoint.size;
         self.newest = Some((checkpoint, checked.report));
         Some(size)
@@ -36,15 +36,15 @@ impl Replay<'_> {
         self.check_age();
         let (size, root) = (self.size(), self.tree.root());
         let signed = self.newest.as_ref().map(|(checkpoint, _)| checkpoint);
-        let agrees = signed.is_some_and(|signed| signed.size == size && signed.root == root);
-        if let Some(signed) = signed.filter(|_| !agrees) {
+        let root_matches = signed.is_some_and(|signed| signed.size == size && signed.root == root);
+        if let Some(signed) = signed.filter(|_| !root_matches) {
             let problem = "the leaf hashes do not produce the signed root";
             let (code, seq) = (
                 "checkpoint-contradicts-ledger",
                 Seq(signed.size.0.saturating_sub(1)),
             );
             let finding = Finding::tampered(code, seq, problem);
-            let finding = finding.but(signed.root, root);
+            let finding = finding.with_mismatch(signed.root, root);
             self.findings.push(finding);
         }
         let problem = "entries were not read, so neither the hash chain nor the rules were checked";
@@ -52,7 +52,7 @@ impl Replay<'_> {
         self.findings
             .push(Finding::new(fault, code, "the ledger", problem));
         let mut caveats = self.caveats.clone();
-        if agrees {
+        if root_matches {
             caveats.push(format!(
                 "the hashes of {size} leaves give the root that was signed"
             ));
@@ -77,14 +77,14 @@ impl Replay<'_> {
             seals: 0,
             unsealed: 0,
             stopped: None,
-            tests: self.hash_tests(agrees, problem),
+            tests: self.hash_tests(root_matches, problem),
             caveats,
             newest: self.newest.map(|(_, report)| report),
             findings: self.findings,
         }
     }
 
-    fn hash_tests(&self, agrees: bool, problem: &str) -> Tests {
+    fn hash_tests(&self, root_matches: bool, problem: &str) -> Tests {
         let not_proved = || Judgement::new(Verdict::NotProved, problem);
         let missing = || Judgement::new(Verdict::NotProved, "no checkpoint could be read");
         let vouched = self
@@ -92,7 +92,7 @@ impl Replay<'_> {
             .as_ref()
             .map(|(_, report)| report.judgement.clone());
         Tests {
-            tamper_evident: if agrees {
+            tamper_evident: if root_matches {
                 not_proved()
             } else {
                 let contradicted = "the leaf hashes do not produce the signed root";

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! for each entry       canonical form, position, chain, then all rules (`evolve`)
-//! for each checkpoint  policy, root, the copies of the seal, a majority of the members
-//! at the end           every known root was met, nothing that was signed is missing
+//! for each checkpoint  policy, root, fields copied from the seal, a majority of the members
+//! at the end           every known root was reached, and no signed entry is missing
 //! ```
 //!
 //! The caller supplies the entries in order, and each stored checkpoint when its size is reached.
@@ -30,15 +30,15 @@ use candor_verify::verify::entries::unreadable;
 use candor_verify::verify::lifecycle::chain_broken;
 use candor_verify::verify::{Fault, Finding, NoteReport, quoted};
 
-mod ahead;
 mod end;
 mod hashes;
+mod parse;
 mod state;
 mod trust;
 
-pub use ahead::{Mode, ReadEntry, RecordText};
-use ahead::{Read, Said};
 pub use end::LedgerReport;
+pub use parse::{Mode, ReadEntry, RecordText};
+use parse::{Parsed, Read};
 use state::State;
 use trust::Trust;
 
@@ -59,18 +59,18 @@ pub struct Replay<'p> {
     /// Whether any known root was reached and compared.
     compared: bool,
     /// The values that the checkpoint must match, if the last entry was a seal.
-    seal: Option<SealFacts>,
+    seal: Option<SealFields>,
     /// A valid checkpoint that still lacks cosignatures from a majority of members.
-    waiting: Option<Waiting>,
+    waiting: Option<PendingMajority>,
     newest: Option<(Checkpoint, NoteReport)>,
     checkpoints: u64,
     seals: u64,
     /// Seals whose checkpoint was not supplied, although it is too recent to have been pruned.
-    unkept: VecDeque<(TreeSize, Micros)>,
+    missing_checkpoints: VecDeque<(TreeSize, Micros)>,
     /// The lowest pruning age that was ever in force.
     thinned_after_ms: u64,
     /// See [`Replay::excuse_unkept`].
-    unkept_excused: bool,
+    allow_missing_checkpoints: bool,
     /// See [`Replay::require_sealed_since`].
     sealed_since: Option<Micros>,
     /// See [`Replay::require_sealed_until`].
@@ -84,7 +84,7 @@ pub struct Replay<'p> {
 
 /// A callback that receives the replayed entries.
 struct Watcher<'p> {
-    show: Box<dyn FnMut(&Entry) + 'p>,
+    callback: Box<dyn FnMut(&Entry) + 'p>,
     lookups: bool,
     writes: bool,
 }
@@ -106,7 +106,7 @@ struct KnownRoot {
 }
 
 #[derive(Clone, Debug)]
-struct SealFacts {
+struct SealFields {
     seq: Seq,
     keyset: [u8; 32],
     time: Micros,
@@ -114,7 +114,7 @@ struct SealFacts {
 
 /// A note with valid log signatures.
 #[derive(Debug)]
-struct Waiting {
+struct PendingMajority {
     note: Note,
     checkpoint: Checkpoint,
     keys: KeySet,
@@ -145,9 +145,9 @@ impl<'p> Replay<'p> {
             newest: None,
             checkpoints: 0,
             seals: 0,
-            unkept: VecDeque::new(),
+            missing_checkpoints: VecDeque::new(),
             thinned_after_ms: Params::DEFAULT.thin_minute_after_ms,
-            unkept_excused: false,
+            allow_missing_checkpoints: false,
             sealed_since: None,
             sealed_until: None,
             findings: Vec::new(),
@@ -170,7 +170,7 @@ impl<'p> Replay<'p> {
     #[must_use]
     pub fn watched(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
         self.watcher = Some(Watcher {
-            show: Box::new(watcher),
+            callback: Box::new(watcher),
             lookups: true,
             writes: true,
         });
@@ -182,7 +182,7 @@ impl<'p> Replay<'p> {
     #[must_use]
     pub fn watched_but_lookups(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
         self.watcher = Some(Watcher {
-            show: Box::new(watcher),
+            callback: Box::new(watcher),
             lookups: false,
             writes: true,
         });
@@ -193,7 +193,7 @@ impl<'p> Replay<'p> {
     #[must_use]
     pub fn watched_but_lookups_and_writes(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
         self.watcher = Some(Watcher {
-            show: Box::new(watcher),
+            callback: Box::new(watcher),
             lookups: false,
             writes: false,
         });
@@ -259,7 +259,7 @@ impl<'p> Replay<'p> {
     /// one by one from a running log, which prunes old ones meanwhile. Supplied checkpoints are
     /// still checked.
     pub fn excuse_unkept(&mut self) {
-        self.unkept_excused = true;
+        self.allow_missing_checkpoints = true;
     }
 
     /// Requires a checkpoint sealed at or after this time. A log seals at least every
@@ -314,11 +314,11 @@ impl<'p> Replay<'p> {
         if self.stopped.is_some() {
             return false;
         }
-        match self.follow(read) {
+        match self.apply_entry(read) {
             Ok(read) => {
                 self.tree.push_with(read.leaf, completed);
                 self.head = read.head;
-                self.note(read);
+                self.observe(read);
                 true
             }
             Err(finding) => {
@@ -336,8 +336,9 @@ impl<'p> Replay<'p> {
         let Some(checkpoint) = &checked.checkpoint else {
             return;
         };
-        self.unkept.retain(|(size, _)| *size != checkpoint.size);
-        if self.agrees(place, checkpoint) && checked.accepted {
+        self.missing_checkpoints
+            .retain(|(size, _)| *size != checkpoint.size);
+        if self.matches_ledger(place, checkpoint) && checked.accepted {
             self.count_members(place, note, checkpoint);
             self.learn_members(&checked);
         }
@@ -349,15 +350,17 @@ impl<'p> Replay<'p> {
     }
 
     /// Checks an entry's position, chain hash and rules, and applies it to the state.
-    fn follow<'r>(&mut self, read: &'r ReadEntry) -> Result<&'r Read, Box<Finding>> {
+    fn apply_entry<'r>(&mut self, read: &'r ReadEntry) -> Result<&'r Read, Box<Finding>> {
         let seq = Seq(self.size().0);
         let read = read.0.as_ref();
         let read = read.map_err(|error| Box::new(unreadable(seq, error)))?;
         let (found, prev, _) = read.place();
         if found != seq {
-            let problem = format!("entry {seq} is missing or out of order: a different entry is at this position");
+            let problem = format!(
+                "entry {seq} is missing or out of order: a different entry is at this position"
+            );
             let finding = Finding::tampered("entry-out-of-order", seq, problem);
-            return Err(Box::new(finding.but(seq, found)));
+            return Err(Box::new(finding.with_mismatch(seq, found)));
         }
         if prev != self.head {
             return Err(Box::new(chain_broken(&read.entry(), self.head)));
@@ -368,29 +371,29 @@ impl<'p> Replay<'p> {
     }
 
     /// Updates the audit's own state after an entry was applied, and notifies the watcher.
-    fn note(&mut self, read: &Read) {
+    fn observe(&mut self, read: &Read) {
         self.seal = None;
-        let is_shown = match &read.said {
-            Said::Lookup(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.lookups),
-            Said::Write(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.writes),
-            Said::Record(_) => true,
-            Said::Other(other) => {
-                self.note_entry(&other.0);
+        let is_watched = match &read.parsed {
+            Parsed::Lookup(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.lookups),
+            Parsed::Write(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.writes),
+            Parsed::Record(_) => true,
+            Parsed::Other(other) => {
+                self.observe_entry(&other.0);
                 true
             }
         };
         self.check_known_roots();
-        if let Some(watcher) = self.watcher.as_mut().filter(|_| is_shown) {
-            (watcher.show)(&read.entry());
+        if let Some(watcher) = self.watcher.as_mut().filter(|_| is_watched) {
+            (watcher.callback)(&read.entry());
         }
     }
 
-    fn note_entry(&mut self, entry: &Entry) {
+    fn observe_entry(&mut self, entry: &Entry) {
         match &entry.body {
             Body::Genesis(genesis) => self.check_genesis(genesis),
             Body::Seal(seal) => {
-                self.majority_is_due();
-                self.note_seal(entry, seal.keyset);
+                self.require_majority();
+                self.observe_seal(entry, seal.keyset);
             }
             Body::Member(_) => self.retry_members(),
             Body::Params(change) => {
@@ -404,7 +407,7 @@ impl<'p> Replay<'p> {
     /// Checks that the auditor trusts the first key set, from which all later ones derive.
     fn check_genesis(&mut self, genesis: &Genesis) {
         self.thinned_after_ms = genesis.params.thin_minute_after_ms;
-        self.keep_known_of(&genesis.origin);
+        self.retain_known_roots(&genesis.origin);
         let named = |id: [u8; 32]| self.policy.keysets().iter().any(|keys| keys.id() == id);
         let place = Seq(0);
         match genesis.keys.key_set(&genesis.origin) {
@@ -423,7 +426,7 @@ impl<'p> Replay<'p> {
                     .map(|keys| hex::encode(keys.id()));
                 let expected = ids.collect::<Vec<_>>().join(" or ");
                 self.findings
-                    .push(finding.but(expected, hex::encode(keys.id())));
+                    .push(finding.with_mismatch(expected, hex::encode(keys.id())));
             }
             Err(error) => {
                 let (fault, code) = (Fault::Tampered, "entry-malformed");
@@ -435,7 +438,7 @@ impl<'p> Replay<'p> {
 
     /// Keeps only this log's known roots. Pins may belong to other logs, but a supplied checkpoint
     /// must belong to this one.
-    fn keep_known_of(&mut self, origin: &str) {
+    fn retain_known_roots(&mut self, origin: &str) {
         let of_others = |known: &&KnownRoot| known.origin != origin;
         let of_pin = |known: &&KnownRoot| self.policy.pins().iter().any(|p| p.root == known.root);
         for known in self
@@ -448,36 +451,41 @@ impl<'p> Replay<'p> {
             let (fault, code) = (Fault::OtherQuestion, "other-origin");
             let finding = Finding::new(fault, code, known.source.clone(), problem);
             let [expected, found] = [origin, &known.origin].map(quoted);
-            self.findings.push(finding.but(expected, found));
+            self.findings.push(finding.with_mismatch(expected, found));
         }
         self.known.retain(|known| known.origin == origin);
         self.known.make_contiguous().sort_by_key(|known| known.size);
         self.known_newest = self.known.back().cloned();
     }
 
-    fn note_seal(&mut self, entry: &Entry, keyset: [u8; 32]) {
+    fn observe_seal(&mut self, entry: &Entry, keyset: [u8; 32]) {
         self.seals += 1;
-        self.seal = Some(SealFacts {
+        self.seal = Some(SealFields {
             seq: entry.seq,
             keyset,
             time: entry.time,
         });
-        self.unkept.push_back((self.size(), entry.time));
+        self.missing_checkpoints
+            .push_back((self.size(), entry.time));
         let thinned = |time: &Micros| time.plus_millis(self.thinned_after_ms) < entry.time;
-        while self.unkept.front().is_some_and(|(_, time)| thinned(time)) {
-            self.unkept.pop_front();
+        while self
+            .missing_checkpoints
+            .front()
+            .is_some_and(|(_, time)| thinned(time))
+        {
+            self.missing_checkpoints.pop_front();
         }
     }
 
     /// Compares each signed line of the checkpoint with the replayed state.
-    fn agrees(&mut self, place: &str, checkpoint: &Checkpoint) -> bool {
+    fn matches_ledger(&mut self, place: &str, checkpoint: &Checkpoint) -> bool {
         let size = self.size();
         let Some(seal) = self.seal.clone().filter(|_| checkpoint.size == size) else {
             let problem = "there is no seal at the checkpoint's size";
             let code = "checkpoint-without-seal";
             let finding = Finding::new(Fault::Tampered, code, place, problem);
             self.findings
-                .push(finding.but(format_args!("a seal at {size}"), checkpoint.size));
+                .push(finding.with_mismatch(format_args!("a seal at {size}"), checkpoint.size));
             return false;
         };
         let root = self.tree.root();
@@ -495,17 +503,17 @@ impl<'p> Replay<'p> {
                 checkpoint.sealed.to_string(),
             ),
         ];
-        let mut agrees = true;
+        let mut matches_ledger = true;
         for (line, expected, found) in lines {
             if expected != found {
                 let problem = format!("the `{line}` line of {place} does not match the entries");
                 let code = "checkpoint-contradicts-ledger";
                 let finding = Finding::tampered(code, seal.seq, problem);
-                self.findings.push(finding.but(expected, found));
-                agrees = false;
+                self.findings.push(finding.with_mismatch(expected, found));
+                matches_ledger = false;
             }
         }
-        agrees
+        matches_ledger
     }
 
     /// Requires cosignatures from a majority of the ledger's members. Membership can change between
@@ -520,7 +528,7 @@ impl<'p> Replay<'p> {
         let (Some(keys), Ok(note)) = (keys.cloned(), Note::parse(note)) else {
             return;
         };
-        self.waiting = Some(Waiting {
+        self.waiting = Some(PendingMajority {
             note,
             checkpoint: checkpoint.clone(),
             keys,
@@ -534,7 +542,7 @@ impl<'p> Replay<'p> {
         let Some(waiting) = self.waiting.as_ref().filter(|_| !cosigners.is_empty()) else {
             return;
         };
-        let Waiting {
+        let PendingMajority {
             note,
             checkpoint,
             keys,
@@ -566,8 +574,8 @@ impl<'p> Replay<'p> {
 
     /// Reports a checkpoint that still lacks a majority at the next seal or at the end of the
     /// audit.
-    fn majority_is_due(&mut self) {
-        if let Some(Waiting {
+    fn require_majority(&mut self) {
+        if let Some(PendingMajority {
             place, checkpoint, ..
         }) = self.waiting.take()
         {
@@ -576,9 +584,10 @@ impl<'p> Replay<'p> {
                 return;
             }
             let size = checkpoint.size;
-            let problem =
-                format!("the checkpoint of size {size} was not cosigned by a majority of the \
-                     ledger's members");
+            let problem = format!(
+                "the checkpoint of size {size} was not cosigned by a majority of the \
+                     ledger's members"
+            );
             let code = "majority-not-met";
             self.findings
                 .push(Finding::new(Fault::Tampered, code, place, problem));
@@ -600,7 +609,7 @@ impl<'p> Replay<'p> {
                 );
                 let code = "history-rewritten";
                 let finding = Finding::tampered(code, Seq(size.0 - 1), problem);
-                self.findings.push(finding.but(known.root, root));
+                self.findings.push(finding.with_mismatch(known.root, root));
             }
         }
     }
@@ -612,6 +621,6 @@ fn broken(seq: Seq, error: &EvolveError) -> Box<Finding> {
         EvolveError::NotUnderstood { .. } => (Fault::NotUnderstood, "entry-not-understood"),
         EvolveError::View(_) => (Fault::NotUnderstood, "state-not-readable"),
     };
-    let problem = candor_verify::shown::shown(&error.to_string()).to_string();
+    let problem = candor_verify::escape::escaped(&error.to_string()).to_string();
     Box::new(Finding::at(fault, code, seq, problem))
 }

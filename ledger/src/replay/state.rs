@@ -2,7 +2,7 @@
 
 use candor_verify::entry::Entry;
 
-use super::ahead::{Mode, Read, ReadEntry, Said};
+use super::parse::{Mode, Parsed, Read, ReadEntry};
 use crate::rules::{CompactState, EvolveError, LogState, MemoryState, advance};
 
 /// All state records except the log's own.
@@ -64,15 +64,15 @@ impl State {
 
 /// Applies a lookup, write or record that the rules certainly allow. Returns `false` for any other.
 fn apply_fast(state: &mut CompactState, log: &mut LogState, read: &Read) -> bool {
-    let applied = match &read.said {
-        Said::Lookup(lookup) => state.take_lookup(log, lookup),
-        Said::Write(write) => state.take_write(log, write),
-        Said::Record(record) => state.take_record(log, record),
-        Said::Other(_) => false,
+    let applied = match &read.parsed {
+        Parsed::Lookup(lookup) => state.try_apply_lookup(log, lookup),
+        Parsed::Write(write) => state.try_apply_write(log, write),
+        Parsed::Record(record) => state.try_apply_record(log, record),
+        Parsed::Other(_) => false,
     };
     if applied {
         let (seq, _, time) = read.place();
-        log.pass(seq, time, read.head);
+        log.advance_past(seq, time, read.head);
     }
     applied
 }

@@ -17,7 +17,7 @@ pub(super) struct Trust {
     /// changes.
     members: Option<Vec<CosignerPublic>>,
     /// The policy with the current members, once they differ from the original ones.
-    grown: Option<Policy>,
+    updated: Option<Policy>,
     /// Unmet quorums of checkpoints that no accepted one covers yet.
     open: Vec<Finding>,
     /// The number of checkpoints signed by other members and covered by an accepted checkpoint.
@@ -25,21 +25,23 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    pub(super) fn new(given: &Policy) -> Self {
+    pub(super) fn new(original: &Policy) -> Self {
         Self {
-            members: given.members(),
-            grown: None,
+            members: original.members(),
+            updated: None,
             open: Vec::new(),
             excused: 0,
         }
     }
 
     /// Adopts the members under a checkpoint that was accepted and matches the ledger.
-    fn grow(&mut self, given: &Policy, members: Vec<CosignerPublic>) {
+    fn update(&mut self, original: &Policy, members: Vec<CosignerPublic>) {
         self.excused += self.open.len();
         self.open.clear();
         if self.members.as_ref().is_some_and(|known| *known != members) {
-            self.grown = given.with_members(&members).filter(|grown| grown != given);
+            self.updated = original
+                .with_members(&members)
+                .filter(|updated| updated != original);
             self.members = Some(members);
         }
     }
@@ -58,7 +60,7 @@ impl Trust {
 
     pub(super) fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::new();
-        if let (Some(_), Some(members)) = (&self.grown, &self.members) {
+        if let (Some(_), Some(members)) = (&self.updated, &self.members) {
             let nodes: Vec<_> = members.iter().map(|m| m.node.to_string()).collect();
             caveats.push(format!(
                 "the membership changed: your policy was extended to nodes {} through \
@@ -83,11 +85,11 @@ impl Replay<'_> {
     /// report still describes the note by itself.
     pub(super) fn check(&mut self, place: &str, note: &[u8]) -> CheckedNote {
         let mut found = Vec::new();
-        let grown = self.trust.grown.as_ref();
-        let policy = grown.unwrap_or(self.policy);
+        let updated = self.trust.updated.as_ref();
+        let policy = updated.unwrap_or(self.policy);
         let mut checked = check_note(place.to_owned(), note, policy, &mut found);
         let unmet = |found: &[Finding]| matches!(found, [one] if one.code == "quorum-not-met");
-        if grown.is_some() && unmet(&found) {
+        if updated.is_some() && unmet(&found) {
             found.clear();
             checked = check_note(place.to_owned(), note, self.policy, &mut found);
         }
@@ -103,7 +105,7 @@ impl Replay<'_> {
     pub(super) fn learn_members(&mut self, checked: &CheckedNote) {
         if checked.report.judgement.verdict == Verdict::Proved {
             let members = self.cosigners();
-            self.trust.grow(self.policy, members);
+            self.trust.update(self.policy, members);
         }
     }
 }

@@ -4,12 +4,12 @@
 use super::operation::Change;
 use super::outcome::ChangeError;
 use super::state::{
-    Held, LogState, REVOKED_MAX, ResultRecord, Standing, StateView, ViewError,
+    LogState, REVOKED_MAX, ResultRecord, ResultStatus, StateView, StoredResult, ViewError,
     get_model_superseded, get_result,
 };
 use candor_verify::entry::{
-    Genesis, KeysChange, MEMBERS_MAX, Member, MemberChange, MissReason, Model, ParamsChange,
-    REASON_LEN_MAX, Refusal, Subject, SubjectState, Told, members_problem, number_problem,
+    Genesis, KeysChange, MEMBERS_MAX, Member, MemberChange, Metadata, MissReason, Model,
+    ParamsChange, REASON_LEN_MAX, Refusal, Subject, SubjectState, members_problem, number_problem,
     origin_problem, text_problem,
 };
 use candor_verify::fingerprint::{Fingerprint, FingerprintFields, Pattern};
@@ -38,11 +38,11 @@ pub enum Effective {
     /// Nothing was ever set.
     Absent,
     /// The result may be served.
-    Active(Held),
+    Active(StoredResult),
     /// The result's value was erased.
-    Erased(Held),
+    Erased(StoredResult),
     /// The result's deadline has passed, whether or not an entry has recorded that.
-    Expired(Held),
+    Expired(StoredResult),
     /// The result was revoked.
     Revoked,
     /// The result or its model was superseded.
@@ -88,10 +88,10 @@ pub fn effective<V: StateView>(
 ) -> Result<Effective, ViewError> {
     // Look up the model only if needed, because that costs another read.
     let successor = match &record.standing {
-        Standing::Active(_) | Standing::Expired(_) => {
+        ResultStatus::Active(_) | ResultStatus::Expired(_) => {
             model_successor(view, tenant, record.model())?
         }
-        Standing::Absent | Standing::Revoked | Standing::Superseded { .. } => None,
+        ResultStatus::Absent | ResultStatus::Revoked | ResultStatus::Superseded { .. } => None,
     };
     let now = effective_given(record, successor, time);
     Ok(match now {
@@ -111,11 +111,11 @@ pub(super) fn effective_given(
     time: Micros,
 ) -> Effective {
     let (held, active) = match &record.standing {
-        Standing::Absent => return Effective::Absent,
-        Standing::Active(held) => (held, true),
-        Standing::Expired(held) => (held, false),
-        Standing::Revoked => return Effective::Revoked,
-        Standing::Superseded { successor, .. } => {
+        ResultStatus::Absent => return Effective::Absent,
+        ResultStatus::Active(held) => (held, true),
+        ResultStatus::Expired(held) => (held, false),
+        ResultStatus::Revoked => return Effective::Revoked,
+        ResultStatus::Superseded { successor, .. } => {
             return Effective::Superseded(successor.clone());
         }
     };
@@ -148,7 +148,7 @@ pub(super) fn state_of<V: StateView>(
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SetVerdict {
     /// A different value is stored.
-    Conflict(Held),
+    Conflict(StoredResult),
     /// The set creates this new version.
     New(u64),
     /// The set is refused.
@@ -162,10 +162,10 @@ pub(super) fn refuse_fields<V: StateView>(
     view: &V,
     tenant: &str,
     fields: &FingerprintFields,
-    told: &Told,
+    metadata: &Metadata,
 ) -> Result<Option<Refusal>, ViewError> {
     let model_version = model_version_of(fields);
-    if let Some(observed) = told.observed_model_version.as_deref()
+    if let Some(observed) = metadata.observed_model_version.as_deref()
         && observed != model_version
     {
         return Ok(Some(Refusal::ModelVersionMismatch {
@@ -261,7 +261,7 @@ pub(super) fn judge_reinstate<V: StateView>(
     record: &ResultRecord,
     effective: &Effective,
     output_hash: [u8; 32],
-) -> Result<Result<Held, Refusal>, ViewError> {
+) -> Result<Result<StoredResult, Refusal>, ViewError> {
     match effective {
         Effective::Absent => return Ok(Err(Refusal::Absent)),
         Effective::Superseded(successor) => {
@@ -382,7 +382,7 @@ pub fn model_of(fields: &FingerprintFields) -> Option<Model> {
 }
 
 /// Returns the result that can be superseded or revoked, or a refusal if there is none.
-fn standing_result(effective: &Effective) -> Result<&Held, Refusal> {
+fn standing_result(effective: &Effective) -> Result<&StoredResult, Refusal> {
     match effective {
         Effective::Absent => Err(Refusal::Absent),
         Effective::Active(held) | Effective::Erased(held) | Effective::Expired(held) => Ok(held),
@@ -420,10 +420,10 @@ fn refuse_successor<V: StateView>(
         }
         let standing = get_result(view, tenant, at)?.map(|record| record.standing);
         match standing {
-            None | Some(Standing::Absent) if step == 0 => {
+            None | Some(ResultStatus::Absent) if step == 0 => {
                 return Ok(Some(Refusal::SuccessorAbsent { successor }));
             }
-            Some(Standing::Superseded {
+            Some(ResultStatus::Superseded {
                 successor: Subject::Fingerprint(next),
                 ..
             }) => at = next,

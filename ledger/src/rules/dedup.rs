@@ -4,7 +4,7 @@
 //! full the smallest id is evicted, and `floor` becomes the greatest id ever evicted. An unknown id
 //! above the floor is new; for one at or below the floor, that cannot be determined.
 
-use super::outcome::{Answered, Outcome};
+use super::outcome::{Outcome, RecordedResponse};
 use super::state::{
     DedupFloor, Edits, Key, LogState, Prefix, Record, RequestRecord, StateView, ViewError,
     wrong_kind,
@@ -14,16 +14,16 @@ use candor_verify::time::Micros;
 
 /// The identity of a request, for deduplication.
 #[derive(Clone, Copy)]
-pub(super) struct Asker<'a> {
+pub(super) struct RequestKey<'a> {
     pub(super) tenant: &'a str,
     pub(super) actor: &'a str,
     pub(super) request_id: RequestId,
 }
 
 /// The deduplication status of a request.
-pub(super) enum Seen {
+pub(super) enum DedupStatus {
     /// The request is new.
-    Never,
+    New,
     /// The request already took effect or was refused.
     Known(RequestRecord),
     /// The id's timestamp is more than `max_skew` ahead of ledger time.
@@ -32,27 +32,27 @@ pub(super) enum Seen {
     Stale(RequestId),
 }
 
-impl Asker<'_> {
+impl RequestKey<'_> {
     /// Returns the request's deduplication status at a time.
-    pub(super) fn seen<V: StateView>(
+    pub(super) fn dedup_status<V: StateView>(
         &self,
         view: &V,
         log: &LogState,
         time: Micros,
-    ) -> Result<Seen, ViewError> {
+    ) -> Result<DedupStatus, ViewError> {
         match view.get(&self.key())? {
             None => {}
-            Some(Record::Request(record)) => return Ok(Seen::Known(*record)),
+            Some(Record::Request(record)) => return Ok(DedupStatus::Known(*record)),
             Some(other) => return Err(wrong_kind("a request", &other)),
         }
-        let asked = Micros::from_millis(self.request_id.unix_millis());
-        if asked > time.plus_millis(log.params.max_skew_ms) {
-            return Ok(Seen::Ahead);
+        let sent = Micros::from_millis(self.request_id.unix_millis());
+        if sent > time.plus_millis(log.params.max_skew_ms) {
+            return Ok(DedupStatus::Ahead);
         }
         let floor = get_floor(view, self.tenant)?.floor;
         Ok(match floor.filter(|floor| self.request_id <= *floor) {
-            Some(floor) => Seen::Stale(floor),
-            None => Seen::Never,
+            Some(floor) => DedupStatus::Stale(floor),
+            None => DedupStatus::New,
         })
     }
 
@@ -69,7 +69,7 @@ impl Asker<'_> {
         changes.put(self.key(), Record::Request(Box::new(record)));
         let (within, mut after) = (Prefix::requests(self.tenant), None);
         let mut own = Some(self.key());
-        for _ in 0..DedupFloor::FORGET_MAX {
+        for _ in 0..DedupFloor::EVICT_MAX {
             if floor.count <= log.params.dedup_window {
                 break;
             }
@@ -87,7 +87,7 @@ impl Asker<'_> {
                 floor.floor = floor.floor.max(Some(*request_id));
             }
             floor.count = floor.count.saturating_sub(1);
-            changes.forget(smallest.clone());
+            changes.delete(smallest.clone());
             after = if own_first { after } else { Some(smallest) };
         }
         let tenant = self.tenant.to_owned();
@@ -104,14 +104,14 @@ impl Asker<'_> {
     }
 }
 
-impl Seen {
+impl DedupStatus {
     /// Returns the outcome that needs no entry, or `None` if the request may take effect.
     pub(super) fn outcome(self, digest: [u8; 32], ledger_time: Micros) -> Option<Outcome> {
         Some(match self {
-            Self::Never => return None,
+            Self::New => return None,
             Self::Ahead => Outcome::RequestIdAhead { ledger_time },
             Self::Stale(floor) => Outcome::RequestIdStale { ledger_time, floor },
-            Self::Known(record) if record.digest == digest => Outcome::Answered(Answered {
+            Self::Known(record) if record.digest == digest => Outcome::Answered(RecordedResponse {
                 seq: record.seq,
                 time: record.time,
                 replayed: true,

@@ -3,7 +3,7 @@
 //! [`super::evolve`] applies it after checking the rules. [`super::past`] applies it without
 //! checks, to entries that are known to be in the ledger.
 
-use super::state::{Held, Lifecycle, ResultKind, ResultRecord, Standing};
+use super::state::{Lifecycle, ResultKind, ResultRecord, ResultStatus, StoredResult};
 use crate::rules::allowed::model_of;
 use candor_verify::entry::{
     Body, Entry, MissReason, Revocation, Subject, Supersede, SupersedeBy, Write,
@@ -58,7 +58,7 @@ fn write(after: &mut ResultRecord, body: &Write, entry: &Entry) {
         after.revoked.clear();
     }
     // A renewal is proved by its own entry, which has the time and TTL.
-    after.standing = Standing::Active(Held {
+    after.standing = ResultStatus::Active(StoredResult {
         version: body.version,
         write_seq: entry.seq,
         written: entry.time,
@@ -71,14 +71,14 @@ fn write(after: &mut ResultRecord, body: &Write, entry: &Entry) {
 }
 
 fn expire(after: &mut ResultRecord) -> Option<()> {
-    after.standing = Standing::Expired(after.held()?.clone());
+    after.standing = ResultStatus::Expired(after.held()?.clone());
     Some(())
 }
 
 fn revoke(after: &mut ResultRecord) -> Option<()> {
     let held = after.held()?.clone();
     after.revoked.push(held);
-    after.standing = Standing::Revoked;
+    after.standing = ResultStatus::Revoked;
     Some(())
 }
 
@@ -87,9 +87,9 @@ fn reinstate(after: &mut ResultRecord, body: &Revocation, time: Micros) -> Optio
     let held = after.revoked(body.output_hash)?.clone();
     after.revoked.retain(|other| *other != held);
     after.standing = if time < held.deadline {
-        Standing::Active(held)
+        ResultStatus::Active(held)
     } else {
-        Standing::Expired(held)
+        ResultStatus::Expired(held)
     };
     Some(())
 }
@@ -100,6 +100,6 @@ fn supersede(after: &mut ResultRecord, body: &Supersede) -> Option<()> {
         SupersedeBy::Client { successor, .. } => Subject::Fingerprint(*successor),
         SupersedeBy::Model { successor, .. } => Subject::Model(successor.clone()),
     };
-    after.standing = Standing::Superseded { held, successor };
+    after.standing = ResultStatus::Superseded { held, successor };
     Some(())
 }

@@ -28,20 +28,20 @@ pub fn names(entry: &Entry) -> Vec<(Index, String)> {
         Body::RecordAdd(body) => names_of_record(entry, body),
         Body::Write(body) => {
             let person = body.told.person.map(|person| person.to_string());
-            let told = [
+            let names = [
                 (Index::Decision, body.told.decision.clone()),
                 (Index::Person, person),
                 (Index::Trace, body.told.trace_id.clone()),
             ];
-            let told = told.into_iter();
-            told.filter_map(|(by, name)| Some((by, name?))).collect()
+            let names = names.into_iter();
+            names.filter_map(|(by, name)| Some((by, name?))).collect()
         }
         _ => Vec::new(),
     }
 }
 
 fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
-    let said = |key| {
+    let field = |key| {
         let name = body.record.get(key)?.as_str()?;
         name_problem(name).is_none().then(|| name.to_owned())
     };
@@ -49,7 +49,7 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
         (Index::Actor, entry.actor.clone()),
         (Index::Kind, body.kind.clone()),
     ];
-    let mut model = said("model").map(|name| (name, said("model_version")));
+    let mut model = field("model").map(|name| (name, field("model_version")));
     match &entry.subject {
         Subject::Decision(id) => names.push((Index::Decision, id.clone())),
         Subject::Model(Model { name, version }) => {
@@ -57,8 +57,8 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
         }
         _ => {}
     }
-    names.extend(said("person").map(|person| (Index::Person, person)));
-    names.extend(said("trace_id").map(|trace| (Index::Trace, trace)));
+    names.extend(field("person").map(|person| (Index::Person, person)));
+    names.extend(field("trace_id").map(|trace| (Index::Trace, trace)));
     if let Some((name, version)) = model {
         names.extend(version.map(|version| {
             let name = name.clone();

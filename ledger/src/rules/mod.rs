@@ -36,12 +36,19 @@ pub use operation::{
     AddRecord, Admin, Attest, Change, EraseValue, Get, Item, ModelSupersede, Operation, ReadAsOf,
     ReadContent, Request, RequestError, Revoke, Set, Stamp, Supersede,
 };
-pub use outcome::{Answered, ChangeError, Hit, Miss, Outcome, PastRead, Ticked};
-pub use past::{Past, PastError, PastTeller, past};
+pub use outcome::{ChangeError, Hit, Miss, Outcome, PastRead, RecordedResponse, TickSummary};
+pub use past::{Past, PastBuilder, PastError, past};
 pub(crate) use state::CompactState;
 pub use state::{
-    Answer, Cascade, Changes, DedupFloor, Held, Key, KeysetName, Lifecycle, LogState, MemoryState,
-    ModelSuperseded, Prefix, RECORD_VERSION, REVOKED_MAX, Record, RequestRecord, ResultKind,
-    ResultRecord, Standing, StateDigest, StateHasher, StateView, ViewError,
-    get_lifecycle as lifecycle, get_log as log, get_result as lookup, resolve_prefix,
+    Cascade, Changes, DedupFloor, Key, KeysetName, Lifecycle, LogState, MemoryState,
+    ModelSuperseded, Prefix, RECORD_VERSION, REVOKED_MAX, Record, RequestRecord, Response,
+    ResultKind, ResultRecord, ResultStatus, StateDigest, StateHasher, StateView, StoredResult,
+    ViewError, get_lifecycle as lifecycle, get_log as log, get_result as lookup, resolve_prefix,
+};
+
+// Former names.
+#[doc(hidden)]
+pub use self::{
+    PastBuilder as PastTeller, RecordedResponse as Answered, Response as Answer,
+    ResultStatus as Standing, StoredResult as Held, TickSummary as Ticked,
 };

@@ -8,9 +8,9 @@ use candor_verify::canonical::{Object, Value};
 use candor_verify::digest::sha3_256;
 use candor_verify::entry::{
     self, ATTEST_SIGNATURE_LEN, Attestation, Body, Content, Genesis, KeysChange, LOG_ACTOR,
-    MemberChange, Model, Params, ParamsChange, REASON_LEN_MAX, Revocation, RulesChange,
-    SemanticMatch, Subject, SupersedeBy, Told, Verdict, Write, contents_problem,
-    media_type_problem, number_problem, record_problem, text_problem,
+    MemberChange, Metadata, Model, Params, ParamsChange, REASON_LEN_MAX, Revocation, RulesChange,
+    SemanticMatch, Subject, SupersedeBy, Verdict, Write, contents_problem, media_type_problem,
+    number_problem, record_problem, text_problem,
 };
 /// A request that is invalid in every state; the caller's error.
 pub use candor_verify::fingerprint::FieldError as RequestError;
@@ -182,7 +182,7 @@ pub struct Set {
     /// The time to live, from 1 to [`Params::ttl_ms_max`].
     pub ttl_ms: u64,
     /// Optional metadata from the client.
-    pub told: Told,
+    pub told: Metadata,
     /// See [`Get::semantic`].
     pub semantic: Option<SemanticMatch>,
 }

@@ -1,7 +1,7 @@
 //! The outcomes of a command's items.
 
 use super::operation::RequestError;
-use super::state::{Answer, Held};
+use super::state::{Response, StoredResult};
 use candor_verify::entry::{MissReason, ParamsError};
 use candor_verify::ids::{NodeId, RequestId, Seq};
 use candor_verify::time::Micros;
@@ -12,7 +12,7 @@ pub enum Outcome {
     /// No entry: the ledger already has a genesis.
     AlreadyInitialised,
     /// A state-changing request took effect or was refused, now or when it was first made.
-    Answered(Answered),
+    Answered(RecordedResponse),
     /// No entry: the change to the log is not allowed.
     ChangeRefused(ChangeError),
     /// The entry was appended, so the record's content may be disclosed.
@@ -60,7 +60,7 @@ pub enum Outcome {
         in_force: u32,
     },
     /// The work done by a tick; no entry if its counts are zero.
-    Ticked(Ticked),
+    Ticked(TickSummary),
 }
 
 /// A lookup hit. The value may be disclosed once a checkpoint covers its `write_seq`.
@@ -71,7 +71,7 @@ pub struct Hit {
     /// Its time.
     pub time: Micros,
     /// The disclosed result.
-    pub held: Held,
+    pub held: StoredResult,
 }
 
 /// A lookup miss.
@@ -97,7 +97,7 @@ pub struct PastRead {
 
 /// The response to a state-changing request, with the entry that recorded it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answered {
+pub struct RecordedResponse {
     /// The entry.
     pub seq: Seq,
     /// Its time.
@@ -105,12 +105,12 @@ pub struct Answered {
     /// Whether the entry was appended by an earlier attempt of the same request.
     pub replayed: bool,
     /// The response.
-    pub answer: Answer,
+    pub answer: Response,
 }
 
 /// The work done by a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ticked {
+pub struct TickSummary {
     /// The number of results superseded because their model was.
     pub superseded: u64,
     /// The number of results expired.
@@ -147,8 +147,10 @@ pub enum ChangeError {
     #[error("the cluster already has the maximum of `{0}` members")]
     MembersMax(usize),
     /// A node id cannot be reused or exceed 2^53 - 1. A machine that rejoins gets a new one.
-    #[error("node id `{node}` must be greater than `{node_max}`, the highest ever used, and less \
-         than 2^53")]
+    #[error(
+        "node id `{node}` must be greater than `{node_max}`, the highest ever used, and less \
+         than 2^53"
+    )]
     NodeIdUnusable {
         /// The id.
         node: NodeId,

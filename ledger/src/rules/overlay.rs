@@ -102,7 +102,7 @@ impl<V: StateView> StateView for Overlay<'_, V> {
     ) -> Result<Option<(Key, Record)>, ViewError> {
         let below = self.next_below(within, after)?;
         let after = after.map(Key::to_bytes);
-        let here = self.changes.next_kept(within, after.as_deref());
+        let here = self.changes.next_inserted(within, after.as_deref());
         let here = here.map(|(key, record)| (key.clone(), record.clone()));
         Ok(match (below, here) {
             (Some(below), Some(here)) if here.0.to_bytes() < below.0.to_bytes() => Some(here),

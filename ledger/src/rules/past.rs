@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! the events of the fingerprint before `size`, from the first on
-//! the `model.supersede` from its model, if one stands before `size`
+//! the `model.supersede` from its model, if there is one before `size`
 //! the time of entry `size - 1`
 //! ```
 //!
@@ -61,7 +61,7 @@ pub enum PastError {
 /// entries.
 ///
 /// `events` are all of the fingerprint's events before `size`, oldest first, and may be empty.
-/// `gave_way` is the `model.supersede` of its model, if there is one before `size`. `time` is the
+/// `supersession` is the `model.supersede` of its model, if there is one before `size`. `time` is the
 /// time of entry `size - 1`. The caller must have verified all of them.
 ///
 /// Cost: linear in the events.
@@ -72,26 +72,26 @@ pub fn past(
     size: TreeSize,
     time: Micros,
     events: &[Entry],
-    gave_way: Option<&Entry>,
+    supersession: Option<&Entry>,
 ) -> Result<Past, PastError> {
-    let mut teller = PastTeller::new(size, time);
+    let mut builder = PastBuilder::new(size, time);
     for event in events {
-        teller.event(event)?;
+        builder.event(event)?;
     }
-    teller.end(gave_way)
+    builder.end(supersession)
 }
 
 /// An incremental form of [`past`], for callers that hold one event at a time.
 #[derive(Clone, Debug)]
-pub struct PastTeller {
+pub struct PastBuilder {
     size: TreeSize,
     time: Micros,
-    so_far: Option<SoFar>,
+    progress: Option<Progress>,
 }
 
 /// The state after the events so far.
 #[derive(Clone, Debug)]
-struct SoFar {
+struct Progress {
     /// Outputs erased by these events. An output erased under another subject is not included,
     /// although its bytes are also gone.
     erased: BTreeSet<[u8; 32]>,
@@ -100,13 +100,13 @@ struct SoFar {
     record: ResultRecord,
 }
 
-impl PastTeller {
+impl PastBuilder {
     /// Creates a builder with no events.
     pub fn new(size: TreeSize, time: Micros) -> Self {
         Self {
             size,
             time,
-            so_far: None,
+            progress: None,
         }
     }
 
@@ -116,53 +116,53 @@ impl PastTeller {
     /// [`PastError`] if the entry cannot be the next event.
     pub fn event(&mut self, entry: &Entry) -> Result<(), PastError> {
         let seq = entry.seq;
-        let so_far = self.so_far.get_or_insert_with(|| SoFar {
+        let progress = self.progress.get_or_insert_with(|| Progress {
             erased: BTreeSet::new(),
             tenant: entry.tenant.clone(),
             subject: entry.subject.clone(),
             record: ResultRecord::absent(Lifecycle { n: 0, last: Seq(0) }),
         });
-        if (&entry.tenant, &entry.subject) != (&so_far.tenant, &so_far.subject) {
+        if (&entry.tenant, &entry.subject) != (&progress.tenant, &progress.subject) {
             return Err(PastError::Foreign(seq));
         }
-        let Lifecycle { n, last } = so_far.record.lifecycle;
+        let Lifecycle { n, last } = progress.record.lifecycle;
         let (before, n) = ((n > 0).then_some(last), n.saturating_add(1));
         if (entry.n, entry.subject_prev) != (n, before) {
             return Err(PastError::Hole { n, found: seq });
         }
         in_time(entry, self.size, self.time)?;
-        let after = effect(&so_far.record, entry);
-        so_far.record = after.ok_or(PastError::Impossible(seq))?;
+        let after = effect(&progress.record, entry);
+        progress.record = after.ok_or(PastError::Impossible(seq))?;
         if let Body::Erase(erase) = &entry.body {
-            so_far.erased.insert(erase.digest);
+            progress.erased.insert(erase.digest);
         }
         Ok(())
     }
 
     /// Returns the results' model, whose supersession the caller must pass to [`Self::end`].
     pub fn model(&self) -> Option<&Model> {
-        self.so_far.as_ref()?.record.model()
+        self.progress.as_ref()?.record.model()
     }
 
-    /// Returns the state after the last event. See [`past`] for `gave_way`.
+    /// Returns the state after the last event. See [`past`] for `supersession`.
     ///
     /// # Errors
-    /// [`PastError`] if `gave_way` is not an earlier supersession of the results' model.
-    pub fn end(self, gave_way: Option<&Entry>) -> Result<Past, PastError> {
-        let Some(so_far) = self.so_far else {
+    /// [`PastError`] if `supersession` is not an earlier supersession of the results' model.
+    pub fn end(self, supersession: Option<&Entry>) -> Result<Past, PastError> {
+        let Some(progress) = self.progress else {
             let state = Effective::Absent;
             return Ok(Past {
                 record: None,
                 state,
             });
         };
-        let SoFar {
+        let Progress {
             erased,
             tenant,
             record,
             ..
-        } = so_far;
-        let successor = gave_way.map(|entry| {
+        } = progress;
+        let successor = supersession.map(|entry| {
             in_time(entry, self.size, self.time)?;
             match &entry.body {
                 Body::ModelSupersede(body)

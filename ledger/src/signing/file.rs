@@ -22,8 +22,10 @@ pub enum KeyFileError {
         want: String,
     },
     /// The lines can be parsed, but are not in canonical form.
-    #[error("the key file is not in canonical form: expected single spaces, LF line endings and \
-         canonical base64")]
+    #[error(
+        "the key file is not in canonical form: expected single spaces, LF line endings and \
+         canonical base64"
+    )]
     NotCanonical,
     /// The bytes are not a secret key of this algorithm, or its parts do not match.
     #[error("line {line} of the key file is not a valid `{algorithm}` secret key")]
@@ -69,7 +71,7 @@ const SECRET_LINE_LEN_MAX: usize = 7 + 17 + 1 + 88 + 1;
 
 /// A key file parser.
 pub(super) struct SecretFile<'a> {
-    whole: &'a str,
+    text: &'a str,
     lines: core::str::Lines<'a>,
     line: usize,
 }
@@ -77,7 +79,7 @@ pub(super) struct SecretFile<'a> {
 impl<'a> SecretFile<'a> {
     pub(super) fn open(text: &'a str, header: &str) -> Result<Self, KeyFileError> {
         let mut file = Self {
-            whole: text,
+            text,
             lines: text.lines(),
             line: 0,
         };
@@ -115,7 +117,7 @@ impl<'a> SecretFile<'a> {
 
     /// Checks that the file equals the canonical rendering of its keys.
     pub(super) fn close(self, rendered: &str) -> Result<(), KeyFileError> {
-        if self.whole == rendered {
+        if self.text == rendered {
             Ok(())
         } else {
             Err(KeyFileError::NotCanonical)

@@ -10,8 +10,8 @@ use candor_ledger::canonical;
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic, assemble_note};
 use candor_ledger::digest::{ChainHash, TaggedDigest, sha3_256, sha3_256_parts};
 use candor_ledger::entry::{
-    Attestation, Body, ClusterId, Entry, Erase, Genesis, LOG_ACTOR, LogKeys, Member, Nonce, Params,
-    ReadHit, RecordAdd, Revocation, RulesChange, Seal, Subject, Told, Verdict, Write,
+    Attestation, Body, ClusterId, Entry, Erase, Genesis, LOG_ACTOR, LogKeys, Member, Metadata,
+    Nonce, Params, ReadHit, RecordAdd, Revocation, RulesChange, Seal, Subject, Verdict, Write,
 };
 use candor_ledger::evidence::{Evidence, EvidenceBuilder};
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields};
@@ -242,7 +242,7 @@ impl Sample {
             output_len: u64::try_from(output.len()).unwrap(),
             media_type: "text/plain".to_owned(),
             ttl_ms: 3_600_000,
-            told: Told::default(),
+            told: Metadata::default(),
             semantic: None,
         };
         let request = digest(Operation::Set(Box::new(set.clone())));

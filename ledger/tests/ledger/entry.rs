@@ -42,7 +42,7 @@ fn every_entry_of_the_vectors_reads_and_writes_back() {
 }
 
 #[test]
-fn a_key_too_few_is_malformed_and_a_key_too_many_is_not_understood() {
+fn a_missing_key_is_malformed_and_an_extra_key_is_not_understood() {
     for (op, sample) in samples() {
         for path in objects_in(&sample) {
             for key in keys_of(at(&sample, &path)) {
@@ -69,7 +69,7 @@ fn a_key_too_few_is_malformed_and_a_key_too_many_is_not_understood() {
 }
 
 #[test]
-fn a_value_of_another_kind_is_malformed_wherever_it_stands() {
+fn a_value_of_the_wrong_type_is_malformed_anywhere() {
     for (op, sample) in samples() {
         for path in objects_in(&sample) {
             for key in keys_of(at(&sample, &path)) {
@@ -127,7 +127,7 @@ fn what_a_newer_version_might_have_written_could_not_be_checked() {
 }
 
 #[test]
-fn every_other_spelling_of_an_entry_is_refused() {
+fn non_canonical_entries_are_rejected() {
     let line = lines()
         .into_iter()
         .find(|line| line.contains("read_hit"))
@@ -213,7 +213,7 @@ fn the_limits_of_an_entry_hold() {
 }
 
 #[test]
-fn the_members_of_a_genesis_are_read_alone_too() {
+fn a_genesis_body_can_be_parsed_on_its_own() {
     let sample = samples()["ledger.genesis"].clone();
     let Body::Genesis(genesis) = parse(&sample).unwrap().body else {
         panic!("a genesis")

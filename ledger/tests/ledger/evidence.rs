@@ -3,21 +3,21 @@
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, ReadHit, Subject};
-use candor_ledger::evidence::{Claim, Evidence, ShownValue};
+use candor_ledger::evidence::{Claim, Evidence, EvidenceValue};
 use candor_ledger::ids::Seq;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::signature::CosignerKey;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{MemoryNodes, inclusion_path, leaf_hash};
-use candor_ledger::verify::{Fault, Outcome, Question, Report, Verdict, verify_evidence};
+use candor_ledger::verify::{ExpectedEvidence, Fault, Outcome, Report, Verdict, verify_evidence};
 
 use crate::sample::{ORIGIN, Sample, TENANT, bytes_from, fingerprint};
 
 const OUTPUT: &[u8] = b"the output";
 
 /// A ledger with one subject of five events, other subjects between them, all under one seal.
-fn story() -> (Sample, Vec<Seq>) {
+fn sample_ledger() -> (Sample, Vec<Seq>) {
     let mut sample = Sample::new("story");
     let write = sample.write("what?", OUTPUT);
     sample.write("other", b"else");
@@ -36,7 +36,7 @@ fn subject() -> String {
 
 /// Evidence of the complete lifecycle with every claim that it can prove.
 fn good_evidence() -> (Sample, Evidence) {
-    let (sample, seqs) = story();
+    let (sample, seqs) = sample_ledger();
     let evidence = sample
         .evidence(TENANT, &subject(), &seqs)
         .value(OUTPUT)
@@ -47,7 +47,7 @@ fn good_evidence() -> (Sample, Evidence) {
 }
 
 fn verify(evidence: &Evidence, policy: &Policy) -> Report {
-    verify_evidence(evidence, policy, &Question::default())
+    verify_evidence(evidence, policy, &ExpectedEvidence::default())
 }
 
 fn codes(report: &Report) -> Vec<&'static str> {
@@ -63,9 +63,9 @@ fn verdicts(report: &Report) -> Vec<Verdict> {
 }
 
 #[test]
-fn whole_evidence_proves_its_claims_and_says_what_it_does_not_show() {
+fn valid_evidence_proves_its_claims_and_reports_its_caveats() {
     let (sample, evidence) = good_evidence();
-    let question = Question {
+    let question = ExpectedEvidence {
         origin: Some(ORIGIN.to_owned()),
         tenant: Some(TENANT.to_owned()),
         subject: Some(subject()),
@@ -127,7 +127,12 @@ fn flippable(evidence: &Evidence, file: &str) -> [Vec<usize>; 4] {
 
 /// An accepted bit flip may only have turned a cosigner's line into one by an unknown key, which is
 /// reported.
-fn assert_only_a_stranger_came(evidence: &Evidence, report: &Report, sample: &Sample, case: &str) {
+fn assert_only_an_unknown_key_appeared(
+    evidence: &Evidence,
+    report: &Report,
+    sample: &Sample,
+    case: &str,
+) {
     let note = Note::parse(evidence.notes[0].as_bytes()).unwrap();
     let named = |name: &str, id: [u8; 4]| {
         let log = sample.keys.key_set().keys();
@@ -185,7 +190,7 @@ fn no_flipped_byte_of_entries_paths_checkpoint_or_signatures_is_accepted() {
             let report = verify(&changed, &policy);
             if report.outcome == Outcome::Proved {
                 assert_eq!(kind, 3, "{case}: accepted");
-                assert_only_a_stranger_came(&changed, &report, &sample, &case);
+                assert_only_an_unknown_key_appeared(&changed, &report, &sample, &case);
                 accepted += 1;
             } else {
                 assert!(
@@ -211,7 +216,7 @@ fn with_note(evidence: &Evidence, change: impl FnOnce(&mut Note)) -> Evidence {
 }
 
 #[test]
-fn a_checkpoint_without_all_signatures_or_by_other_keys_is_refused_by_name() {
+fn a_checkpoint_with_missing_signatures_or_unknown_keys_is_rejected() {
     let (sample, evidence) = good_evidence();
     let policy = sample.policy();
     for at in 0..3 {
@@ -272,14 +277,15 @@ fn a_changed_checkpoint_under_known_keys_is_tampered_whatever_line_was_changed()
 }
 
 #[test]
-fn genuine_evidence_about_something_else_is_refused_by_name() {
+fn genuine_evidence_about_something_else_is_rejected() {
     let (sample, evidence) = good_evidence();
     let policy = sample.policy();
-    let ask = |origin: Option<&str>, tenant: Option<&str>, subject: Option<&str>| Question {
-        origin: origin.map(str::to_owned),
-        tenant: tenant.map(str::to_owned),
-        subject: subject.map(str::to_owned),
-    };
+    let ask =
+        |origin: Option<&str>, tenant: Option<&str>, subject: Option<&str>| ExpectedEvidence {
+            origin: origin.map(str::to_owned),
+            tenant: tenant.map(str::to_owned),
+            subject: subject.map(str::to_owned),
+        };
     for (question, code) in [
         (ask(Some("log.example/other"), None, None), "other-origin"),
         (ask(None, Some("rival"), None), "other-tenant"),
@@ -312,7 +318,7 @@ fn genuine_evidence_about_something_else_is_refused_by_name() {
 
 #[test]
 fn evidence_that_omits_events_is_never_called_complete() {
-    let (sample, seqs) = story();
+    let (sample, seqs) = sample_ledger();
     let policy = sample.policy();
     let shown = |seqs: &[Seq], claim: Claim| {
         let evidence = sample.evidence(TENANT, &subject(), seqs);
@@ -356,8 +362,8 @@ fn evidence_that_omits_events_is_never_called_complete() {
 }
 
 #[test]
-fn a_row_of_events_under_two_checkpoints_is_no_row() {
-    let (mut sample, seqs) = story();
+fn events_under_two_checkpoints_are_not_proved_unbroken() {
+    let (mut sample, seqs) = sample_ledger();
     let old = sample.sealed();
     let late = sample.push(
         TENANT,
@@ -438,7 +444,7 @@ fn a_hit_on_a_later_write_is_found_without_the_events_before_it() {
 
 #[test]
 fn a_checkpoint_that_contradicts_its_seal_or_another_of_its_size_proves_misbehaviour() {
-    let (sample, seqs) = story();
+    let (sample, seqs) = sample_ledger();
     let size = sample.sealed();
     let seal = size.last().unwrap();
     let honest = sample.checkpoint(size);
@@ -471,7 +477,7 @@ fn a_checkpoint_that_contradicts_its_seal_or_another_of_its_size_proves_misbehav
 /// INV-10: unknown input is never reported as proved, nor as tampered.
 #[test]
 fn what_could_not_be_checked_is_never_called_proved() {
-    let (sample, seqs) = story();
+    let (sample, seqs) = sample_ledger();
     let mut strange = sample;
     let line =
         String::from_utf8(strange.lines[usize::try_from(seqs[0].0).unwrap()].clone()).unwrap();
@@ -535,12 +541,12 @@ fn a_value_must_be_the_bytes_that_its_write_names() {
 }
 
 #[test]
-fn a_value_that_no_entry_names_is_never_beside_proved() {
+fn evidence_with_an_unreferenced_value_is_not_proved() {
     let (sample, evidence) = good_evidence();
     let mut added = evidence.clone();
     let bytes = b"I never said this".to_vec();
     let output_hash = sha3_256(&bytes);
-    added.values.push(ShownValue { output_hash, bytes });
+    added.values.push(EvidenceValue { output_hash, bytes });
     let report = verify(&added, &sample.policy());
     assert_eq!(codes(&report), ["value-not-named"]);
     assert_eq!(report.findings[0].place, "values[1]");
@@ -602,7 +608,7 @@ fn an_attestation_counts_only_under_the_signature_of_the_auditor_it_names() {
 
 #[test]
 fn a_range_of_the_log_is_proved_link_by_link() {
-    let (sample, _) = story();
+    let (sample, _) = sample_ledger();
     let last = sample.sealed().last().unwrap();
     let all: Vec<Seq> = (0..=last.0).map(Seq).collect();
     let claim = Claim::Range {

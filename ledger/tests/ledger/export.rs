@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Subject};
-use candor_ledger::export::check::{Bound, ExportQuestion, ExportReport};
+use candor_ledger::export::check::{Bound, ExpectedExport, ExportReport};
 use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE, Export, hidden_line, parse_hidden};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::policy::Policy;
@@ -19,7 +19,7 @@ use crate::sample::{ORIGIN, Sample, TENANT, fingerprint};
 const OTHER: &str = "globex";
 
 /// Two tenants taking turns, 29 entries under four checkpoints.
-fn story() -> Sample {
+fn sample_ledger() -> Sample {
     let mut sample = Sample::new("export");
     let write = sample.write("what?", b"the output");
     let body = sample.entries[2].body.clone();
@@ -39,7 +39,7 @@ fn story() -> Sample {
 }
 
 fn checked(folder: &Folder, sample: &Sample) -> ExportReport {
-    check(folder, &sample.policy(), &ExportQuestion::default()).unwrap()
+    check(folder, &sample.policy(), &ExpectedExport::default()).unwrap()
 }
 
 /// The first finding: its code and place.
@@ -50,7 +50,7 @@ fn first(report: &ExportReport) -> (&str, Option<u64>) {
 
 #[test]
 fn every_range_of_a_ledger_proves_itself_and_says_whether_it_is_complete() {
-    let sample = story();
+    let sample = sample_ledger();
     let last = sample.sealed().0 - 1;
     for from in (0..=last).step_by(3) {
         for to in from..=last {
@@ -80,8 +80,8 @@ fn every_range_of_a_ledger_proves_itself_and_says_whether_it_is_complete() {
 }
 
 #[test]
-fn what_is_cut_added_hidden_or_another_s_is_named() {
-    let sample = story();
+fn removed_added_hidden_and_foreign_entries_are_reported() {
+    let sample = sample_ledger();
     let whole = pack(&sample, 4, 20, None);
     let lines = |folder: &Folder| -> Vec<Vec<u8>> {
         let text = folder[ENTRIES_FILE].strip_suffix(b"\n").unwrap();
@@ -154,22 +154,22 @@ fn what_is_cut_added_hidden_or_another_s_is_named() {
 }
 
 #[test]
-fn an_export_of_something_else_and_one_of_other_keys_are_refused_by_name() {
-    let sample = story();
+fn an_export_of_something_else_or_under_other_keys_is_rejected() {
+    let sample = sample_ledger();
     let folder = pack(&sample, 4, 20, None);
     let time = |seq: usize| sample.entries[seq].time;
-    let ask = |question: ExportQuestion| {
+    let ask = |question: ExpectedExport| {
         let report = check(&folder, &sample.policy(), &question).unwrap();
         let code = report.findings.first().map(|finding| finding.code);
         (report.outcome, code)
     };
-    let from = |bound| ExportQuestion {
+    let from = |bound| ExpectedExport {
         from: Some(bound),
-        ..ExportQuestion::default()
+        ..ExpectedExport::default()
     };
-    let to = |bound| ExportQuestion {
+    let to = |bound| ExpectedExport {
         to: Some(bound),
-        ..ExportQuestion::default()
+        ..ExpectedExport::default()
     };
     let (good, uncovered) = (
         (Outcome::Proved, None),
@@ -186,20 +186,20 @@ fn an_export_of_something_else_and_one_of_other_keys_are_refused_by_name() {
     assert_eq!(ask(to(Bound::Time(time(19)))), good);
     assert_eq!(ask(to(Bound::Time(time(20)))), uncovered);
     let tenant = Some(TENANT.to_owned());
-    let question = ExportQuestion {
+    let question = ExpectedExport {
         tenant,
-        ..ExportQuestion::default()
+        ..ExpectedExport::default()
     };
     assert_eq!(ask(question), (Outcome::PolicyNotMet, Some("other-tenant")));
     let origin = Some("another.example".to_owned());
-    let question = ExportQuestion {
+    let question = ExpectedExport {
         origin,
-        ..ExportQuestion::default()
+        ..ExpectedExport::default()
     };
     assert_eq!(ask(question), (Outcome::PolicyNotMet, Some("other-origin")));
     // Keys inside the export are not trusted.
     let others = Sample::new("others").policy();
-    let report = check(&folder, &others, &ExportQuestion::default()).unwrap();
+    let report = check(&folder, &others, &ExpectedExport::default()).unwrap();
     assert_eq!(report.outcome, Outcome::PolicyNotMet, "{report:#?}");
     assert_ne!(report.tests.tamper_evident.verdict, Verdict::Proved);
     // The auditor's pin is within the range, including its ends.
@@ -217,14 +217,14 @@ fn an_export_of_something_else_and_one_of_other_keys_are_refused_by_name() {
     ] {
         let pin = format!("pin {ORIGIN} {size} {}\n", root(&sample, of));
         let policy = Policy::parse(&(sample.policy().to_text() + &pin)).unwrap();
-        let report = check(&folder, &policy, &ExportQuestion::default()).unwrap();
+        let report = check(&folder, &policy, &ExpectedExport::default()).unwrap();
         assert_eq!(report.findings.first().map(|finding| finding.code), code);
     }
 }
 
 #[test]
-fn another_origin_in_an_export_makes_no_genuine_attestation_a_forged_one() {
-    let mut sample = story();
+fn a_changed_origin_does_not_make_a_genuine_attestation_look_forged() {
+    let mut sample = sample_ledger();
     let subject = Subject::Decision("7".to_owned());
     let attestation = sample.attestation(&subject, Verdict::Proved);
     sample.push(TENANT, subject, Body::Verify(Box::new(attestation)));
@@ -250,7 +250,7 @@ fn another_origin_in_an_export_makes_no_genuine_attestation_a_forged_one() {
 fn no_flipped_bit_of_an_export_is_accepted() {
     let seed = std::env::var("CANDOR_SEED").unwrap_or_else(|_| "export".to_owned());
     println!("CANDOR_SEED={seed}");
-    let sample = story();
+    let sample = sample_ledger();
     let policy = sample.policy();
     let folders = [
         pack(&sample, 4, 20, None),
@@ -266,7 +266,7 @@ fn no_flipped_bit_of_an_export_is_accepted() {
         let bytes = folder.get_mut(name).unwrap();
         let (at, bit) = (number(2) % bytes.len(), number(4) % 8);
         bytes[at] ^= 1 << bit;
-        let Some(report) = check(&folder, &policy, &ExportQuestion::default()) else {
+        let Some(report) = check(&folder, &policy, &ExpectedExport::default()) else {
             *refused.entry("not readable").or_default() += 1;
             continue;
         };
@@ -284,8 +284,8 @@ fn no_flipped_bit_of_an_export_is_accepted() {
 }
 
 #[test]
-fn an_export_json_has_one_spelling_and_a_hidden_line_too() {
-    let sample = story();
+fn export_json_and_hidden_lines_must_be_canonical() {
+    let sample = sample_ledger();
     let text = String::from_utf8(pack(&sample, 4, 20, None)[EXPORT_FILE].clone()).unwrap();
     let good = Export::parse(text.as_bytes()).unwrap();
     assert_eq!(good.render(), text);

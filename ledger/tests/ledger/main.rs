@@ -8,6 +8,7 @@
     reason = "test"
 )]
 
+mod aliases;
 mod entry;
 #[cfg(feature = "sign")]
 mod evidence;
@@ -16,7 +17,6 @@ mod export;
 #[cfg(feature = "sign")]
 mod keys;
 mod note_vectors;
-mod older_names;
 #[cfg(feature = "sign")]
 mod other_implementations;
 #[cfg(feature = "outside-vectors")]

@@ -1,6 +1,6 @@
 //! Reads an export in the same way as the auditor's tool.
 
-use candor_ledger::export::check::{ExportCheck, ExportQuestion, ExportReport};
+use candor_ledger::export::check::{ExpectedExport, ExportCheck, ExportReport};
 use candor_ledger::export::{DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export};
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Finding};
@@ -11,7 +11,7 @@ use crate::pack::Folder;
 pub(crate) fn check(
     folder: &Folder,
     policy: &Policy,
-    question: &ExportQuestion,
+    question: &ExpectedExport,
 ) -> Option<ExportReport> {
     let export = Export::parse(&folder[EXPORT_FILE]).ok()?;
     let mut check = ExportCheck::new(export, policy);

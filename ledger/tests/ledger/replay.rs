@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::entry::{Body, Entry, MemberChange, Subject, Told};
+use candor_ledger::entry::{Body, Entry, MemberChange, Metadata, Subject};
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::{LedgerReport, Mode, Replay};
@@ -16,7 +16,7 @@ use candor_ledger::verify::{Fault, Outcome, Verdict};
 use crate::sample::{ORIGIN, Sample, TENANT, fields, fingerprint, request_id};
 
 /// A ledger with writes, hits, a revocation and three stored checkpoints.
-fn story() -> Sample {
+fn sample_ledger() -> Sample {
     let mut sample = Sample::new("replay");
     let write = sample.write("what?", b"the output");
     sample.hit(write);
@@ -88,7 +88,7 @@ fn assert_tampered(report: &LedgerReport, code: &str, seq: u64) {
 
 #[test]
 fn a_checkpoint_from_the_future_does_not_pass_for_a_recent_one() {
-    let sample = story();
+    let sample = sample_ledger();
     let policy = sample.policy();
     let last = Entry::parse(sample.lines.last().unwrap()).unwrap().time;
     for (now, expected) in [(last, vec![]), (Micros(last.0 - 1), vec!["time-ahead"])] {
@@ -106,7 +106,7 @@ fn a_checkpoint_from_the_future_does_not_pass_for_a_recent_one() {
 
 #[test]
 fn an_untouched_ledger_is_proved_by_each_of_the_three_tests() {
-    let sample = story();
+    let sample = sample_ledger();
     let report = audit(&files(&sample), &sample.policy(), Some(&sample.notes[&5]));
     assert_eq!(report.findings, []);
     assert_eq!(report.outcome, Outcome::Proved);
@@ -138,7 +138,7 @@ fn what_decide_makes_passes_with_its_checkpoints() {
             output_len: u64::try_from(output.len()).unwrap(),
             media_type: "text/plain".to_owned(),
             ttl_ms: 1_000,
-            told: Told::default(),
+            told: Metadata::default(),
             semantic: None,
         }))
     };
@@ -199,7 +199,7 @@ fn what_decide_makes_passes_with_its_checkpoints() {
 
 #[test]
 fn a_changed_byte_in_any_old_entry_is_found_at_that_entry() {
-    let sample = story();
+    let sample = sample_ledger();
     let policy = sample.policy();
     for at in 0..sample.lines.len() - 1 {
         for (from, to) in [
@@ -225,7 +225,7 @@ fn a_changed_byte_in_any_old_entry_is_found_at_that_entry() {
 
 #[test]
 fn dropped_and_swapped_entries_are_named() {
-    let sample = story();
+    let sample = sample_ledger();
     let policy = sample.policy();
     let len = u64::try_from(sample.lines.len()).unwrap();
 
@@ -247,8 +247,8 @@ fn dropped_and_swapped_entries_are_named() {
 }
 
 #[test]
-fn an_older_ledger_put_in_place_is_found_by_a_checkpoint_kept_from_before() {
-    let sample = story();
+fn a_rollback_is_detected_with_an_earlier_checkpoint() {
+    let sample = sample_ledger();
     let policy = sample.policy();
     let newest = sample.notes.last_key_value().unwrap().1.clone();
     // Entries and checkpoints are truncated together, so the ledger is self-consistent.
@@ -257,10 +257,10 @@ fn an_older_ledger_put_in_place_is_found_by_a_checkpoint_kept_from_before() {
     older.notes.retain(|size, _| *size <= 5);
     let report = audit(&older, &policy, None);
     assert_eq!(report.outcome, Outcome::Proved);
-    let said = report.tests.complete.reasons.last().unwrap();
+    let reason = report.tests.complete.reasons.last().unwrap();
     assert!(
-        said.contains("you supplied no earlier checkpoint or pin to compare with"),
-        "{said}"
+        reason.contains("you supplied no earlier checkpoint or pin to compare with"),
+        "{reason}"
     );
     let report = audit(&older, &policy, Some(&newest));
     assert_tampered(&report, "rolled-back", 5);
@@ -290,7 +290,7 @@ fn an_older_ledger_put_in_place_is_found_by_a_checkpoint_kept_from_before() {
 
 #[test]
 fn a_rewritten_history_contradicts_the_checkpoint_kept_from_before() {
-    let sample = story();
+    let sample = sample_ledger();
     // The operator holds all keys and starts again, with one output changed.
     let mut rewritten = Sample::new("replay");
     let write = rewritten.write("what?", b"another output");
@@ -334,8 +334,8 @@ fn a_well_signed_ledger_that_breaks_a_rule_is_refused_at_the_entry() {
 }
 
 #[test]
-fn a_checkpoint_that_says_other_than_the_entries_is_refuted_line_by_line() {
-    let sample = story();
+fn a_checkpoint_that_contradicts_the_entries_is_refuted_line_by_line() {
+    let sample = sample_ledger();
     let size = sample.sealed();
     let honest = sample.checkpoint(size);
     let mut lies = [honest.clone(), honest.clone(), honest];
@@ -385,8 +385,8 @@ fn a_majority_of_the_members_that_the_ledger_names_must_have_vouched() {
 }
 
 #[test]
-fn checkpoints_that_were_taken_away_are_missed() {
-    let sample = story();
+fn removed_checkpoints_are_reported() {
+    let sample = sample_ledger();
     let mut unkept = files(&sample);
     unkept.notes.remove(&5);
     let report = audit(&unkept, &sample.policy(), None);
@@ -409,7 +409,7 @@ fn checkpoints_that_were_taken_away_are_missed() {
 /// INV-10 for an entire ledger.
 #[test]
 fn a_ledger_that_could_not_be_checked_is_not_called_proved() {
-    let sample = story();
+    let sample = sample_ledger();
     let policy = sample.policy();
     let mut empty = Sample::empty("replay");
     let report = audit(&files(&empty), &policy, None);
@@ -444,7 +444,7 @@ fn a_ledger_that_could_not_be_checked_is_not_called_proved() {
 
 #[test]
 fn the_chain_is_what_openssl_computes_over_each_line() {
-    let sample = story();
+    let sample = sample_ledger();
     for (line, next) in sample.lines.iter().zip(sample.lines.iter().skip(1)).take(6) {
         let script = "printf %s \"$line\" | openssl dgst -sha3-256";
         let output = std::process::Command::new("sh")
@@ -452,8 +452,8 @@ fn the_chain_is_what_openssl_computes_over_each_line() {
             .env("line", core::str::from_utf8(line).unwrap())
             .output()
             .unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
-        let hex = said.trim().rsplit(' ').next().unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
+        let hex = printed.trim().rsplit(' ').next().unwrap();
         let digest = TaggedDigest::parse(hex).unwrap();
         assert_eq!(
             digest.to_string(),

@@ -81,7 +81,7 @@ fn nodes(members: &[CosignerPublic]) -> Vec<u64> {
 #[test]
 fn an_auditor_follows_the_members_from_the_first_and_back_from_the_last() {
     let (sample, _) = replaced();
-    for (known, says) in [
+    for (known, expected_text) in [
         ([1, 2, 3], "your policy was extended to nodes 4, 5, 6"),
         ([4, 5, 6], "members that are not in your policy"),
     ] {
@@ -89,7 +89,10 @@ fn an_auditor_follows_the_members_from_the_first_and_back_from_the_last() {
         assert_eq!(report.findings, []);
         assert_eq!(report.outcome, Outcome::Proved);
         assert!(
-            report.caveats.iter().any(|caveat| caveat.contains(says)),
+            report
+                .caveats
+                .iter()
+                .any(|caveat| caveat.contains(expected_text)),
             "{:?}",
             report.caveats
         );
@@ -151,7 +154,7 @@ fn a_policy_follows_each_change_that_the_members_before_it_signed_and_no_other()
 }
 
 #[test]
-fn leaving_out_who_joined_does_not_shrink_the_quorum() {
+fn omitting_joins_does_not_shrink_the_quorum() {
     let (sample, changes) = replaced();
     let mut followed = Succession::new(&policy_of(&sample, &[1, 2, 3])).unwrap();
     // All nodes sign everything here, so that each step alone is proved.

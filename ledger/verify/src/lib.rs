@@ -35,8 +35,14 @@ pub mod tree;
 mod trust;
 
 pub use audit::{evidence, export, proof, receipt, succession, verify};
-pub use format::{canonical, decimal, digest, fingerprint, ids, shown, text, time};
+pub use format::{canonical, decimal, digest, escape, fingerprint, ids, text, time};
 pub use trust::{checkpoint, note, policy};
+
+/// The former name of [`escape`].
+#[doc(hidden)]
+pub mod shown {
+    pub use crate::escape::{Escaped as Shown, escaped as shown};
+}
 
 /// Public keys and signatures.
 pub mod signature {

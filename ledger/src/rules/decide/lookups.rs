@@ -4,14 +4,16 @@
 //! Only hits and `absent` misses are decided here. All other lookups take the general path.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry as Place;
+use std::collections::btree_map::Entry as MapEntry;
 
 use super::transaction::{Appended, Transaction};
 use super::{DecideError, Item, Operation, Stamp, read_hit};
 use crate::rules::allowed::{Effective, effective};
 use crate::rules::operation::{Get, Request};
 use crate::rules::outcome::{Hit, Miss, Outcome};
-use crate::rules::state::{Held, Lifecycle, ResultRecord, StateView, ViewError, get_result};
+use crate::rules::state::{
+    Lifecycle, ResultRecord, StateView, StoredResult, ViewError, get_result,
+};
 use candor_verify::entry::{Body, MissReason, ReadMiss};
 use candor_verify::fingerprint::{Fingerprint, Pattern};
 use candor_verify::ids::Seq;
@@ -21,19 +23,19 @@ use candor_verify::ids::Seq;
 #[derive(Default)]
 pub(super) struct Lookups {
     /// The tenant and actor whose lookups were already validated.
-    asker: Option<(String, String)>,
-    results: BTreeMap<Fingerprint, Found>,
+    caller: Option<(String, String)>,
+    results: BTreeMap<Fingerprint, CachedRecord>,
 }
 
-struct Found {
+struct CachedRecord {
     /// The record, including the lookups so far.
     record: ResultRecord,
     /// The result to serve; `None` if nothing was ever set.
-    held: Option<Held>,
+    held: Option<StoredResult>,
 }
 
 impl Lookups {
-    /// Decides the item if it is such a lookup. Call [`Lookups::settle`] before deciding any other
+    /// Decides the item if it is such a lookup. Call [`Lookups::flush`] before deciding any other
     /// item.
     pub(super) fn decide<V: StateView>(
         &mut self,
@@ -54,21 +56,23 @@ impl Lookups {
         if !self.admits(transaction, stamp, request) {
             return Ok(None);
         }
-        let found = match self.results.entry(fingerprint) {
-            Place::Occupied(found) => found.into_mut(),
-            Place::Vacant(place) => match Found::read(transaction, &request.tenant, fingerprint)? {
-                Some(found) => place.insert(found),
-                None => return Ok(None),
-            },
+        let cached = match self.results.entry(fingerprint) {
+            MapEntry::Occupied(cached) => cached.into_mut(),
+            MapEntry::Vacant(place) => {
+                match CachedRecord::read(transaction, &request.tenant, fingerprint)? {
+                    Some(cached) => place.insert(cached),
+                    None => return Ok(None),
+                }
+            }
         };
-        let before = found.record.lifecycle;
+        let before = cached.record.lifecycle;
         let Appended { seq, time, .. } =
-            transaction.append_lookup(request, fingerprint, before, found.body());
-        found.record.lifecycle = Lifecycle {
+            transaction.append_lookup(request, fingerprint, before, cached.body());
+        cached.record.lifecycle = Lifecycle {
             n: before.n.saturating_add(1),
             last: seq,
         };
-        Ok(Some(match &found.held {
+        Ok(Some(match &cached.held {
             Some(held) => Outcome::Hit(Hit {
                 seq,
                 time,
@@ -83,13 +87,13 @@ impl Lookups {
     }
 
     /// Writes the updated lifecycles back to the state.
-    pub(super) fn settle<V: StateView>(&mut self, transaction: &mut Transaction<'_, V>) {
-        let Self { asker, results } = std::mem::take(self);
-        let Some((tenant, _)) = asker else {
+    pub(super) fn flush<V: StateView>(&mut self, transaction: &mut Transaction<'_, V>) {
+        let Self { caller, results } = std::mem::take(self);
+        let Some((tenant, _)) = caller else {
             return;
         };
-        for (fingerprint, found) in results {
-            transaction.count(&tenant, fingerprint, found.record);
+        for (fingerprint, cached) in results {
+            transaction.count(&tenant, fingerprint, cached.record);
         }
     }
 
@@ -102,7 +106,7 @@ impl Lookups {
         request: &Request,
     ) -> bool {
         let (tenant, actor) = (&request.tenant, &request.actor);
-        let last = self.asker.as_ref();
+        let last = self.caller.as_ref();
         if last.is_some_and(|last| (&last.0, &last.1) == (tenant, actor)) {
             return true;
         }
@@ -111,15 +115,15 @@ impl Lookups {
         });
         if admitted {
             if last.is_some_and(|last| last.0 != *tenant) {
-                self.settle(transaction);
+                self.flush(transaction);
             }
-            self.asker = Some((tenant.clone(), actor.clone()));
+            self.caller = Some((tenant.clone(), actor.clone()));
         }
         admitted
     }
 }
 
-impl Found {
+impl CachedRecord {
     fn read<V: StateView>(
         transaction: &Transaction<'_, V>,
         tenant: &str,

@@ -5,13 +5,13 @@ use super::allowed::{
     judge_revoke, judge_set, judge_supersede, refuse_erased, refuse_fields, refuse_model_supersede,
     state_of,
 };
-use super::dedup::Asker;
+use super::dedup::RequestKey;
 use super::operation::{
     Admin, Change, Get, Item, Operation, ReadContent, Request, RequestError, Stamp, check_semantic,
     request_digest,
 };
-use super::outcome::{Answered, ChangeError, Hit, Miss, Outcome, PastRead};
-use super::state::{Held, Lifecycle, LogState, ResultRecord, StateView, get_result};
+use super::outcome::{ChangeError, Hit, Miss, Outcome, PastRead, RecordedResponse};
+use super::state::{Lifecycle, LogState, ResultRecord, StateView, StoredResult, get_result};
 use candor_verify::entry::{
     self, Body, Genesis, LOG_ACTOR, ReadHit, ReadMiss, RecordAdd, RecordRead, Refusal, Refused,
     SemanticMatch, Subject, SubjectState, SupersedeBy, Write, WriteConflict,
@@ -59,11 +59,11 @@ pub fn decide<V: StateView>(
         outcomes.push(if let Some(outcome) = looked_up {
             outcome
         } else {
-            lookups.settle(&mut transaction);
+            lookups.flush(&mut transaction);
             decide_item(&mut transaction, stamp, item)?
         });
     }
-    lookups.settle(&mut transaction);
+    lookups.flush(&mut transaction);
     let in_force = transaction
         .log()
         .is_some_and(|log| log.rules == stamp.rules);
@@ -128,7 +128,8 @@ fn decide_admin<V: StateView>(
     log: &LogState,
     admin: &Admin,
 ) -> Result<Outcome, DecideError> {
-    let reserved = || (admin.actor == LOG_ACTOR).then(|| "is reserved for the log itself".to_owned());
+    let reserved =
+        || (admin.actor == LOG_ACTOR).then(|| "is reserved for the log itself".to_owned());
     if let Some(problem) = name_problem(&admin.actor).or_else(reserved) {
         return Ok(Outcome::ChangeRefused(ChangeError::Actor(problem)));
     }
@@ -164,34 +165,38 @@ fn decide_request<V: StateView>(
     }
     let rules = request.operation.rules();
     if rules > log.rules {
-        let problem = format!("requires rules version `{rules}`, but version `{}` is in force", log.rules);
+        let problem = format!(
+            "requires rules version `{rules}`, but version `{}` is in force",
+            log.rules
+        );
         return Ok(Outcome::Malformed(RequestError::new("operation", problem)));
     }
-    let mut case = Case::open(transaction, log, request)?;
+    let mut evaluation = Evaluation::open(transaction, log, request)?;
     match &request.operation {
-        Operation::Get(get) => return case.get(get),
-        Operation::ReadAsOf(read) => return case.read_as_of(read.moment),
-        Operation::ReadContent(read) => return case.read_content(read),
+        Operation::Get(get) => return evaluation.get(get),
+        Operation::ReadAsOf(read) => return evaluation.read_as_of(read.moment),
+        Operation::ReadContent(read) => return evaluation.read_content(read),
         _ => {}
     }
     let Some(draft) = request.draft() else {
         return Err(DecideError::Bug("a request without a draft".to_owned()));
     };
-    let digest = request_digest(&request.actor, &request.tenant, &case.subject, &draft);
-    let asker = Asker {
+    let digest = request_digest(&request.actor, &request.tenant, &evaluation.subject, &draft);
+    let request_key = RequestKey {
         tenant: &request.tenant,
         actor: &request.actor,
         request_id: request.request_id,
     };
-    let seen = asker.seen(case.transaction.view(), log, case.time)?;
-    if let Some(outcome) = seen.outcome(digest, case.time) {
+    let dedup_status =
+        request_key.dedup_status(evaluation.transaction.view(), log, evaluation.time)?;
+    if let Some(outcome) = dedup_status.outcome(digest, evaluation.time) {
         return Ok(outcome);
     }
-    case.change(draft, digest)
+    evaluation.change(draft, digest)
 }
 
 /// A request together with the state that it is decided against.
-struct Case<'t, 'a, V> {
+struct Evaluation<'t, 'a, V> {
     transaction: &'t mut Transaction<'a, V>,
     request: &'t Request,
     log: &'t LogState,
@@ -204,7 +209,7 @@ struct Case<'t, 'a, V> {
     now: Effective,
 }
 
-impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
+impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
     fn open(
         transaction: &'t mut Transaction<'a, V>,
         log: &'t LogState,
@@ -305,7 +310,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
             tick::follow_cause(self.transaction, appended.seq, left)?;
         }
         let missing = || DecideError::Bug("an entry without a response".to_owned());
-        Ok(Outcome::Answered(Answered {
+        Ok(Outcome::Answered(RecordedResponse {
             seq: appended.seq,
             time: appended.time,
             replayed: false,
@@ -387,7 +392,9 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
             },
         ) = (&self.subject, body.by)
         else {
-            return Err(DecideError::Bug("a supersession without a result".to_owned()));
+            return Err(DecideError::Bug(
+                "a supersession without a result".to_owned(),
+            ));
         };
         let (view, tenant) = (self.transaction.view(), self.request.tenant.as_str());
         let version = judge_supersede(view, tenant, *fingerprint, &self.now, successor)?;
@@ -408,7 +415,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
             return Ok(Err(refusal));
         }
         if let Some(refusal) = refuse_erased(view, tenant, body.output_hash)? {
-            self.forget_again(body.output_hash);
+            self.erase_again(body.output_hash);
             return Ok(Err(refusal));
         }
         let pattern = body.fields.pattern();
@@ -438,7 +445,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
         let tenant = self.request.tenant.as_str();
         for content in body.content.values() {
             if self.transaction.view().is_erased(tenant, &content.digest)? {
-                self.forget_again(content.digest);
+                self.erase_again(content.digest);
                 continue;
             }
             self.transaction.need_value(ValueName {
@@ -452,7 +459,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
 
     /// Erases a value again, because the request carried a copy that is now stored with the
     /// requests.
-    fn forget_again(&mut self, digest: [u8; 32]) {
+    fn erase_again(&mut self, digest: [u8; 32]) {
         self.transaction.erase(&self.request.tenant, digest);
     }
 
@@ -481,7 +488,7 @@ impl<'t, 'a, V: StateView> Case<'t, 'a, V> {
 }
 
 /// Returns the body of a hit on this result.
-fn read_hit(held: &Held, semantic: Option<SemanticMatch>) -> Body {
+fn read_hit(held: &StoredResult, semantic: Option<SemanticMatch>) -> Body {
     Body::ReadHit(ReadHit {
         write_seq: held.write_seq,
         version: held.version,
@@ -507,7 +514,10 @@ fn check_past(
 ) -> Result<(), RequestError> {
     check_pattern(pattern)?;
     if moment.as_of > size {
-        let problem = format!("is `{}`, but the ledger has only {size} entries", moment.as_of);
+        let problem = format!(
+            "is `{}`, but the ledger has only {size} entries",
+            moment.as_of
+        );
         return Err(RequestError::new("as_of", problem));
     }
     match moment.time {
@@ -528,7 +538,7 @@ fn check_pattern(pattern: Option<Pattern>) -> Result<(), RequestError> {
     Err(RequestError::new("fingerprint", problem))
 }
 
-fn value_of(tenant: &str, held: &Held) -> ValueName {
+fn value_of(tenant: &str, held: &StoredResult) -> ValueName {
     ValueName {
         tenant: tenant.to_owned(),
         output_hash: held.output_hash,

@@ -3,7 +3,7 @@
 
 use super::ruling::DecideError;
 use super::transaction::{Author, Transaction};
-use crate::rules::outcome::Ticked;
+use crate::rules::outcome::TickSummary;
 use crate::rules::state::{
     Cascade, Key, Prefix, Record, StateView, get_model_superseded, get_result, wrong_kind,
 };
@@ -17,8 +17,8 @@ use candor_verify::ids::Seq;
 pub(super) fn decide_tick<V: StateView>(
     transaction: &mut Transaction<'_, V>,
     entries_max: u64,
-) -> Result<Ticked, DecideError> {
-    let mut ticked = Ticked::default();
+) -> Result<TickSummary, DecideError> {
+    let mut ticked = TickSummary::default();
     let mut left = entries_max;
     while left > 0
         && let Some((Key::Cascade { cause }, _)) =

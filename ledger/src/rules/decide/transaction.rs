@@ -8,7 +8,7 @@ use crate::rules::operation::{Request, Stamp};
 use crate::rules::outcome::Outcome;
 use crate::rules::overlay::Overlay;
 use crate::rules::state::{
-    Answer, Edits, Key, Lifecycle, LogState, Record, ResultRecord, StateView, ViewError,
+    Edits, Key, Lifecycle, LogState, Record, Response, ResultRecord, StateView, ViewError,
     get_lifecycle, get_log,
 };
 use candor_verify::digest::{ChainHash, sha3_256_parts};
@@ -42,7 +42,7 @@ pub(super) struct Author<'a> {
 pub(super) struct Appended {
     pub(super) seq: Seq,
     pub(super) time: Micros,
-    pub(super) answer: Option<Answer>,
+    pub(super) answer: Option<Response>,
 }
 
 impl<'a> Author<'a> {
@@ -144,7 +144,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
         let (entry, encoded) = self.compose(author, before, body);
         let (seq, time) = (entry.seq, entry.time);
         if let Some(log) = &mut self.log {
-            log.pass(seq, time, ChainHash::of(&encoded));
+            log.advance_past(seq, time, ChainHash::of(&encoded));
         }
         self.entries.push((entry, encoded));
         let answer = None;

@@ -126,7 +126,11 @@ impl<V: StateView> Step<'_, V> {
     fn check_change(&self, change: &Change) -> Result<(), EvolveError> {
         match judge_change(self.log, change) {
             Ok(true) => Ok(()),
-            Ok(false) => Err(self.broken(Rule::Change, "a change", "settings that are already in force")),
+            Ok(false) => Err(self.broken(
+                Rule::Change,
+                "a change",
+                "settings that are already in force",
+            )),
             Err(error) => Err(self.broken(Rule::Change, "an allowed change", error)),
         }
     }

@@ -2,14 +2,14 @@
 
 use core::fmt::Display;
 
-use super::dedup::{Asker, Seen};
+use super::dedup::{DedupStatus, RequestKey};
 use super::effect::{effect, is_only_counted};
 use super::error::{EvolveError, Rule};
 use super::operation::request_digest;
 use super::overlay::Overlay;
 use super::state::{
-    Answer, Changes, Edits, Key, Lifecycle, LogState, Record, RequestRecord, ResultRecord,
-    Standing, StateView, get_lifecycle, get_log,
+    Changes, Edits, Key, Lifecycle, LogState, Record, RequestRecord, Response, ResultRecord,
+    ResultStatus, StateView, get_lifecycle, get_log,
 };
 use candor_verify::digest::{ChainHash, TaggedDigest};
 use candor_verify::entry::{Body, Entry, LOG_ACTOR, Subject, SupersedeBy};
@@ -71,7 +71,7 @@ pub(crate) struct Effects {
     /// All changes except that of [`Key::Log`].
     pub(crate) edits: Edits,
     /// The response to a state-changing request, now and on every retry.
-    pub(super) answer: Option<Answer>,
+    pub(super) answer: Option<Response>,
 }
 
 /// Checks an entry against the rules and moves `log` past it. The caller applies the other effects.
@@ -108,7 +108,7 @@ pub(crate) fn advance<V: StateView>(
         effects.answer = step.change_tenant(before, &mut effects.edits)?;
         step.remember(effects.answer.as_ref(), &mut effects.edits)?;
     }
-    log.pass(entry.seq, entry.time, digests.head);
+    log.advance_past(entry.seq, entry.time, digests.head);
     Ok(effects)
 }
 
@@ -171,8 +171,8 @@ impl<V: StateView> Step<'_, V> {
         }
         let must_be_named = !by_log && !self.entry.op().is_of_the_log();
         if (by_log && named) || (must_be_named && !named) {
-            let shown = |named| if named { "an id" } else { "null" };
-            return Err(self.broken(Rule::RequestId, shown(!named), shown(named)));
+            let describe = |named| if named { "an id" } else { "null" };
+            return Err(self.broken(Rule::RequestId, describe(!named), describe(named)));
         }
         Ok(())
     }
@@ -211,7 +211,7 @@ impl<V: StateView> Step<'_, V> {
         &self,
         before: Option<ResultRecord>,
         changes: &mut Edits,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         match &self.entry.subject {
             Subject::Fingerprint(fingerprint) => self.change_result(*fingerprint, before, changes),
             subject => {
@@ -229,7 +229,7 @@ impl<V: StateView> Step<'_, V> {
         fingerprint: Fingerprint,
         before: Option<ResultRecord>,
         changes: &mut Edits,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         let before = before.unwrap_or_else(|| ResultRecord::absent(self.lifecycle()));
         let answer = self.check_result(fingerprint, &before, changes)?;
         let tenant = self.entry.tenant.clone();
@@ -259,7 +259,7 @@ impl<V: StateView> Step<'_, V> {
         changes: &mut Edits,
     ) {
         let keys = |record: &ResultRecord| {
-            let Standing::Active(held) = &record.standing else {
+            let ResultStatus::Active(held) = &record.standing else {
                 return Vec::new();
             };
             let deadline = Key::Deadline {
@@ -277,7 +277,7 @@ impl<V: StateView> Step<'_, V> {
         let (before, after) = (keys(before), keys(after));
         for key in &before {
             if !after.contains(key) {
-                changes.forget(key.clone());
+                changes.delete(key.clone());
             }
         }
         for key in after {
@@ -289,29 +289,29 @@ impl<V: StateView> Step<'_, V> {
 
     /// Records the request for deduplication. INV-7: a state-changing request takes effect once,
     /// under the digest of its contents.
-    fn remember(&self, answer: Option<&Answer>, changes: &mut Edits) -> Result<(), EvolveError> {
+    fn remember(&self, answer: Option<&Response>, changes: &mut Edits) -> Result<(), EvolveError> {
         let (Some(digest), Some(answer)) = (self.entry.body.request(), answer) else {
             return Ok(());
         };
         let Some(request_id) = self.entry.request_id else {
             return Err(self.broken(Rule::RequestId, "an id", "null"));
         };
-        let asker = Asker {
+        let request_key = RequestKey {
             tenant: &self.entry.tenant,
             actor: &self.entry.actor,
             request_id,
         };
-        match asker.seen(self.view, self.log, self.entry.time)? {
-            Seen::Never => {}
-            Seen::Known(earlier) => {
+        match request_key.dedup_status(self.view, self.log, self.entry.time)? {
+            DedupStatus::New => {}
+            DedupStatus::Known(earlier) => {
                 let found = format!("`{request_id}`, used at seq {}", earlier.seq);
                 return Err(self.broken(Rule::RequestId, "an unused id", found));
             }
-            Seen::Ahead => {
+            DedupStatus::Ahead => {
                 let expected = "an id that is not ahead of the entry's time";
                 return Err(self.broken(Rule::RequestId, expected, request_id));
             }
-            Seen::Stale(floor) => {
+            DedupStatus::Stale(floor) => {
                 let expected = format!("an id above `{floor}`");
                 return Err(self.broken(Rule::RequestId, expected, request_id));
             }
@@ -323,7 +323,7 @@ impl<V: StateView> Step<'_, V> {
             time: self.entry.time,
             answer: answer.clone(),
         };
-        asker.remember(self.view, self.log, record, changes)?;
+        request_key.remember(self.view, self.log, record, changes)?;
         Ok(())
     }
 
@@ -369,8 +369,8 @@ impl<V: StateView> Step<'_, V> {
         if expected == found {
             return Ok(());
         }
-        let shown = |seq: Option<Seq>| seq.map_or("null".to_owned(), |seq| seq.to_string());
-        self.require(rule, &shown(expected), &shown(found))
+        let describe = |seq: Option<Seq>| seq.map_or("null".to_owned(), |seq| seq.to_string());
+        self.require(rule, &describe(expected), &describe(found))
     }
 
     fn require_digest(

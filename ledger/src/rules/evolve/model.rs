@@ -4,13 +4,16 @@ use super::Step;
 use crate::rules::allowed::refuse_model_supersede;
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{
-    Answer, Cascade, Edits, Key, ModelSuperseded, Prefix, Record, StateView,
+    Cascade, Edits, Key, ModelSuperseded, Prefix, Record, Response, StateView,
 };
 use candor_verify::entry::{Attestation, Body, ModelSupersede};
 
 impl<V: StateView> Step<'_, V> {
     /// Applies an entry whose subject is not a fingerprint.
-    pub(super) fn change_other(&self, changes: &mut Edits) -> Result<Option<Answer>, EvolveError> {
+    pub(super) fn change_other(
+        &self,
+        changes: &mut Edits,
+    ) -> Result<Option<Response>, EvolveError> {
         match &self.entry.body {
             Body::Erase(body) => Ok(Some(self.erase(body, changes))),
             Body::ModelSupersede(body) => self.model_supersede(body, changes).map(Some),
@@ -28,7 +31,7 @@ impl<V: StateView> Step<'_, V> {
         &self,
         body: &ModelSupersede,
         changes: &mut Edits,
-    ) -> Result<Answer, EvolveError> {
+    ) -> Result<Response, EvolveError> {
         let tenant = &self.entry.tenant;
         let refusal = refuse_model_supersede(self.view, tenant, &body.from, &body.to)?;
         self.refuse_none(refusal)?;
@@ -48,12 +51,12 @@ impl<V: StateView> Step<'_, V> {
         };
         let key = Key::ModelSuperseded { tenant, model };
         changes.put(key, Record::ModelSuperseded(superseded));
-        Ok(Answer::ModelSuperseded)
+        Ok(Response::ModelSuperseded)
     }
 
     /// Checks an attestation's size and signature. Its root cannot be checked, because the state
     /// holds no tree.
-    pub(super) fn attested(&self, attestation: &Attestation) -> Result<Answer, EvolveError> {
+    pub(super) fn attested(&self, attestation: &Attestation) -> Result<Response, EvolveError> {
         let (size, seq) = (attestation.size.0, self.entry.seq.0);
         if size > seq {
             let expected = format!("a size of at most `{seq}`");
@@ -61,7 +64,7 @@ impl<V: StateView> Step<'_, V> {
         }
         let (tenant, subject) = (&self.entry.tenant, &self.entry.subject);
         if attestation.is_signed(&self.log.origin, tenant, subject) {
-            Ok(Answer::Attested)
+            Ok(Response::Attested)
         } else {
             let expected = "a signature that verifies under `auditor`";
             Err(self.broken(Rule::Signature, expected, "an invalid signature"))

@@ -3,7 +3,7 @@
 use super::Step;
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::index::names;
-use crate::rules::state::{Answer, Edits, Key, Record, StateView};
+use crate::rules::state::{Edits, Key, Record, Response, StateView};
 use candor_verify::entry::{Erase, RecordAdd, RecordRead};
 
 impl<V: StateView> Step<'_, V> {
@@ -13,7 +13,7 @@ impl<V: StateView> Step<'_, V> {
         &self,
         body: &RecordAdd,
         changes: &mut Edits,
-    ) -> Result<Answer, EvolveError> {
+    ) -> Result<Response, EvolveError> {
         let len_max = self.log.params.value_len_max;
         for content in body.content.values() {
             if content.len > len_max {
@@ -27,12 +27,12 @@ impl<V: StateView> Step<'_, V> {
             }
         }
         self.index_names(changes);
-        Ok(Answer::Recorded)
+        Ok(Response::Recorded)
     }
 
     /// Checks a content disclosure. The record itself is not re-read; evidence contains both
     /// entries.
-    pub(super) fn record_read(&self, body: &RecordRead) -> Result<Option<Answer>, EvolveError> {
+    pub(super) fn record_read(&self, body: &RecordRead) -> Result<Option<Response>, EvolveError> {
         if body.seq >= self.entry.seq {
             let expected = "an earlier entry";
             return Err(self.broken(Rule::State, expected, body.seq));
@@ -44,9 +44,9 @@ impl<V: StateView> Step<'_, V> {
     }
 
     /// Marks a value as erased. Erasing it again is allowed and appends another entry.
-    pub(super) fn erase(&self, body: &Erase, changes: &mut Edits) -> Answer {
+    pub(super) fn erase(&self, body: &Erase, changes: &mut Edits) -> Response {
         let (tenant, digest) = (self.entry.tenant.clone(), body.digest);
-        changes.forget(Key::Content {
+        changes.delete(Key::Content {
             tenant: tenant.clone(),
             digest,
         });
@@ -54,7 +54,7 @@ impl<V: StateView> Step<'_, V> {
             Key::Erased { tenant, digest },
             Record::Erased(self.entry.seq),
         );
-        Answer::Erased
+        Response::Erased
     }
 
     /// Indexes the entry by its names.

@@ -6,7 +6,7 @@ use crate::rules::allowed::{
     refuse_erased, refuse_model, refuse_model_supersede, state_of,
 };
 use crate::rules::error::{EvolveError, Rule};
-use crate::rules::state::{Answer, ResultRecord, StateView};
+use crate::rules::state::{Response, ResultRecord, StateView};
 use candor_verify::entry::{Op, Refusal, Refused, Subject, SubjectState};
 use candor_verify::fingerprint::{Fingerprint, Pattern};
 
@@ -32,7 +32,7 @@ impl<V: StateView> Step<'_, V> {
         record: &ResultRecord,
         effective: &Effective,
         refused: &Refused,
-    ) -> Result<Answer, EvolveError> {
+    ) -> Result<Response, EvolveError> {
         self.require(Rule::State, &effective.state(), &refused.state)?;
         let (view, tenant) = (self.view, self.entry.tenant.as_str());
         let found = &refused.refusal;
@@ -54,7 +54,7 @@ impl<V: StateView> Step<'_, V> {
     }
 
     /// Checks a refusal about a model or decision.
-    pub(super) fn refused_other(&self, refused: &Refused) -> Result<Answer, EvolveError> {
+    pub(super) fn refused_other(&self, refused: &Refused) -> Result<Response, EvolveError> {
         let (view, tenant) = (self.view, self.entry.tenant.as_str());
         let state = state_of(view, tenant, &self.entry.subject)?;
         self.require(Rule::State, &state, &refused.state)?;
@@ -132,9 +132,9 @@ impl<V: StateView> Step<'_, V> {
         &self,
         expected: Option<Refusal>,
         refused: &Refused,
-    ) -> Result<Answer, EvolveError> {
+    ) -> Result<Response, EvolveError> {
         if expected.as_ref() == Some(&refused.refusal) {
-            return Ok(Answer::Refused {
+            return Ok(Response::Refused {
                 state: refused.state,
                 refusal: refused.refusal.clone(),
             });

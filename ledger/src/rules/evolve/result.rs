@@ -7,7 +7,7 @@ use crate::rules::allowed::{
 };
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{
-    Answer, Cascade, Edits, Key, Prefix, Record, ResultRecord, Standing, StateView,
+    Cascade, Edits, Key, Prefix, Record, Response, ResultRecord, ResultStatus, StateView,
     get_model_superseded,
 };
 use candor_verify::entry::{
@@ -24,7 +24,7 @@ impl<V: StateView> Step<'_, V> {
         fingerprint: Fingerprint,
         before: &ResultRecord,
         changes: &mut Edits,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         let now = effective(self.view, &self.entry.tenant, before, self.entry.time)?;
         match &self.entry.body {
             Body::Erase(body) => Ok(Some(self.erase(body, changes))),
@@ -63,7 +63,7 @@ impl<V: StateView> Step<'_, V> {
         before: &ResultRecord,
         now: &Effective,
         body: &Write,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         let named = self.digests.fingerprint;
         let named = named.unwrap_or_else(|| body.fields.fingerprint());
         self.require(Rule::Fingerprint, &named, &fingerprint)?;
@@ -82,7 +82,7 @@ impl<V: StateView> Step<'_, V> {
             SetVerdict::Renew(version) => (version, true),
         };
         self.require(Rule::Version, &version, &body.version)?;
-        Ok(Some(Answer::Written {
+        Ok(Some(Response::Written {
             version,
             renewed,
             deadline: self.entry.time.plus_millis(body.ttl_ms),
@@ -108,7 +108,7 @@ impl<V: StateView> Step<'_, V> {
         before: &ResultRecord,
         now: &Effective,
         body: WriteConflict,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         self.refuse_none(refuse_erased(self.view, &self.entry.tenant, body.offered)?)?;
         let pattern = before.pattern().unwrap_or(Pattern::Exact);
         let verdict = judge_set(before, now, pattern, body.offered);
@@ -119,7 +119,7 @@ impl<V: StateView> Step<'_, V> {
         self.require_digest(Rule::Output, held.output_hash, body.held)?;
         self.require(Rule::Version, &held.version, &body.version)?;
         self.require(Rule::WriteSeq, &held.write_seq, &body.write_seq)?;
-        let answer = Answer::Conflict {
+        let answer = Response::Conflict {
             held: body.held,
             offered: body.offered,
             version: body.version,
@@ -134,7 +134,7 @@ impl<V: StateView> Step<'_, V> {
         before: &ResultRecord,
         now: &Effective,
         body: &ReadHit,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         let pattern = self.check_lookup(before)?;
         let Effective::Active(held) = now else {
             return Err(self.broken(Rule::State, SubjectState::Active, now.state()));
@@ -144,8 +144,8 @@ impl<V: StateView> Step<'_, V> {
         self.require(Rule::WriteSeq, &held.write_seq, &body.write_seq)?;
         let wanted = pattern == Some(Pattern::Semantic);
         if wanted != body.semantic.is_some() {
-            let shown = |there| if there { "a similarity" } else { "none" };
-            let (expected, found) = (shown(wanted), shown(!wanted));
+            let describe = |there| if there { "a similarity" } else { "none" };
+            let (expected, found) = (describe(wanted), describe(!wanted));
             return Err(self.broken(Rule::Semantic, expected, found));
         }
         Ok(None)
@@ -156,7 +156,7 @@ impl<V: StateView> Step<'_, V> {
         before: &ResultRecord,
         now: &Effective,
         body: &ReadMiss,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         self.check_lookup(before)?;
         let expected = now.miss();
         if expected.as_ref() != Some(&body.reason) {
@@ -172,7 +172,7 @@ impl<V: StateView> Step<'_, V> {
         &self,
         before: &ResultRecord,
         body: ReadAsOf,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         self.check_lookup(before)?;
         let size = self.log.size;
         if body.as_of == TreeSize(0) || body.as_of > size {
@@ -203,12 +203,12 @@ impl<V: StateView> Step<'_, V> {
         successor: Fingerprint,
         now: &Effective,
         body: &Supersede,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         let tenant = &self.entry.tenant;
         let verdict = judge_supersede(self.view, tenant, fingerprint, now, successor)?;
         let version = self.allowed(verdict)?;
         self.require(Rule::Version, &version, &body.version)?;
-        Ok(Some(Answer::Superseded { version }))
+        Ok(Some(Response::Superseded { version }))
     }
 
     /// Checks that a superseded model's results are superseded one by one, in fingerprint order.
@@ -218,7 +218,7 @@ impl<V: StateView> Step<'_, V> {
         before: &ResultRecord,
         body: &Supersede,
         changes: &mut Edits,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         let SupersedeBy::Model { cause, successor } = &body.by else {
             return Err(self.broken(Rule::Cause, "a cause", "none"));
         };
@@ -240,7 +240,7 @@ impl<V: StateView> Step<'_, V> {
         };
         self.require_first(due, &own)?;
         if self.view.next(&within, Some(&own))?.is_none() {
-            changes.forget(key);
+            changes.delete(key);
         }
         let to = get_model_superseded(self.view, &self.entry.tenant, &model)?;
         let to = to.map_or_else(String::new, |to| to.to.to_string());
@@ -257,8 +257,8 @@ impl<V: StateView> Step<'_, V> {
         fingerprint: Fingerprint,
         before: &ResultRecord,
         body: Expire,
-    ) -> Result<Option<Answer>, EvolveError> {
-        let Standing::Active(held) = &before.standing else {
+    ) -> Result<Option<Response>, EvolveError> {
+        let ResultStatus::Active(held) = &before.standing else {
             return Err(self.broken(Rule::State, SubjectState::Active, before.state()));
         };
         if self.entry.time < held.deadline {
@@ -292,10 +292,10 @@ impl<V: StateView> Step<'_, V> {
         Err(self.broken(Rule::Order, first, &self.entry.subject))
     }
 
-    fn revoke(&self, now: &Effective, body: &Revocation) -> Result<Option<Answer>, EvolveError> {
+    fn revoke(&self, now: &Effective, body: &Revocation) -> Result<Option<Response>, EvolveError> {
         let version = self.allowed(judge_revoke(now, body.output_hash))?;
         self.require(Rule::Version, &version, &body.version)?;
-        Ok(Some(Answer::Revoked { version }))
+        Ok(Some(Response::Revoked { version }))
     }
 
     fn reinstate(
@@ -303,7 +303,7 @@ impl<V: StateView> Step<'_, V> {
         before: &ResultRecord,
         now: &Effective,
         body: &Revocation,
-    ) -> Result<Option<Answer>, EvolveError> {
+    ) -> Result<Option<Response>, EvolveError> {
         let tenant = &self.entry.tenant;
         let verdict = judge_reinstate(self.view, tenant, before, now, body.output_hash)?;
         let held = self.allowed(verdict)?;
@@ -313,7 +313,7 @@ impl<V: StateView> Step<'_, V> {
         } else {
             SubjectState::Expired
         };
-        Ok(Some(Answer::Reinstated {
+        Ok(Some(Response::Reinstated {
             version: body.version,
             state,
         }))

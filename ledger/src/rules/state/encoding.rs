@@ -2,8 +2,8 @@
 //! order.
 
 use super::records::{
-    Answer, Cascade, DedupFloor, Held, KeysetName, Lifecycle, LogState, ModelSuperseded, Record,
-    RequestRecord, ResultKind, ResultRecord, Standing,
+    Cascade, DedupFloor, KeysetName, Lifecycle, LogState, ModelSuperseded, Record, RequestRecord,
+    Response, ResultKind, ResultRecord, ResultStatus, StoredResult,
 };
 use crate::codec::{Malformed, Reader, Writer};
 use candor_verify::digest::ChainHash;
@@ -172,13 +172,13 @@ impl ResultRecord {
                 })
             })?,
             version_max: r.u64()?,
-            standing: Standing::read(r)?,
-            revoked: r.list(Held::read)?,
+            standing: ResultStatus::read(r)?,
+            revoked: r.list(StoredResult::read)?,
         })
     }
 }
 
-impl Standing {
+impl ResultStatus {
     fn write(&self, w: &mut Writer) {
         match self {
             Self::Absent => {
@@ -199,11 +199,11 @@ impl Standing {
     fn read(r: &mut Reader<'_>) -> Result<Self, Malformed> {
         Ok(match r.u8()? {
             0 => Self::Absent,
-            1 => Self::Active(Held::read(r)?),
-            2 => Self::Expired(Held::read(r)?),
+            1 => Self::Active(StoredResult::read(r)?),
+            2 => Self::Expired(StoredResult::read(r)?),
             3 => Self::Revoked,
             4 => Self::Superseded {
-                held: Held::read(r)?,
+                held: StoredResult::read(r)?,
                 successor: r.parsed("invalid subject", |text| Subject::parse(text).ok())?,
             },
             _ => return Err(r.refused("unknown result status")),
@@ -211,7 +211,7 @@ impl Standing {
     }
 }
 
-impl Held {
+impl StoredResult {
     fn write(&self, w: &mut Writer) {
         w.u64(self.version).u64(self.write_seq.0);
         w.u64(self.written.0).u64(self.ttl_ms).u64(self.deadline.0);
@@ -244,12 +244,12 @@ impl RequestRecord {
             digest: r.array()?,
             seq: Seq(r.u64()?),
             time: r.micros()?,
-            answer: Answer::read(r)?,
+            answer: Response::read(r)?,
         })
     }
 }
 
-impl Answer {
+impl Response {
     fn write(&self, w: &mut Writer) {
         match self {
             Self::Attested => w.u8(0),

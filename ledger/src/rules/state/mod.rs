@@ -26,8 +26,8 @@ pub use keys::{Key, Prefix};
 pub use read::{get_lifecycle, get_log, get_result, resolve_prefix};
 pub(super) use read::{get_model_superseded, model_superseded_by_key, wrong_kind};
 pub use records::{
-    Answer, Cascade, DedupFloor, Held, KeysetName, Lifecycle, LogState, ModelSuperseded,
-    REVOKED_MAX, Record, RequestRecord, ResultKind, ResultRecord, Standing,
+    Cascade, DedupFloor, KeysetName, Lifecycle, LogState, ModelSuperseded, REVOKED_MAX, Record,
+    RequestRecord, Response, ResultKind, ResultRecord, ResultStatus, StoredResult,
 };
 
 use encoding::read_request_id;
@@ -37,7 +37,7 @@ pub trait StateView {
     /// The record of a key.
     ///
     /// # Errors
-    /// [`ViewError`] when it cannot be read; a missing record is no error.
+    /// [`ViewError`] when it cannot be read; a missing record is not an error.
     fn get(&self, key: &Key) -> Result<Option<Record>, ViewError>;
 
     /// Returns the first key with prefix `within` whose bytes are greater than those of `after`,
@@ -167,7 +167,7 @@ impl Changes {
     }
 
     /// Returns the first inserted key that starts with `within` and is greater than `after`.
-    pub(super) fn next_kept(
+    pub(super) fn next_inserted(
         &self,
         within: &Prefix,
         after: Option<&[u8]>,
@@ -186,7 +186,7 @@ impl Edits {
         self.changes.push((key, Some(record)));
     }
 
-    pub(super) fn forget(&mut self, key: Key) {
+    pub(super) fn delete(&mut self, key: Key) {
         self.changes.push((key, None));
     }
 

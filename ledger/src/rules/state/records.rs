@@ -88,10 +88,10 @@ pub struct ResultRecord {
     /// The highest version ever assigned; 0 before the first write.
     pub version_max: u64,
     /// The status of the newest result.
-    pub standing: Standing,
+    pub standing: ResultStatus,
     /// Revoked results, oldest first, at most [`REVOKED_MAX`]; for `result-only` at most the
     /// newest.
-    pub revoked: Vec<Held>,
+    pub revoked: Vec<StoredResult>,
 }
 
 /// Maximum number of revoked outputs per fingerprint. At this limit no further result is accepted,
@@ -110,19 +110,19 @@ pub struct ResultKind {
 /// The status of the newest result according to its own entries. An ACTIVE result may be overdue,
 /// or its model superseded; [`crate::rules::effective`] accounts for both.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ResultStatus {
     /// Nothing was ever set.
     Absent,
     /// The result may be served until its deadline.
-    Active(Held),
+    Active(StoredResult),
     /// The result's deadline has passed.
-    Expired(Held),
+    Expired(StoredResult),
     /// The result was revoked, and is listed in [`ResultRecord::revoked`].
     Revoked,
     /// The result was superseded.
     Superseded {
         /// The superseded result.
-        held: Held,
+        held: StoredResult,
         /// A fingerprint or model.
         successor: Subject,
     },
@@ -130,7 +130,7 @@ pub enum Standing {
 
 /// One stored result, as returned by a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct StoredResult {
     /// Its ordinal under the fingerprint, from 1.
     pub version: u64,
     /// Its newest `cache.write`.
@@ -178,19 +178,19 @@ pub struct RequestRecord {
     /// Time of the entry.
     pub time: Micros,
     /// The response.
-    pub answer: Answer,
+    pub answer: Response,
 }
 
 /// The response to a state-changing request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// `cache.verify`
     Attested,
     /// `value.erase`
     Erased,
     /// `record.add`
     Recorded,
-    /// `cache.write_conflict`: the offered value is not kept.
+    /// `cache.write_conflict`: the offered value is not stored.
     Conflict {
         /// SHA3-256 of the stored value, which stays in place.
         held: [u8; 32],
@@ -250,12 +250,12 @@ pub struct DedupFloor {
 impl DedupFloor {
     /// Maximum number of requests that a new one evicts. It is usually one, but two after the
     /// window was reduced, until the surplus is gone.
-    pub(crate) const FORGET_MAX: usize = 2;
+    pub(crate) const EVICT_MAX: usize = 2;
 }
 
 impl LogState {
     /// Advances past an entry whose bytes have this hash.
-    pub(crate) fn pass(&mut self, seq: Seq, time: Micros, head: ChainHash) {
+    pub(crate) fn advance_past(&mut self, seq: Seq, time: Micros, head: ChainHash) {
         self.size = TreeSize(seq.0.saturating_add(1));
         (self.head, self.time) = (head, time);
     }
@@ -274,23 +274,23 @@ impl ResultRecord {
             lifecycle,
             kind: None,
             version_max: 0,
-            standing: Standing::Absent,
+            standing: ResultStatus::Absent,
             revoked: Vec::new(),
         }
     }
 
     /// Returns the newest result, unless it was revoked or there is none.
-    pub fn held(&self) -> Option<&Held> {
+    pub fn held(&self) -> Option<&StoredResult> {
         match &self.standing {
-            Standing::Active(held)
-            | Standing::Expired(held)
-            | Standing::Superseded { held, .. } => Some(held),
-            Standing::Absent | Standing::Revoked => None,
+            ResultStatus::Active(held)
+            | ResultStatus::Expired(held)
+            | ResultStatus::Superseded { held, .. } => Some(held),
+            ResultStatus::Absent | ResultStatus::Revoked => None,
         }
     }
 
     /// Every result whose value may be served or reinstated.
-    pub fn results(&self) -> impl Iterator<Item = &Held> {
+    pub fn results(&self) -> impl Iterator<Item = &StoredResult> {
         self.held().into_iter().chain(&self.revoked)
     }
 
@@ -305,7 +305,7 @@ impl ResultRecord {
     }
 
     /// Returns the revoked result with this output.
-    pub fn revoked(&self, output_hash: [u8; 32]) -> Option<&Held> {
+    pub fn revoked(&self, output_hash: [u8; 32]) -> Option<&StoredResult> {
         let mut revoked = self.revoked.iter();
         revoked.find(|held| held.output_hash == output_hash)
     }
@@ -313,11 +313,11 @@ impl ResultRecord {
     /// Returns the state according to the result's own entries, ignoring its deadline and model.
     pub fn state(&self) -> SubjectState {
         match &self.standing {
-            Standing::Absent => SubjectState::Absent,
-            Standing::Active(_) => SubjectState::Active,
-            Standing::Expired(_) => SubjectState::Expired,
-            Standing::Revoked => SubjectState::Revoked,
-            Standing::Superseded { .. } => SubjectState::Superseded,
+            ResultStatus::Absent => SubjectState::Absent,
+            ResultStatus::Active(_) => SubjectState::Active,
+            ResultStatus::Expired(_) => SubjectState::Expired,
+            ResultStatus::Revoked => SubjectState::Revoked,
+            ResultStatus::Superseded { .. } => SubjectState::Superseded,
         }
     }
 }

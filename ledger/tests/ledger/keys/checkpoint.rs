@@ -222,7 +222,7 @@ fn lines_of_unknown_keys_are_accepted_and_reported() {
 }
 
 #[test]
-fn a_member_whose_bytes_are_no_key_can_have_signed_nothing() {
+fn a_member_with_an_invalid_key_cannot_cosign() {
     let keys = log_keys("a");
     let mut note = good_note(&keys);
     // The identity point, for which anyone could sign.
@@ -243,7 +243,7 @@ fn a_member_whose_bytes_are_no_key_can_have_signed_nothing() {
 }
 
 #[test]
-fn the_text_has_one_spelling() {
+fn the_checkpoint_text_must_be_canonical() {
     let keys = log_keys("a");
     let text = checkpoint(&keys, 5, NodeHash([7; 32])).text();
     assert_eq!(Checkpoint::parse(&text).unwrap().text(), text);
@@ -275,7 +275,7 @@ fn the_text_has_one_spelling() {
 }
 
 #[test]
-fn cosignature_times_before_the_seal_are_told_apart() {
+fn cosignature_times_before_the_seal_are_reported() {
     let keys = log_keys("a");
     let checkpoint = checkpoint(&keys, 5, NodeHash([7; 32]));
     let mut note = note_by(&keys, &[1], &checkpoint);

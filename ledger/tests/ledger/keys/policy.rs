@@ -217,7 +217,7 @@ fn a_note_that_contradicts_a_pin_is_refused_and_both_roots_are_shown() {
 }
 
 #[test]
-fn what_a_policy_leaves_open_is_said() {
+fn a_verdict_reports_the_caveats_of_its_policy() {
     let keys = log_keys("a");
     let caveats = |lines: &[String], nodes: &[u64]| {
         let head = ["candor-policy v1".to_owned(), keyset_line(&keys)];
@@ -298,7 +298,7 @@ fn distrusted_families_are_named_and_must_still_sign() {
 }
 
 #[test]
-fn cosignatures_from_before_the_seal_are_told_apart() {
+fn cosignatures_from_before_the_seal_are_reported() {
     let keys = log_keys("a");
     let policy = Policy::parse(&text()).unwrap();
     let mut note = good_note(&keys);

@@ -111,7 +111,7 @@ fn receipt_of_other_log() -> (Receipt, Policy) {
 }
 
 #[test]
-fn refuses_every_other_spelling_of_a_proof() {
+fn rejects_non_canonical_proofs() {
     let (receipt, _) = receipt(4);
     let text = String::from_utf8(receipt.encode()).unwrap();
     let path = text.lines().nth(3).unwrap().to_owned();

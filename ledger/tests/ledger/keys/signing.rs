@@ -21,7 +21,7 @@ fn signing_is_hedged_where_the_family_can_and_verifies() {
 }
 
 #[test]
-fn key_files_read_back_as_they_were_written_and_in_no_other_spelling() {
+fn key_files_round_trip_and_must_be_canonical() {
     let (log, node) = (log_keys("a"), cosigner(7));
     let attest = AttestKey::generate(&mut bytes_from("attest")).unwrap();
     let text = log.to_secret_text();

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use candor_ledger::digest::sha3_256;
-use candor_ledger::evidence::{Claim, Evidence, ShownValue};
+use candor_ledger::evidence::{Claim, Evidence, EvidenceValue};
 use candor_ledger::ids::Seq;
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ use super::python;
 use crate::sample::{Sample, TENANT, fingerprint};
 
 #[test]
-fn a_program_without_our_code_verifies_the_evidence_and_refuses_it_changed() {
+fn an_independent_verifier_accepts_evidence_and_rejects_changes() {
     let python = python();
     let mut sample = Sample::new("python");
     let write = sample.write("what?", b"the output");
@@ -42,16 +42,16 @@ fn a_program_without_our_code_verifies_the_evidence_and_refuses_it_changed() {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let said: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
     let checkpoint = sample.checkpoint(sample.sealed());
-    assert_eq!(said["size"], checkpoint.size.0);
-    assert_eq!(said["root"], checkpoint.root.to_string());
-    assert_eq!(said["keyset"], hex::encode(sample.keys.key_set().id()));
+    assert_eq!(printed["size"], checkpoint.size.0);
+    assert_eq!(printed["root"], checkpoint.root.to_string());
+    assert_eq!(printed["keyset"], hex::encode(sample.keys.key_set().id()));
     assert_eq!(
-        said["nodes"],
+        printed["nodes"],
         serde_json::json!(["node-1", "node-2", "node-3"])
     );
-    assert_eq!(said["entries"], 4);
+    assert_eq!(printed["entries"], 4);
 
     for (name, change) in CHANGES {
         let mut changed = evidence.clone();
@@ -59,8 +59,8 @@ fn a_program_without_our_code_verifies_the_evidence_and_refuses_it_changed() {
         assert_ne!(changed, evidence, "{name}");
         let output = check(&changed);
         assert_eq!(output.status.code(), Some(1), "{name} was accepted");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.starts_with("refused: Refused"), "{name}: {said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(printed.starts_with("refused: Refused"), "{name}: {printed}");
     }
 }
 
@@ -76,7 +76,7 @@ const CHANGES: [(&str, Change); 8] = [
     ("a value that no entry names", |e| {
         let bytes = b"else".to_vec();
         let output_hash = sha3_256(&bytes);
-        e.values.push(ShownValue { output_hash, bytes });
+        e.values.push(EvidenceValue { output_hash, bytes });
     }),
     ("the text of the note", |e| {
         e.notes[0] = e.notes[0].replace("sealed 2025", "sealed 2026");

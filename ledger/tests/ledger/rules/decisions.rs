@@ -3,7 +3,7 @@
 use candor_ledger::entry::{Body, Erase, RecordRead, Refusal, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{
-    Answer, Index, Key, Operation, Outcome, Params, Prefix, ReadContent, Rule, StateView as _,
+    Index, Key, Operation, Outcome, Params, Prefix, ReadContent, Response, Rule, StateView as _,
 };
 
 use crate::rules::adversary::refuses;
@@ -36,11 +36,11 @@ fn found(world: &World, by: Index, name: &str) -> Vec<u64> {
 }
 
 #[test]
-fn records_are_found_by_whatever_they_name_the_newest_first() {
+fn records_are_indexed_by_every_name_newest_first() {
     let mut world = World::new().upgraded();
     for id in ["loan/1", "loan/2", "loan/1"] {
         let outcome = world.ask(add(decision(id), &[]));
-        assert!(matches!(outcome, Outcome::Answered(a) if a.answer == Answer::Recorded));
+        assert!(matches!(outcome, Outcome::Answered(a) if a.answer == Response::Recorded));
     }
     for (by, name, expected) in [
         (Index::Decision, "loan/1", &[4, 2][..]),
@@ -84,17 +84,17 @@ fn an_older_ledger_has_no_records_until_its_rules_are_changed() {
 }
 
 #[test]
-fn erased_bytes_are_neither_kept_nor_disclosed_nor_taken_again() {
+fn erased_bytes_are_not_stored_disclosed_or_accepted_again() {
     let mut world = World::new().upgraded();
-    let asked = world.request(add(decision("1"), &["a", "b"]));
-    let ruling = world.command(&[candor_ledger::rules::Item::Client(asked)], false);
+    let request = world.request(add(decision("1"), &["a", "b"]));
+    let ruling = world.command(&[candor_ledger::rules::Item::Client(request)], false);
     assert_eq!(ruling.values.len(), 2);
     assert!(matches!(
         world.ask(read(decision("1"), 2, "a")),
         Outcome::ContentRead(_)
     ));
-    let asked = world.request(erase(decision("1"), "a"));
-    let ruling = world.command(&[candor_ledger::rules::Item::Client(asked)], false);
+    let request = world.request(erase(decision("1"), "a"));
+    let ruling = world.command(&[candor_ledger::rules::Item::Client(request)], false);
     assert_eq!(ruling.erased, [(TENANT.to_owned(), output("a"))]);
     let outcome = world.ask(read(decision("1"), 2, "a"));
     assert!(matches!(outcome, Outcome::Malformed(e) if e.field == "role"));
@@ -105,21 +105,21 @@ fn erased_bytes_are_neither_kept_nor_disclosed_nor_taken_again() {
     }));
     refuses(&world, decision("1"), body, Rule::State);
     // A record may still refer to them. It is accepted, and they stay erased.
-    let asked = world.request(add(decision("2"), &["a", "c"]));
-    let ruling = world.command(&[candor_ledger::rules::Item::Client(asked)], false);
+    let request = world.request(add(decision("2"), &["a", "c"]));
+    let ruling = world.command(&[candor_ledger::rules::Item::Client(request)], false);
     assert_eq!(ruling.values.len(), 1);
     // The requests carried the bytes again, so the request store must erase them again.
     let forgotten = [(TENANT.to_owned(), output("a"))];
     assert_eq!(ruling.erased, forgotten);
-    let asked = world.request(set(exact("prompt"), "a", 1_000));
-    let ruling = world.command(&[candor_ledger::rules::Item::Client(asked)], false);
+    let request = world.request(set(exact("prompt"), "a", 1_000));
+    let ruling = world.command(&[candor_ledger::rules::Item::Client(request)], false);
     assert_eq!(ruling.erased, forgotten);
     let Some(Outcome::Answered(answered)) = ruling.outcomes.into_iter().next() else {
         panic!("no answer");
     };
     let output_hash = output("a");
     let refusal = Refusal::OutputErased { output_hash };
-    assert!(matches!(answered.answer, Answer::Refused { refusal: r, .. } if r == refusal));
+    assert!(matches!(answered.answer, Response::Refused { refusal: r, .. } if r == refusal));
     world.check();
 }
 

@@ -3,7 +3,7 @@
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{
-    Admin, Answer, Answered, Change, Item, Operation, Outcome, Params, Request,
+    Admin, Change, Item, Operation, Outcome, Params, RecordedResponse, Request, Response,
 };
 
 use crate::rules::support::{
@@ -14,7 +14,7 @@ use crate::rules::support::{
 const TTL_MS: u64 = 60_000;
 
 #[test]
-fn a_request_repeated_a_thousand_times_makes_one_entry_and_gets_one_answer() {
+fn a_request_repeated_a_thousand_times_has_one_entry_and_one_response() {
     let mut world = World::new();
     let request = world.request(set(exact("one"), "Paris", TTL_MS));
     let first = answered(world.send(request.clone()));
@@ -23,7 +23,7 @@ fn a_request_repeated_a_thousand_times_makes_one_entry_and_gets_one_answer() {
     world.wait(10 * TTL_MS);
     let ruling = world.command(&again, false);
     assert!(ruling.entries.is_empty() && ruling.changes.is_empty());
-    let expected = Outcome::Answered(Answered {
+    let expected = Outcome::Answered(RecordedResponse {
         replayed: true,
         ..first
     });
@@ -31,7 +31,7 @@ fn a_request_repeated_a_thousand_times_makes_one_entry_and_gets_one_answer() {
 }
 
 #[test]
-fn every_kind_of_answer_is_given_again_after_the_state_has_moved_on_and_after_a_replay() {
+fn every_kind_of_response_is_repeated_after_state_changes_and_a_replay() {
     let mut world = World::new();
     let (one, two) = (exact("one"), exact("two"));
     let (f1, f2) = (one.fingerprint(), two.fingerprint());
@@ -50,24 +50,24 @@ fn every_kind_of_answer_is_given_again_after_the_state_has_moved_on_and_after_a_
         set(exact_of("one", &gone), "Paris", TTL_MS),
         attest_by_anyone(Subject::Fingerprint(f1)),
     ];
-    let mut asked = Vec::new();
+    let mut sent = Vec::new();
     for operation in operations {
         let request = world.request(operation);
         let first = answered(world.send(request.clone()));
-        asked.push((request, first));
+        sent.push((request, first));
     }
-    let kinds: Vec<_> = asked.iter().map(|(_, a)| &a.answer).collect();
-    assert!(matches!(kinds[1], Answer::Written { renewed: true, .. }));
-    assert!(matches!(kinds[2], Answer::Conflict { .. }));
-    assert!(matches!(kinds[4], Answer::Reinstated { .. }));
-    assert!(matches!(kinds[5], Answer::Refused { .. }));
-    assert!(matches!(kinds[10], Answer::Refused { .. }));
+    let kinds: Vec<_> = sent.iter().map(|(_, a)| &a.answer).collect();
+    assert!(matches!(kinds[1], Response::Written { renewed: true, .. }));
+    assert!(matches!(kinds[2], Response::Conflict { .. }));
+    assert!(matches!(kinds[4], Response::Reinstated { .. }));
+    assert!(matches!(kinds[5], Response::Refused { .. }));
+    assert!(matches!(kinds[10], Response::Refused { .. }));
     world.wait(10 * TTL_MS);
     world.tick();
     world.state = replay(&world.lines).unwrap();
-    for (request, first) in asked {
+    for (request, first) in sent {
         let again = answered(world.send(request));
-        let expected = Answered {
+        let expected = RecordedResponse {
             replayed: true,
             ..first
         };
@@ -201,7 +201,7 @@ fn a_lookup_is_decided_anew_each_time_and_leaves_its_own_entry() {
     assert_eq!(hit.request_id, miss.request_id);
 }
 
-pub(crate) fn answered(outcome: Outcome) -> Answered {
+pub(crate) fn answered(outcome: Outcome) -> RecordedResponse {
     match outcome {
         Outcome::Answered(answered) => answered,
         other => panic!("{other:?}"),

@@ -1,7 +1,7 @@
 //! Request limits, each tested at and beyond its value.
 
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest};
-use candor_ledger::entry::{Former, Genesis, MEMBERS_MAX, MemberChange, Model, Subject, Told};
+use candor_ledger::entry::{Former, Genesis, MEMBERS_MAX, MemberChange, Metadata, Model, Subject};
 use candor_ledger::fingerprint::{
     ExactFields, FingerprintFields, NAME_LEN_MAX, PARAMETERS_LEN_MAX,
 };
@@ -48,7 +48,7 @@ fn longest_set() -> Set {
         output_len: Params::DEFAULT.value_len_max,
         media_type: name(),
         ttl_ms: Params::DEFAULT.ttl_ms_max,
-        told: Told {
+        told: Metadata {
             decision: Some(name()),
             input_tokens: Some((1 << 53) - 1),
             latency_ms: Some((1 << 53) - 1),
@@ -71,8 +71,8 @@ fn the_largest_requests_fit_into_an_entry() {
     }
     let reason = "\u{1}".repeat(candor_ledger::entry::REASON_LEN_MAX);
     let mut supersede = supersede(one.fingerprint(), two.fingerprint());
-    if let Operation::Supersede(asked) = &mut supersede {
-        asked.reason.clone_from(&reason);
+    if let Operation::Supersede(args) = &mut supersede {
+        args.reason.clone_from(&reason);
     }
     let mut revoke = revocation(two.fingerprint(), "x");
     revoke.reason.clone_from(&reason);
@@ -81,8 +81,8 @@ fn the_largest_requests_fit_into_an_entry() {
         version: longest('/')[other.len()..].to_owned() + other,
     };
     let mut model_supersede = model_supersede(slashes(""), slashes("b"));
-    if let Operation::ModelSupersede(asked) = &mut model_supersede {
-        asked.reason.clone_from(&reason);
+    if let Operation::ModelSupersede(args) = &mut model_supersede {
+        args.reason.clone_from(&reason);
     }
     let again = model_supersede.clone();
     let attest = attest_by_anyone(Subject::Decision(longest('%')));
@@ -116,11 +116,11 @@ fn requests_beyond_a_limit_are_malformed_and_leave_no_entry() {
     let mut world = World::new();
     let (params, fingerprint) = (Params::DEFAULT, exact("one").fingerprint());
     let with = |change: &dyn Fn(&mut Set)| {
-        let Operation::Set(mut asked) = set(exact("one"), "x", 1_000) else {
+        let Operation::Set(mut args) = set(exact("one"), "x", 1_000) else {
             panic!("a set")
         };
-        change(&mut asked);
-        Operation::Set(asked)
+        change(&mut args);
+        Operation::Set(args)
     };
     let mut wordy = revocation(fingerprint, "x");
     wordy.reason = "x".repeat(candor_ledger::entry::REASON_LEN_MAX + 1);
@@ -185,7 +185,7 @@ fn requests_beyond_a_limit_are_malformed_and_leave_no_entry() {
 }
 
 #[test]
-fn a_log_has_so_many_members_and_no_more() {
+fn the_number_of_members_is_limited() {
     let mut full = genesis(Params::DEFAULT);
     let count = u8::try_from(MEMBERS_MAX).unwrap();
     full.members = (1..=count).map(member).collect();

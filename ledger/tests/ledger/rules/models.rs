@@ -3,7 +3,8 @@
 use candor_ledger::entry::{Body, MissReason, Refusal, Subject, SupersedeBy};
 use candor_ledger::fingerprint::{Fingerprint, FingerprintFields};
 use candor_ledger::rules::{
-    self, Answer, Item, Operation, Outcome, Params, REVOKED_MAX, Request, SUCCESSORS_MAX, Ticked,
+    self, Item, Operation, Outcome, Params, REVOKED_MAX, Request, Response, SUCCESSORS_MAX,
+    TickSummary,
 };
 
 use crate::rules::dedup::answered;
@@ -42,7 +43,7 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
     }
     let refused = answered(world.ask(set(exact("never seen"), "Paris", TTL_MS)));
     assert!(
-        matches!(refused.answer, Answer::Refused { refusal, .. } if refusal
+        matches!(refused.answer, Response::Refused { refusal, .. } if refusal
         == Refusal::ModelSuperseded {
             model: Subject::Model(old.clone()),
             successor: Subject::Model(new.clone()),
@@ -56,7 +57,7 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
         ticks.push(world.tick());
     }
     let ticked = |superseded, expired, more| {
-        Outcome::Ticked(Ticked {
+        Outcome::Ticked(TickSummary {
             superseded,
             expired,
             more,
@@ -87,13 +88,13 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
 }
 
 #[test]
-fn models_close_no_circle_and_give_way_once() {
+fn models_are_superseded_once_and_without_cycles() {
     let mut world = World::new();
     let models = ["a", "b", "c"].map(model);
     let [a, b, c] = models.clone();
     for (from, to) in [(&a, &b), (&b, &c)] {
         let answer = answered(world.ask(model_supersede(from.clone(), to.clone()))).answer;
-        assert_eq!(answer, Answer::ModelSuperseded);
+        assert_eq!(answer, Response::ModelSuperseded);
     }
     let circle = refusal(&mut world, model_supersede(c, a.clone()));
     let successor = Subject::Model(a.clone());
@@ -107,7 +108,7 @@ fn models_close_no_circle_and_give_way_once() {
 }
 
 #[test]
-fn successors_are_followed_so_far_and_no_further() {
+fn the_chain_of_successors_is_limited() {
     let mut world = World::new();
     let results: Vec<_> = (0..SUCCESSORS_MAX + 2)
         .map(|at| exact(&format!("prompt {at}")))
@@ -121,9 +122,9 @@ fn successors_are_followed_so_far_and_no_further() {
     }
     // 64 results form a chain whose last is ACTIVE; one more exceeds the limit.
     let answer = answered(world.ask(supersede(at(SUCCESSORS_MAX + 1), at(1)))).answer;
-    assert_eq!(answer, Answer::Superseded { version: 1 });
+    assert_eq!(answer, Response::Superseded { version: 1 });
     let last = answered(world.ask(supersede(at(SUCCESSORS_MAX), at(0)))).answer;
-    assert_eq!(last, Answer::Superseded { version: 1 });
+    assert_eq!(last, Response::Superseded { version: 1 });
     let successor = Subject::Fingerprint(at(1));
     let late = exact("late");
     world.ask(set(late.clone(), "Paris", TTL_MS));
@@ -144,7 +145,7 @@ fn with_as_many_revoked_outputs_as_are_remembered_no_further_result_is_accepted(
         let output = format!("output {at}");
         world.ask(set(fields.clone(), &output, TTL_MS));
         let revoked = world.ask(Operation::Revoke(revocation(fingerprint, &output)));
-        assert!(matches!(answered(revoked).answer, Answer::Revoked { .. }));
+        assert!(matches!(answered(revoked).answer, Response::Revoked { .. }));
     }
     let refused = refusal(&mut world, set(fields.clone(), "one more", TTL_MS));
     assert_eq!(refused, Refusal::RevokedLimit);
@@ -152,7 +153,7 @@ fn with_as_many_revoked_outputs_as_are_remembered_no_further_result_is_accepted(
     world.wait(TTL_MS);
     let answer = answered(world.ask(set(fields, "one more", TTL_MS))).answer;
     let version = u64::try_from(REVOKED_MAX).unwrap() + 1;
-    assert!(matches!(answer, Answer::Written { version: v, renewed: false, .. } if v == version));
+    assert!(matches!(answer, Response::Written { version: v, renewed: false, .. } if v == version));
     world.check();
 }
 
@@ -168,7 +169,7 @@ fn a_reinstated_result_keeps_the_deadline_that_it_had() {
     world.ask(Operation::Revoke(revocation(fingerprint, "Paris")));
     world.wait(1);
     let late = world.ask(Operation::Reinstate(revocation(fingerprint, "Paris")));
-    let expected = Answer::Reinstated {
+    let expected = Response::Reinstated {
         version: 1,
         state: candor_ledger::entry::SubjectState::Expired,
     };
@@ -228,7 +229,7 @@ fn a_prefix_finds_the_fingerprints_that_share_it() {
 
 fn refusal(world: &mut World, operation: Operation) -> Refusal {
     match answered(world.ask(operation)).answer {
-        Answer::Refused { refusal, .. } => refusal,
+        Response::Refused { refusal, .. } => refusal,
         other => panic!("{other:?}"),
     }
 }

@@ -98,7 +98,7 @@ fn busy(random: &mut Random, all: &[FingerprintFields]) -> World {
 }
 
 /// Reconstructs the state from the entries before `size`.
-fn told(entries: &[Entry], size: TreeSize, about: &Subject) -> Result<Past, PastError> {
+fn reconstruct(entries: &[Entry], size: TreeSize, about: &Subject) -> Result<Past, PastError> {
     let before = &entries[..usize::try_from(size.0).unwrap()];
     let events: Vec<_> = before
         .iter()
@@ -109,15 +109,15 @@ fn told(entries: &[Entry], size: TreeSize, about: &Subject) -> Result<Past, Past
         Body::Write(write) => rules::model_of(&write.fields),
         _ => None,
     });
-    let gave_way = before.iter().find(|entry| match &entry.body {
+    let supersession = before.iter().find(|entry| match &entry.body {
         Body::ModelSupersede(body) => Some(&body.from) == model.as_ref(),
         _ => false,
     });
-    rules::past(size, before.last().unwrap().time, &events, gave_way)
+    rules::past(size, before.last().unwrap().time, &events, supersession)
 }
 
 /// Returns the result of a live lookup on a node with this state.
-fn asked(state: &MemoryState, about: &FingerprintFields) -> Outcome {
+fn live_lookup(state: &MemoryState, about: &FingerprintFields) -> Outcome {
     let time = rules::log(state).unwrap().unwrap().time;
     let request = rules::Request {
         tenant: TENANT.to_owned(),
@@ -131,7 +131,7 @@ fn asked(state: &MemoryState, about: &FingerprintFields) -> Outcome {
 }
 
 #[test]
-fn the_past_told_from_entries_is_what_a_replica_stopped_there_answers() {
+fn a_point_in_time_lookup_matches_a_replica_stopped_at_that_point() {
     let mut random = Random::new();
     let all = computations();
     let world = busy(&mut random, &all);
@@ -154,10 +154,10 @@ fn the_past_told_from_entries_is_what_a_replica_stopped_there_answers() {
         }
         let about = &all[one];
         let log = rules::log(&replica).unwrap().unwrap();
-        let past = told(&world.entries, log.size, &subject(about)).unwrap();
+        let past = reconstruct(&world.entries, log.size, &subject(about)).unwrap();
         let record = rules::lookup(&replica, TENANT, about.fingerprint()).unwrap();
         assert_eq!(past.record, record, "size {at}, {}", subject(about));
-        match asked(&replica, about) {
+        match live_lookup(&replica, about) {
             Outcome::Hit(hit) => assert_eq!(past.state, Effective::Active(hit.held)),
             Outcome::Miss(miss) => assert_eq!(past.state.miss(), Some(miss.reason)),
             // A `result-only` record cannot be looked up, but its state must still be correct.
@@ -176,7 +176,7 @@ fn the_past_told_from_entries_is_what_a_replica_stopped_there_answers() {
 }
 
 #[test]
-fn a_past_with_a_hole_or_with_foreign_or_later_entries_is_not_told() {
+fn a_point_in_time_lookup_rejects_gaps_and_foreign_or_later_entries() {
     let mut world = World::new();
     let (one, other) = (exact_of("one", &model("v1")), exact_of("two", &model("v1")));
     for step in [
@@ -189,16 +189,16 @@ fn a_past_with_a_hole_or_with_foreign_or_later_entries_is_not_told() {
     world.ask(rules::Operation::Revoke(revocation(one.fingerprint(), "x")));
     world.ask(model_supersede(model("v1"), model("v2")));
     let entries = world.entries.clone();
-    let [_, set_one, set_two, hit, revoked, gave_way]: [Entry; 6] =
+    let [_, set_one, set_two, hit, revoked, supersession]: [Entry; 6] =
         entries[..6].to_vec().try_into().unwrap();
     let time = entries.last().unwrap().time;
-    let past = |size, events: &[&Entry], gave_way| {
+    let past = |size, events: &[&Entry], supersession| {
         let events: Vec<_> = events.iter().copied().cloned().collect();
-        rules::past(TreeSize(size), time, &events, gave_way)
+        rules::past(TreeSize(size), time, &events, supersession)
     };
     let all = [&set_one, &hit, &revoked];
     assert_eq!(
-        past(6, &all, Some(&gave_way)).unwrap().state,
+        past(6, &all, Some(&supersession)).unwrap().state,
         Effective::Revoked
     );
     let hole = |n, seq| Err(PastError::Hole { n, found: Seq(seq) });
@@ -215,7 +215,7 @@ fn a_past_with_a_hole_or_with_foreign_or_later_entries_is_not_told() {
         })
     };
     assert_eq!(past(4, &all, None), late(4, 4));
-    assert_eq!(past(5, &all, Some(&gave_way)), late(5, 5));
+    assert_eq!(past(5, &all, Some(&supersession)), late(5, 5));
     assert_eq!(
         past(6, &all, Some(&set_two)),
         Err(PastError::Foreign(Seq(2)))

@@ -67,7 +67,7 @@ fn records_and_keys_have_one_byte_form_and_no_other_bytes_are_read() {
 }
 
 #[test]
-fn the_digest_of_a_state_does_not_depend_on_how_it_came_to_be() {
+fn the_digest_of_a_state_does_not_depend_on_its_history() {
     let state = state();
     let mut digest = candor_ledger::rules::StateDigest::default();
     let mut records: Vec<_> = state.iter().collect();

@@ -151,7 +151,7 @@ fn indexes_hold(state: &MemoryState) {
                 },
                 Record::Result(result),
             ) => {
-                let rules::Standing::Active(held) = &result.standing else {
+                let rules::ResultStatus::Active(held) = &result.standing else {
                     continue;
                 };
                 let deadline = held.deadline;

@@ -5,8 +5,8 @@ use std::sync::{Mutex, OnceLock};
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::{
-    self, ClusterId, Content, Entry, Genesis, LogKeys, Member, Model, RulesChange, Subject, Told,
-    Verdict,
+    self, ClusterId, Content, Entry, Genesis, LogKeys, Member, Metadata, Model, RulesChange,
+    Subject, Verdict,
 };
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::{NodeId, RequestId, TreeSize};
@@ -338,7 +338,7 @@ pub(crate) fn set(fields: FingerprintFields, text: &str, ttl_ms: u64) -> Operati
         output_len: u64::try_from(text.len()).unwrap(),
         media_type: "text/plain".to_owned(),
         ttl_ms,
-        told: Told::default(),
+        told: Metadata::default(),
         semantic: None,
     }))
 }

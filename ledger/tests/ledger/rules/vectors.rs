@@ -2,12 +2,12 @@
 
 use candor_ledger::canonical;
 use candor_ledger::digest::ChainHash;
-use candor_ledger::entry::{Body, Entry, SemanticMatch, Subject, SupersedeBy, Told};
+use candor_ledger::entry::{Body, Entry, Metadata, SemanticMatch, Subject, SupersedeBy};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::RequestId;
 use candor_ledger::rules::{
-    self, Admin, Answer, Attest, Change, Get, Item, MemoryState, ModelSupersede, Operation,
-    Outcome, RULES_V1, ReadAsOf, Request, Revoke, Set, Stamp, Supersede,
+    self, Admin, Attest, Change, Get, Item, MemoryState, ModelSupersede, Operation, Outcome,
+    RULES_V1, ReadAsOf, Request, Response, Revoke, Set, Stamp, Supersede,
 };
 use candor_ledger::time::Micros;
 use serde_json::{Value, json};
@@ -20,11 +20,16 @@ fn commands_make_the_entries_of_the_vectors() {
     let stories = vectors["stories"].as_array().unwrap();
     assert_eq!(stories.len(), 5);
     let mut replayed = 0;
-    for story in stories {
+    for sample_ledger in stories {
         let mut state = MemoryState::new();
         let mut lines = Vec::new();
-        for (at, command) in story["commands"].as_array().unwrap().iter().enumerate() {
-            let place = format!("story {}, command {at}", story["name"]);
+        for (at, command) in sample_ledger["commands"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .enumerate()
+        {
+            let place = format!("story {}, command {at}", sample_ledger["name"]);
             let items: Vec<_> = list(&command["items"]).iter().map(item).collect();
             let closes = command["closes"].as_bool().unwrap();
             let ruling = rules::decide(&state, &stamp(command), &items, closes).unwrap();
@@ -87,16 +92,16 @@ fn shown(outcome: &Outcome) -> String {
     };
     let replayed = if answer.replayed { "replayed " } else { "" };
     let word = match &answer.answer {
-        Answer::Attested => "cache.verify",
-        Answer::Conflict { .. } => "cache.write_conflict",
-        Answer::Erased => "value.erase",
-        Answer::Recorded => "record.add",
-        Answer::ModelSuperseded => "model.supersede",
-        Answer::Refused { refusal, .. } => return format!("{replayed}refused {refusal}"),
-        Answer::Reinstated { .. } => "cache.reinstate",
-        Answer::Revoked { .. } => "cache.revoke",
-        Answer::Superseded { .. } => "cache.supersede",
-        Answer::Written { .. } => "cache.write",
+        Response::Attested => "cache.verify",
+        Response::Conflict { .. } => "cache.write_conflict",
+        Response::Erased => "value.erase",
+        Response::Recorded => "record.add",
+        Response::ModelSuperseded => "model.supersede",
+        Response::Refused { refusal, .. } => return format!("{replayed}refused {refusal}"),
+        Response::Reinstated { .. } => "cache.reinstate",
+        Response::Revoked { .. } => "cache.revoke",
+        Response::Superseded { .. } => "cache.supersede",
+        Response::Written { .. } => "cache.write",
     };
     format!("{replayed}{word}")
 }
@@ -111,39 +116,39 @@ fn item(item: &Value) -> Item {
     if !item["admin"].is_null() {
         return admin(&item["admin"]);
     }
-    let asked = &item["client"];
+    let json = &item["client"];
     Item::Client(Request {
-        tenant: text(&asked["tenant"]).to_owned(),
-        actor: text(&asked["actor"]).to_owned(),
-        request_id: RequestId::parse(text(&asked["request_id"])).unwrap(),
-        operation: operation(asked),
+        tenant: text(&json["tenant"]).to_owned(),
+        actor: text(&json["actor"]).to_owned(),
+        request_id: RequestId::parse(text(&json["request_id"])).unwrap(),
+        operation: operation(json),
     })
 }
 
-fn admin(asked: &Value) -> Item {
-    let change = match body(text(&asked["op"]), "ledger", &asked["body"]) {
+fn admin(json: &Value) -> Item {
+    let change = match body(text(&json["op"]), "ledger", &json["body"]) {
         Body::Keys(change) => Change::Keys(*change),
         Body::Member(change) => Change::Member(change),
         Body::Params(change) => Change::Params(*change),
         other => panic!("{other:?}"),
     };
     Item::Admin(Box::new(Admin {
-        actor: text(&asked["actor"]).to_owned(),
-        request_id: Some(RequestId::parse(text(&asked["request_id"])).unwrap()),
+        actor: text(&json["actor"]).to_owned(),
+        request_id: Some(RequestId::parse(text(&json["request_id"])).unwrap()),
         change,
     }))
 }
 
-fn operation(asked: &Value) -> Operation {
-    let (op, about) = (text(&asked["op"]), text(&asked["subject"]));
+fn operation(json: &Value) -> Operation {
+    let (op, about) = (text(&json["op"]), text(&json["subject"]));
     if op == "get" {
         return Operation::Get(Get {
             fingerprint: Fingerprint::parse(about).unwrap(),
-            semantic: semantic(&asked["args"]),
+            semantic: semantic(&json["args"]),
         });
     }
     if op == "cache.read_as_of" {
-        let Body::ReadAsOf(moment) = body(op, about, &asked["args"]) else {
+        let Body::ReadAsOf(moment) = body(op, about, &json["args"]) else {
             panic!("a question about the past")
         };
         let fingerprint = Fingerprint::parse(about).unwrap();
@@ -152,7 +157,7 @@ fn operation(asked: &Value) -> Operation {
             moment,
         });
     }
-    let mut args = asked["args"].clone();
+    let mut args = json["args"].clone();
     args["request"] = json!(format!("sha3-256:{}", "00".repeat(32)));
     if !matches!(op, "model.supersede" | "cache.verify") {
         args["version"] = json!(0);
@@ -200,7 +205,7 @@ fn operation(asked: &Value) -> Operation {
                 output_len: body.output_len,
                 media_type: body.media_type,
                 ttl_ms: body.ttl_ms,
-                told: Told { ..body.told },
+                told: Metadata { ..body.told },
                 semantic: body.semantic,
             }))
         }

@@ -89,10 +89,7 @@ impl TlogProof {
         let mut path = Vec::new();
         for (line, content) in (3..).zip(lines) {
             let hash = parse_base64_32(content).filter(|_| path.len() < PROOF_PATH_MAX);
-            let hash = hash.ok_or(wrong(
-                line,
-                "a 32-byte hash in base64 (at most 64 hashes)",
-            ))?;
+            let hash = hash.ok_or(wrong(line, "a 32-byte hash in base64 (at most 64 hashes)"))?;
             path.push(NodeHash(hash));
         }
         let note = Note::parse(rest.get(2..).unwrap_or_default())?;

@@ -38,8 +38,10 @@ pub enum SuccessionError {
     #[error("entry `{0}` is not a membership change")]
     NotAChange(Seq),
     /// The same or a later change was already applied.
-    #[error("the membership change in entry `{seq}` is out of order: entry `{last}` was already \
-         applied")]
+    #[error(
+        "the membership change in entry `{seq}` is out of order: entry `{last}` was already \
+         applied"
+    )]
     Order {
         /// The position of this change.
         seq: Seq,
@@ -69,19 +71,21 @@ pub enum SuccessionError {
         min: usize,
     },
     /// The member conflicts with the rest of the policy, or exceeds one of its limits.
-    #[error("cannot add node `{0}` to the policy: it conflicts with an existing line or exceeds a \
-         limit")]
+    #[error(
+        "cannot add node `{0}` to the policy: it conflicts with an existing line or exceeds a \
+         limit"
+    )]
     NoRoom(NodeId),
 }
 
 impl Succession {
     /// Starts from the verifier's own policy. Returns `None` if its quorum is not a majority of
     /// nodes, because only its author can adapt such a policy to a membership change.
-    pub fn new(given: &Policy) -> Option<Self> {
-        let members = given.members()?;
+    pub fn new(original: &Policy) -> Option<Self> {
+        let members = original.members()?;
         Some(Self {
             quorum_min: majority(members.len().saturating_sub(1)),
-            policy: given.clone(),
+            policy: original.clone(),
             members,
             last: None,
             former: Vec::new(),

@@ -12,7 +12,7 @@ use crate::format::text;
 /// [`Fields::finish`] rejects any that remain.
 pub(super) struct Fields {
     /// The object's path in the entry with a trailing dot; empty for the entry itself.
-    place: String,
+    prefix: String,
     /// The unread members, in canonical order.
     members: Vec<(String, Value)>,
 }
@@ -21,7 +21,7 @@ impl Fields {
     pub(super) fn of_entry(value: Value) -> Result<Self, EntryError> {
         match value {
             Value::Object(object) => Ok(Self {
-                place: String::new(),
+                prefix: String::new(),
                 members: object.into_members(),
             }),
             other => Err(EntryError::Malformed {
@@ -64,7 +64,7 @@ impl Fields {
 
     /// Removes and returns a member, if present.
     pub(super) fn take_any(&mut self, key: &str) -> Option<Value> {
-        let at = self.members.iter().position(|(held, _)| held == key)?;
+        let at = self.members.iter().position(|(name, _)| name == key)?;
         Some(self.members.remove(at).1)
     }
 
@@ -228,7 +228,7 @@ impl Fields {
 
     fn peek(&self, key: &str) -> Option<&Value> {
         let mut members = self.members.iter();
-        members.find_map(|(held, value)| (held == key).then_some(value))
+        members.find_map(|(name, value)| (name == key).then_some(value))
     }
 
     fn takes_null(&mut self, key: &str) -> bool {
@@ -248,7 +248,7 @@ impl Fields {
     fn nested(&self, key: &str, value: Value) -> Result<Self, EntryError> {
         match value {
             Value::Object(object) => Ok(Self {
-                place: self.path(key) + ".",
+                prefix: self.path(key) + ".",
                 members: object.into_members(),
             }),
             other => Err(self.wrong_kind(key, &other, "an object")),
@@ -256,7 +256,7 @@ impl Fields {
     }
 
     fn path(&self, key: &str) -> String {
-        [&self.place, key].concat()
+        [&self.prefix, key].concat()
     }
 }
 

@@ -45,12 +45,9 @@ pub use op::Op;
 pub use record::{
     CONTENTS_MAX, Content, Erase, RECORD_DEPTH_MAX, RECORD_LEN_MAX, RecordAdd, RecordRead,
 };
-/// The former name of [`SubjectState`].
-#[doc(inline)]
-pub use refusal::SubjectState as State;
 pub use refusal::{Refusal, Refused, SubjectState};
 pub use subject::{Model, Subject, SubjectError};
-pub use write::{MEDIA_TYPE_LEN_MAX, SemanticMatch, Told, Write};
+pub use write::{MEDIA_TYPE_LEN_MAX, Metadata, SemanticMatch, Write};
 
 #[doc(hidden)]
 pub use self::{
@@ -62,6 +59,10 @@ pub use self::{
 };
 
 use fields::Fields;
+
+// Former names.
+#[doc(hidden)]
+pub use self::{Metadata as Told, SubjectState as State};
 
 /// The version of this format, in key `v`.
 pub const ENTRY_VERSION: u32 = 1;
@@ -162,8 +163,10 @@ pub enum EntryError {
         problem: String,
     },
     /// A newer version may have written the entry, so it could not be checked.
-    #[error("could not check: this version does not recognize {found:?} as a key or value of \
-         `{key}`")]
+    #[error(
+        "could not check: this version does not recognize {found:?} as a key or value of \
+         `{key}`"
+    )]
     NotUnderstood {
         /// The key's path.
         key: String,

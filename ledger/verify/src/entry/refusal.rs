@@ -189,7 +189,7 @@ impl Refusal {
     }
 
     fn to_object(&self) -> Object {
-        let rests_on: (&str, Value) = match self {
+        let detail: (&str, Value) = match self {
             Self::Absent | Self::Revoked | Self::RevokedLimit => return Object::new(),
             Self::SuccessorChainTooLong { successor }
             | Self::SuccessorCircular { successor }
@@ -218,7 +218,7 @@ impl Refusal {
                 ]);
             }
         };
-        Object::from([rests_on])
+        Object::from([detail])
     }
 
     fn read(fields: &mut Fields) -> Result<Self, EntryError> {

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subjects_have_one_spelling_and_parts_cannot_reach_into_each_other() {
+    fn subjects_have_one_encoding_with_unambiguous_parts() {
         let model = |name: &str, version: &str| {
             Subject::Model(Model {
                 name: name.to_owned(),

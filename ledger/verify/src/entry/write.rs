@@ -5,7 +5,7 @@ use super::fields::{Fields, int, sha3};
 use crate::format::canonical::{Object, Value};
 use crate::format::decimal::Decimal;
 use crate::format::digest::TaggedDigest;
-use crate::format::fingerprint::{FingerprintFields, Pattern, name_problem, no_text};
+use crate::format::fingerprint::{FingerprintFields, Pattern, name_problem, not_a_string};
 
 /// Maximum length in bytes of a media type, such as `text/plain; charset=utf-8`.
 pub const MEDIA_TYPE_LEN_MAX: usize = 200;
@@ -26,7 +26,7 @@ pub struct Write {
     /// Ordinal of the result under its fingerprint, from 1; a renewal keeps it.
     pub version: u64,
     /// Optional metadata from the client.
-    pub told: Told,
+    pub told: Metadata,
     /// The match between the caller's prompt and the canonical prompt. Present if and only if the
     /// pattern is `semantic`.
     pub semantic: Option<SemanticMatch>,
@@ -37,7 +37,7 @@ pub struct Write {
 /// Optional metadata that a client sends with a result. Only its format is checked, and that
 /// `observed_model_version` matches the fingerprint fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct Metadata {
     /// The caller's id for the decision that used the result; must be a valid name.
     pub decision: Option<String>,
     /// Tokens of the prompt as the provider counted them.
@@ -77,8 +77,8 @@ impl Write {
             ("version", int(self.version)),
         ]);
         let semantic = SemanticMatch::optional_members(self.semantic.as_ref());
-        let (fields, told) = (self.fields.to_object(), self.told.to_object());
-        fields.and(accepted).and(told).and(semantic)
+        let (fields, metadata) = (self.fields.to_object(), self.told.to_object());
+        fields.and(accepted).and(metadata).and(semantic)
     }
 
     pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
@@ -86,7 +86,7 @@ impl Write {
         let computation =
             FingerprintFields::from_texts(pattern, |field| match fields.take_any(field) {
                 Some(Value::Str(text)) => Ok(text),
-                other => Err(no_text(field, other.as_ref().map(Value::kind))),
+                other => Err(not_a_string(field, other.as_ref().map(Value::kind))),
             });
         let computation =
             computation.map_err(|error| fields.malformed(error.field, error.problem))?;
@@ -96,7 +96,7 @@ impl Write {
             media_type: read_media_type(fields)?,
             ttl_ms: fields.int("ttl_ms")?,
             version: fields.int("version")?,
-            told: Told::read(fields)?,
+            told: Metadata::read(fields)?,
             semantic: match pattern {
                 Pattern::Semantic => Some(SemanticMatch::read(fields)?),
                 Pattern::Exact | Pattern::ResultOnly => None,
@@ -107,7 +107,7 @@ impl Write {
     }
 }
 
-impl Told {
+impl Metadata {
     /// Returns the fields that are set, as members of the body.
     pub(crate) fn to_object(&self) -> Object {
         let text = |text: &Option<String>| text.as_deref().map(Value::from);

@@ -21,7 +21,7 @@ pub const TEXT_LEN_MAX: usize = 64;
 
 /// A decimal number, held as its canonical text.
 ///
-/// Equal numbers are equal texts. There is no arithmetic, and no conversion from a binary float.
+/// Equal numbers have equal text. There is no arithmetic, and no conversion from a binary float.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Decimal(String);
 
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_spelling_of_a_number_becomes_its_canonical_one() {
+    fn every_notation_of_a_number_is_normalised() {
         for (canonical, spellings) in [
             (
                 "0.7",
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_number_or_would_have_to_be_rounded() {
+    fn rejects_invalid_numbers_and_never_rounds() {
         for text in [
             "",
             "+",

@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digests_have_one_tagged_spelling_and_bare_hex_means_sha3() {
+    fn digests_have_one_tagged_form_and_bare_hex_means_sha3() {
         let hex = "a7ffc6f8bf1ed76651c14756a061d662f580ff4de43b49fa82d80a4b80f8434a";
         assert_eq!(
             hex::encode(sha3_256(b"")),

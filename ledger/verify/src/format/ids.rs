@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_ids_have_one_spelling_and_carry_their_time() {
+    fn request_ids_have_one_text_form_and_carry_their_time() {
         // The example of RFC 9562 appendix A.6: 2022-02-22T19:22:22Z.
         let text = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f";
         let id = RequestId::parse(text).unwrap();

@@ -3,9 +3,9 @@
 pub mod canonical;
 pub mod decimal;
 pub mod digest;
+pub mod escape;
 pub mod fingerprint;
 pub mod ids;
-pub mod shown;
 pub mod text;
 pub mod time;
 mod words;

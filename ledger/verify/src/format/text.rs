@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_bytes_have_one_spelling() {
+    fn numbers_and_bytes_have_one_encoding() {
         assert_eq!(parse_decimal("0"), Some(0));
         assert_eq!(parse_decimal("18446744073709551615"), Some(u64::MAX));
         for text in [

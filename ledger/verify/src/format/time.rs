@@ -133,14 +133,14 @@ fn read_typed(text: &str) -> Option<Micros> {
     } else {
         ""
     };
-    let there = format!("{day}T{clock}{seconds}.{fraction:0<FRACTION_DIGITS$}Z");
-    let Micros(there) = Micros::parse(&there).ok()?;
-    let here = if east {
-        there.checked_sub(offset)
+    let local = format!("{day}T{clock}{seconds}.{fraction:0<FRACTION_DIGITS$}Z");
+    let Micros(local) = Micros::parse(&local).ok()?;
+    let utc = if east {
+        local.checked_sub(offset)
     } else {
-        there.checked_add(offset)
+        local.checked_add(offset)
     };
-    here.map(Micros).filter(|time| *time <= Micros::MAX)
+    utc.map(Micros).filter(|time| *time <= Micros::MAX)
 }
 
 /// Parses an offset of less than a day: `hh:mm`, `hhmm` or `hh`.
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_instants_have_their_one_spelling() {
+    fn known_instants_have_their_canonical_form() {
         // Seconds from `date -u -d ... +%s`.
         for (seconds, text) in [
             (0, "1970-01-01T00:00:00.000000Z"),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_every_other_spelling() {
+    fn rejects_non_canonical_times() {
         for text in [
             "",
             "2025-05-14T10:01:01Z",

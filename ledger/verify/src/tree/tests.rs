@@ -411,7 +411,7 @@ fn bytes(path: &[NodeHash]) -> Vec<u8> {
 }
 
 #[test]
-fn leaves_appended_at_once_complete_the_nodes_that_they_complete_one_by_one() {
+fn a_batch_append_completes_the_same_nodes_as_single_appends() {
     let leaves: Vec<_> = (0..70).map(|index| leaf_hash(&entry(index))).collect();
     for (start, end) in (0..=70).flat_map(|end| (0..=end).map(move |start| (start, end))) {
         let mut single = Frontier::new();

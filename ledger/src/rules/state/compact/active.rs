@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use super::CompactState;
 use super::packed::{active_deadline, unpack};
 use crate::fast::ExactWrite;
-use crate::rules::state::{Key, Record, Standing, ViewError};
+use crate::rules::state::{Key, Record, ResultStatus, ViewError};
 use candor_verify::entry::{Body, Entry, Model, SupersedeBy};
 use candor_verify::time::Micros;
 
 /// The minimum number of deadlines to index, at about 100 bytes each.
-const SOON_LEAST: usize = if cfg!(test) { 4 } else { 1 << 17 };
+const INDEXED_MIN: usize = if cfg!(test) { 4 } else { 1 << 17 };
 
 /// A rebuild scans this many results for each deadline that it indexes.
-const SOON_PART: usize = 16;
+const SCAN_RATIO: usize = 16;
 
 #[derive(Clone, Debug)]
 pub(super) struct Active {
@@ -43,11 +43,11 @@ impl Default for Active {
 impl Active {
     /// Indexes a new result. Most results need no key in either index.
     pub(super) fn add(&mut self, write: &ExactWrite, deadline: Micros) {
-        let (asker, fingerprint) = (&write.envelope.asker, write.envelope.subject);
-        if self.is_soon(deadline) {
+        let (caller, fingerprint) = (&write.envelope.caller, write.envelope.subject);
+        if self.is_before_horizon(deadline) {
             let key = Key::Deadline {
                 deadline,
-                tenant: asker.tenant.clone(),
+                tenant: caller.tenant.clone(),
                 fingerprint,
             };
             self.change(&key, Some(Record::Present));
@@ -59,7 +59,7 @@ impl Active {
                 version: fields.model_version.clone(),
             };
             let key = Key::ByModel {
-                tenant: asker.tenant.clone(),
+                tenant: caller.tenant.clone(),
                 model,
                 fingerprint,
             };
@@ -70,7 +70,9 @@ impl Active {
     /// Applies a change to either index.
     pub(super) fn change(&mut self, key: &Key, record: Option<Record>) {
         let held = match key {
-            Key::Deadline { deadline, .. } if self.is_soon(*deadline) => &mut self.deadlines,
+            Key::Deadline { deadline, .. } if self.is_before_horizon(*deadline) => {
+                &mut self.deadlines
+            }
             Key::ByModel { .. } => match &mut self.models {
                 Some(models) => models,
                 None => return,
@@ -83,12 +85,12 @@ impl Active {
         };
     }
 
-    fn is_soon(&self, deadline: Micros) -> bool {
+    fn is_before_horizon(&self, deadline: Micros) -> bool {
         self.horizon.is_none_or(|horizon| deadline < horizon)
     }
 
     /// Trims the index to the earliest `most / 2` deadlines if it has more than `most`.
-    fn shorten(&mut self, most: usize) {
+    fn trim(&mut self, most: usize) {
         // A pass over equal deadlines removes none, so it must not be repeated for every entry.
         if self.deadlines.len() <= most.max(self.left + self.left / 2) {
             return;
@@ -128,9 +130,9 @@ impl CompactState {
     }
 
     /// Limits the size of the deadline index.
-    pub(super) fn shorten_deadlines(&mut self) {
-        let most = SOON_LEAST.max(self.results.len() / SOON_PART);
-        self.active.shorten(2 * most);
+    pub(super) fn trim_deadlines(&mut self) {
+        let most = INDEXED_MIN.max(self.results.len() / SCAN_RATIO);
+        self.active.trim(2 * most);
     }
 
     /// Refills the deadline index once it is empty.
@@ -142,7 +144,7 @@ impl CompactState {
         for (_, _, bytes) in self.results.iter() {
             deadlines.extend(active_deadline(bytes)?);
         }
-        let most = SOON_LEAST.max(self.results.len() / SOON_PART);
+        let most = INDEXED_MIN.max(self.results.len() / SCAN_RATIO);
         self.active.horizon = (deadlines.len() > most).then(|| {
             let (_, last, _) = deadlines.select_nth_unstable(most);
             Micros(last.0 + 1)
@@ -151,8 +153,10 @@ impl CompactState {
         let mut soon = BTreeMap::new();
         for (tenant, fingerprint, bytes) in self.results.iter() {
             let deadline = active_deadline(bytes)?;
-            if let Some(deadline) = deadline.filter(|deadline| self.active.is_soon(*deadline)) {
-                let tenant = self.texts.text(tenant).unwrap_or_default().to_owned();
+            if let Some(deadline) =
+                deadline.filter(|deadline| self.active.is_before_horizon(*deadline))
+            {
+                let tenant = self.strings.text(tenant).unwrap_or_default().to_owned();
                 let key = Key::Deadline {
                     deadline,
                     tenant,
@@ -171,10 +175,10 @@ impl CompactState {
         }
         let mut models = BTreeMap::new();
         for (tenant, fingerprint, bytes) in self.results.iter() {
-            let result = unpack(bytes, &self.texts)?;
-            if let (Standing::Active(_), Some(model)) = (&result.standing, result.model()) {
+            let result = unpack(bytes, &self.strings)?;
+            if let (ResultStatus::Active(_), Some(model)) = (&result.standing, result.model()) {
                 let key = Key::ByModel {
-                    tenant: self.texts.text(tenant).unwrap_or_default().to_owned(),
+                    tenant: self.strings.text(tenant).unwrap_or_default().to_owned(),
                     model: model.clone(),
                     fingerprint,
                 };
@@ -192,7 +196,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::rules::state::{Edits, Held, Lifecycle, Prefix, ResultRecord, StateView as _};
+    use crate::rules::state::{
+        Edits, Lifecycle, Prefix, ResultRecord, StateView as _, StoredResult,
+    };
     use candor_verify::fingerprint::Fingerprint;
     use candor_verify::ids::Seq;
 
@@ -206,9 +212,9 @@ mod tests {
         }
     }
 
-    fn result(ttl_ms: u64, standing: fn(Held) -> Standing) -> Record {
+    fn result(ttl_ms: u64, standing: fn(StoredResult) -> ResultStatus) -> Record {
         let mut result = ResultRecord::absent(Lifecycle { n: 1, last: Seq(1) });
-        result.standing = standing(Held {
+        result.standing = standing(StoredResult {
             version: 1,
             write_seq: Seq(1),
             written: Micros(0),
@@ -231,7 +237,7 @@ mod tests {
         for name in 0..=u8::MAX {
             let left = active.left;
             active.change(&deadline(name, 1), Some(Record::Present));
-            active.shorten(8);
+            active.trim(8);
             passes += usize::from(active.left != left);
         }
         assert_eq!(active.deadlines.len(), 256);
@@ -249,16 +255,16 @@ mod tests {
             for (name, ttl_ms) in steps {
                 let mut edits = Edits::default();
                 if let Some(before) = active.remove(&name) {
-                    edits.forget(deadline(name, before));
+                    edits.delete(deadline(name, before));
                 }
                 let (tenant, fingerprint) = (TENANT.to_owned(), Fingerprint([name; 32]));
                 let key = Key::Result { tenant, fingerprint };
                 if let Some(ttl_ms) = ttl_ms {
                     active.insert(name, ttl_ms);
                     edits.put(deadline(name, ttl_ms), Record::Present);
-                    edits.put(key, result(ttl_ms, Standing::Active));
+                    edits.put(key, result(ttl_ms, ResultStatus::Active));
                 } else {
-                    edits.put(key, result(1, Standing::Expired));
+                    edits.put(key, result(1, ResultStatus::Expired));
                 }
                 state.apply(edits).unwrap();
                 ever_left_out |= state.active.deadlines.len() < active.len();
@@ -268,7 +274,7 @@ mod tests {
                 let first = keys.min_by_key(Key::to_bytes);
                 prop_assert_eq!(found.map(|(key, _)| key), first);
             }
-            prop_assert!(ever_left_out || active.len() <= 2 * SOON_LEAST);
+            prop_assert!(ever_left_out || active.len() <= 2 * INDEXED_MIN);
         }
     }
 }

@@ -22,18 +22,18 @@ impl CompactState {
         let (mut last, mut number) = ("", None);
         let mut named = |tenant: &'a str, key: &'a Fingerprint| {
             if !std::ptr::eq(tenant, last) {
-                (last, number) = (tenant, self.texts.number(tenant));
+                (last, number) = (tenant, self.strings.number(tenant));
             }
             Some((number?, key))
         };
-        let results = of_results.filter_map(|it| named(&it.asker.tenant, &it.subject));
+        let results = of_results.filter_map(|it| named(&it.caller.tenant, &it.subject));
         self.results.prefetch(results);
-        let lifecycles = of_records.filter_map(|it| named(&it.asker.tenant, &it.subject.0));
+        let lifecycles = of_records.filter_map(|it| named(&it.caller.tenant, &it.subject.0));
         self.lifecycles.prefetch(lifecycles);
     }
 
     /// Applies a lookup if the rules certainly allow it. The caller has checked its position.
-    pub(crate) fn take_lookup(&mut self, log: &LogState, lookup: &Lookup) -> bool {
+    pub(crate) fn try_apply_lookup(&mut self, log: &LogState, lookup: &Lookup) -> bool {
         let is_erased = lookup
             .hit
             .as_ref()
@@ -41,10 +41,10 @@ impl CompactState {
         if is_erased || !may_follow(log, &lookup.envelope) {
             return false;
         }
-        let tenant = self.texts.number_for(&lookup.envelope.asker.tenant);
-        let mut after = Writer::within(std::mem::take(&mut self.room));
+        let tenant = self.strings.number_for(&lookup.envelope.caller.tenant);
+        let mut after = Writer::reusing(std::mem::take(&mut self.buffer));
         let taken = self.count_lookup(tenant, lookup, &mut after);
-        self.room = after.finish();
+        self.buffer = after.finish();
         taken
     }
 
@@ -79,7 +79,7 @@ impl CompactState {
 
 /// Returns whether the entry is by a client and not earlier than the previous entry.
 pub(super) fn may_follow<S>(log: &LogState, envelope: &Envelope<S>) -> bool {
-    envelope.time >= log.time && envelope.asker.actor != LOG_ACTOR
+    envelope.time >= log.time && envelope.caller.actor != LOG_ACTOR
 }
 
 /// Returns whether the entry starts a lifecycle.

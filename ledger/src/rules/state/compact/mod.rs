@@ -21,7 +21,7 @@ mod table;
 mod write;
 
 use active::Active;
-use packed::{ModelNumbers, Texts, pack, recount, unpack};
+use packed::{Interner, ModelNumbers, pack, recount, unpack};
 use requests::Requests;
 use table::{Full, Table};
 
@@ -36,14 +36,14 @@ pub(crate) struct CompactState {
     /// Lifecycles of decisions and models, by [`SubjectKey`].
     lifecycles: Table,
     requests: Requests,
-    texts: Texts,
+    strings: Interner,
     active: Active,
     others: BTreeMap<Vec<u8>, Record>,
     /// Superseded models and erased digests of all tenants. These filter lookups in `others`.
     superseded: BTreeSet<ModelNumbers>,
     erased: BTreeSet<[u8; 32]>,
     /// A reusable buffer for packing results.
-    room: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl CompactState {
@@ -66,7 +66,7 @@ impl CompactState {
                 ) => self.put_result(&tenant, fingerprint, &result)?,
                 (key @ (Key::Deadline { .. } | Key::ByModel { .. }), record) => {
                     self.active.change(&key, record);
-                    self.shorten_deadlines();
+                    self.trim_deadlines();
                 }
                 // No rule reads them.
                 (Key::Content { .. } | Key::Indexed { .. }, _) => {}
@@ -74,7 +74,7 @@ impl CompactState {
                     self.requests.change(key, record);
                 }
                 (Key::Subject { tenant, subject }, Some(Record::Lifecycle(lifecycle))) => {
-                    let tenant = self.texts.number_for(&tenant);
+                    let tenant = self.strings.number_for(&tenant);
                     self.put_lifecycle(tenant, SubjectKey::of(&subject), lifecycle)?;
                 }
                 (key, Some(record)) => self.put_other(&key, record),
@@ -89,10 +89,10 @@ impl CompactState {
     /// Stores a result in which only the lifecycle changed.
     fn count(&mut self, counted: &Counted) -> Result<(), ViewError> {
         let (fingerprint, result) = (counted.fingerprint, &counted.result);
-        let tenant = self.texts.number_for(&counted.tenant);
+        let tenant = self.strings.number_for(&counted.tenant);
         let bytes = match self.results.get(tenant, &fingerprint) {
             Some(before) => recount(before, result.lifecycle)?,
-            None => pack(result, &mut self.texts),
+            None => pack(result, &mut self.strings),
         };
         self.put_bytes(tenant, fingerprint, &bytes)
     }
@@ -100,7 +100,7 @@ impl CompactState {
     fn put_other(&mut self, key: &Key, record: Record) {
         if let Key::ModelSuperseded { model, .. } = key {
             self.superseded
-                .insert(self.texts.model(&model.name, &model.version));
+                .insert(self.strings.model(&model.name, &model.version));
         }
         if let Key::Erased { digest, .. } = key {
             self.erased.insert(*digest);
@@ -114,8 +114,8 @@ impl CompactState {
         fingerprint: Fingerprint,
         result: &ResultRecord,
     ) -> Result<(), ViewError> {
-        let tenant = self.texts.number_for(tenant);
-        let bytes = pack(result, &mut self.texts);
+        let tenant = self.strings.number_for(tenant);
+        let bytes = pack(result, &mut self.strings);
         self.put_bytes(tenant, fingerprint, &bytes)
     }
 
@@ -132,7 +132,7 @@ impl CompactState {
     }
 
     fn lifecycle(&self, tenant: &str, subject: &Subject) -> Result<Option<Lifecycle>, ViewError> {
-        let Some(tenant) = self.texts.number(tenant) else {
+        let Some(tenant) = self.strings.number(tenant) else {
             return Ok(None);
         };
         let Some(bytes) = self.lifecycles.get(tenant, &SubjectKey::of(subject).0) else {
@@ -202,9 +202,11 @@ impl StateView for CompactState {
         tenant: &str,
         fingerprint: Fingerprint,
     ) -> Result<Option<ResultRecord>, ViewError> {
-        let tenant = self.texts.number(tenant);
+        let tenant = self.strings.number(tenant);
         let bytes = tenant.and_then(|tenant| self.results.get(tenant, &fingerprint));
-        Ok(bytes.map(|bytes| unpack(bytes, &self.texts)).transpose()?)
+        Ok(bytes
+            .map(|bytes| unpack(bytes, &self.strings))
+            .transpose()?)
     }
 
     fn finds_again(&self) -> bool {

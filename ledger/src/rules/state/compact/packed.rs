@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::codec::{Malformed, Reader, Writer};
 use crate::fast::{ExactWrite, Hit};
-use crate::rules::state::{Held, Lifecycle, ResultKind, ResultRecord, Standing};
+use crate::rules::state::{Lifecycle, ResultKind, ResultRecord, ResultStatus, StoredResult};
 use candor_verify::entry::{Model, Subject};
 use candor_verify::fingerprint::Pattern;
 use candor_verify::ids::Seq;
@@ -16,15 +16,15 @@ const ACTIVE: u8 = 1;
 
 /// A table of interned strings.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Texts {
-    texts: Vec<String>,
+pub(super) struct Interner {
+    strings: Vec<String>,
     numbers: BTreeMap<String, u64>,
 }
 
 /// The interned ids of a model's name and version.
 pub(super) type ModelNumbers = (u64, u64);
 
-impl Texts {
+impl Interner {
     /// Returns a string's id, if it is interned.
     pub(super) fn number(&self, text: &str) -> Option<u64> {
         self.numbers.get(text).copied()
@@ -35,8 +35,8 @@ impl Texts {
         if let Some(number) = self.number(text) {
             return number;
         }
-        let number = u64::try_from(self.texts.len()).unwrap_or(u64::MAX);
-        self.texts.push(text.to_owned());
+        let number = u64::try_from(self.strings.len()).unwrap_or(u64::MAX);
+        self.strings.push(text.to_owned());
         self.numbers.insert(text.to_owned(), number);
         number
     }
@@ -47,38 +47,38 @@ impl Texts {
 
     pub(super) fn text(&self, number: u64) -> Option<&str> {
         let at = usize::try_from(number).ok()?;
-        self.texts.get(at).map(String::as_str)
+        self.strings.get(at).map(String::as_str)
     }
 }
 
 /// Packs a result. Most were only looked up and never set, so only their lifecycle is written.
-pub(super) fn pack(result: &ResultRecord, texts: &mut Texts) -> Vec<u8> {
+pub(super) fn pack(result: &ResultRecord, strings: &mut Interner) -> Vec<u8> {
     let mut writer = Writer::with_capacity(96);
     let w = writer
         .varint(result.lifecycle.n)
         .varint(result.lifecycle.last.0);
-    let is_absent = result.standing == Standing::Absent;
+    let is_absent = result.standing == ResultStatus::Absent;
     if is_absent && result.kind.is_none() && result.version_max == 0 && result.revoked.is_empty() {
         return writer.finish();
     }
-    write_kind(w, result.kind.as_ref(), texts);
+    write_kind(w, result.kind.as_ref(), strings);
     w.varint(result.version_max);
     match &result.standing {
-        Standing::Absent => {
+        ResultStatus::Absent => {
             w.u8(0);
         }
-        Standing::Active(held) => write_held(w.u8(ACTIVE), held, texts),
-        Standing::Expired(held) => write_held(w.u8(2), held, texts),
-        Standing::Revoked => {
+        ResultStatus::Active(held) => write_held(w.u8(ACTIVE), held, strings),
+        ResultStatus::Expired(held) => write_held(w.u8(2), held, strings),
+        ResultStatus::Revoked => {
             w.u8(3);
         }
-        Standing::Superseded { held, successor } => {
-            write_held(w.u8(4), held, texts);
+        ResultStatus::Superseded { held, successor } => {
+            write_held(w.u8(4), held, strings);
             w.varint_bytes(successor.to_string().as_bytes());
         }
     }
     for held in &result.revoked {
-        write_held(w, held, texts);
+        write_held(w, held, strings);
     }
     writer.finish()
 }
@@ -88,20 +88,20 @@ pub(super) fn pack_first(
     w: &mut Writer,
     write: &ExactWrite,
     (name, version): ModelNumbers,
-    texts: &mut Texts,
+    strings: &mut Interner,
 ) {
     let ExactWrite {
         envelope,
-        own,
+        unique,
         settings,
     } = write;
     w.varint(envelope.n).varint(envelope.seq.0);
     w.u8(EXACT).varint(name + 1).varint(version);
-    w.varint(own.version).u8(ACTIVE);
-    w.varint(own.version).varint(envelope.seq.0);
-    w.varint(envelope.time.0).varint(own.ttl_ms);
-    w.raw(&own.output_hash).varint(own.output_len);
-    w.varint(texts.number_for(&settings.media_type));
+    w.varint(unique.version).u8(ACTIVE);
+    w.varint(unique.version).varint(envelope.seq.0);
+    w.varint(envelope.time.0).varint(unique.ttl_ms);
+    w.raw(&unique.output_hash).varint(unique.output_len);
+    w.varint(strings.number_for(&settings.media_type));
 }
 
 /// Returns a packed result with its lifecycle replaced.
@@ -115,7 +115,7 @@ pub(super) fn recount(bytes: &[u8], lifecycle: Lifecycle) -> Result<Vec<u8>, Mal
     Ok(writer.finish())
 }
 
-pub(super) fn unpack(bytes: &[u8], texts: &Texts) -> Result<ResultRecord, Malformed> {
+pub(super) fn unpack(bytes: &[u8], strings: &Interner) -> Result<ResultRecord, Malformed> {
     let mut reader = Reader::new("packed result", bytes);
     let r = &mut reader;
     let lifecycle = Lifecycle {
@@ -126,15 +126,15 @@ pub(super) fn unpack(bytes: &[u8], texts: &Texts) -> Result<ResultRecord, Malfor
     if r.left() == 0 {
         return Ok(result);
     }
-    result.kind = read_kind(r, texts)?;
+    result.kind = read_kind(r, strings)?;
     result.version_max = r.varint()?;
     result.standing = match r.u8()? {
-        0 => Standing::Absent,
-        ACTIVE => Standing::Active(read_held(r, texts)?),
-        2 => Standing::Expired(read_held(r, texts)?),
-        3 => Standing::Revoked,
-        4 => Standing::Superseded {
-            held: read_held(r, texts)?,
+        0 => ResultStatus::Absent,
+        ACTIVE => ResultStatus::Active(read_held(r, strings)?),
+        2 => ResultStatus::Expired(read_held(r, strings)?),
+        3 => ResultStatus::Revoked,
+        4 => ResultStatus::Superseded {
+            held: read_held(r, strings)?,
             successor: {
                 let text = r.varint_text()?;
                 Subject::parse(&text).map_err(|_| r.refused("invalid subject"))?
@@ -143,7 +143,7 @@ pub(super) fn unpack(bytes: &[u8], texts: &Texts) -> Result<ResultRecord, Malfor
         _ => return Err(r.refused("unknown result status")),
     };
     while r.left() > 0 {
-        result.revoked.push(read_held(r, texts)?);
+        result.revoked.push(read_held(r, strings)?);
     }
     Ok(result)
 }
@@ -202,7 +202,7 @@ fn step_to_active(r: &mut Reader<'_>) -> Result<Option<(u8, Option<ModelNumbers>
 /// A pattern's code is its position here, from 1. The model's string ids follow, if it has a model.
 const PATTERNS: [Pattern; 3] = [Pattern::Exact, Pattern::ResultOnly, Pattern::Semantic];
 
-fn write_kind(w: &mut Writer, kind: Option<&ResultKind>, texts: &mut Texts) {
+fn write_kind(w: &mut Writer, kind: Option<&ResultKind>, strings: &mut Interner) {
     let patterns = PATTERNS.iter().zip(1..);
     let pattern = patterns.into_iter().find(|(pattern, _)| {
         let wanted = kind.map(|kind| kind.pattern);
@@ -213,13 +213,13 @@ fn write_kind(w: &mut Writer, kind: Option<&ResultKind>, texts: &mut Texts) {
     match &kind.model {
         None => w.varint(0),
         Some(model) => {
-            let (name, version) = texts.model(&model.name, &model.version);
+            let (name, version) = strings.model(&model.name, &model.version);
             w.varint(name + 1).varint(version)
         }
     };
 }
 
-fn read_kind(r: &mut Reader<'_>, texts: &Texts) -> Result<Option<ResultKind>, Malformed> {
+fn read_kind(r: &mut Reader<'_>, strings: &Interner) -> Result<Option<ResultKind>, Malformed> {
     let Some(pattern) = usize::from(r.u8()?).checked_sub(1) else {
         return Ok(None);
     };
@@ -228,10 +228,10 @@ fn read_kind(r: &mut Reader<'_>, texts: &Texts) -> Result<Option<ResultKind>, Ma
     let model = match r.varint()?.checked_sub(1) {
         None => None,
         Some(name) => Some(Model {
-            name: text(r, texts, name)?,
+            name: text(r, strings, name)?,
             version: {
                 let version = r.varint()?;
-                text(r, texts, version)?
+                text(r, strings, version)?
             },
         }),
     };
@@ -239,17 +239,17 @@ fn read_kind(r: &mut Reader<'_>, texts: &Texts) -> Result<Option<ResultKind>, Ma
 }
 
 /// Omits the deadline, which follows from the write time and the TTL.
-fn write_held(w: &mut Writer, held: &Held, texts: &mut Texts) {
+fn write_held(w: &mut Writer, held: &StoredResult, strings: &mut Interner) {
     w.varint(held.version).varint(held.write_seq.0);
     w.varint(held.written.0).varint(held.ttl_ms);
     w.raw(&held.output_hash).varint(held.output_len);
-    w.varint(texts.number_for(&held.media_type));
+    w.varint(strings.number_for(&held.media_type));
 }
 
-fn read_held(r: &mut Reader<'_>, texts: &Texts) -> Result<Held, Malformed> {
+fn read_held(r: &mut Reader<'_>, strings: &Interner) -> Result<StoredResult, Malformed> {
     let (version, write_seq) = (r.varint()?, Seq(r.varint()?));
     let (written, ttl_ms) = (Micros(r.varint()?), r.varint()?);
-    Ok(Held {
+    Ok(StoredResult {
         version,
         write_seq,
         written,
@@ -259,13 +259,13 @@ fn read_held(r: &mut Reader<'_>, texts: &Texts) -> Result<Held, Malformed> {
         output_len: r.varint()?,
         media_type: {
             let media_type = r.varint()?;
-            text(r, texts, media_type)?
+            text(r, strings, media_type)?
         },
     })
 }
 
-fn text(r: &Reader<'_>, texts: &Texts, number: u64) -> Result<String, Malformed> {
-    let text = texts.text(number);
+fn text(r: &Reader<'_>, strings: &Interner, number: u64) -> Result<String, Malformed> {
+    let text = strings.text(number);
     text.map(str::to_owned)
         .ok_or_else(|| r.refused("unknown string id"))
 }

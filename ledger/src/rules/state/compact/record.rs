@@ -5,15 +5,15 @@
 use super::CompactState;
 use super::lookup::{continued, is_first, may_follow};
 use crate::fast::RecordLine;
-use crate::rules::state::{Answer, Lifecycle, LogState};
+use crate::rules::state::{Lifecycle, LogState, Response};
 use candor_verify::entry::Op;
 
 impl CompactState {
     /// Applies a record if the rules certainly allow it. The caller has checked its position and
     /// request digest.
-    pub(crate) fn take_record(&mut self, log: &LogState, record: &RecordLine) -> bool {
+    pub(crate) fn try_apply_record(&mut self, log: &LogState, record: &RecordLine) -> bool {
         let RecordLine { envelope, body, .. } = record;
-        let tenant = self.texts.number_for(&envelope.asker.tenant);
+        let tenant = self.strings.number_for(&envelope.caller.tenant);
         let is_next = match self.lifecycles.get(tenant, &envelope.subject.0) {
             Some(before) => continued(before, envelope).is_some(),
             None => is_first(envelope),
@@ -35,7 +35,7 @@ impl CompactState {
             return false;
         }
         self.requests
-            .remember(&log.params, envelope, body.request, Answer::Recorded);
+            .remember(&log.params, envelope, body.request, Response::Recorded);
         true
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use crate::codec::{Malformed, Reader};
 use crate::fast::Envelope;
-use crate::rules::state::{Answer, DedupFloor, Key, Prefix, Record, RequestRecord};
+use crate::rules::state::{DedupFloor, Key, Prefix, Record, RequestRecord, Response};
 use candor_verify::entry::Params;
 use candor_verify::ids::RequestId;
 use candor_verify::time::Micros;
@@ -40,14 +40,14 @@ impl Requests {
 
     /// Returns whether the entry's request is certainly new, and its id is not from the future.
     pub(super) fn is_new<S>(&self, params: &Params, envelope: &Envelope<S>) -> bool {
-        let (asker, request_id) = (&envelope.asker, &envelope.request_id);
+        let (caller, request_id) = (&envelope.caller, &envelope.request_id);
         let sent = Micros::from_millis(request_id.unix_millis());
         if sent > envelope.time.plus_millis(params.max_skew_ms) {
             return false;
         }
-        self.0.get(&asker.tenant).is_none_or(|remembered| {
+        self.0.get(&caller.tenant).is_none_or(|remembered| {
             let floor = remembered.floor.and_then(|floor| floor.floor);
-            floor < Some(*request_id) && remembered.find(*request_id, &asker.actor).is_none()
+            floor < Some(*request_id) && remembered.find(*request_id, &caller.actor).is_none()
         })
     }
 
@@ -57,7 +57,7 @@ impl Requests {
         params: &Params,
         envelope: &Envelope<S>,
         digest: [u8; 32],
-        answer: Answer,
+        answer: Response,
     ) {
         let record = RequestRecord {
             digest,
@@ -65,14 +65,14 @@ impl Requests {
             time: envelope.time,
             answer,
         };
-        let Remembered { floor, known } = self.of(envelope.asker.tenant.clone());
+        let Remembered { floor, known } = self.of(envelope.caller.tenant.clone());
         known.insert(
-            (envelope.request_id, envelope.asker.actor.clone()),
+            (envelope.request_id, envelope.caller.actor.clone()),
             Box::new(record),
         );
         let floor = floor.get_or_insert_default();
         floor.count = floor.count.saturating_add(1);
-        for _ in (params.dedup_window..floor.count).take(DedupFloor::FORGET_MAX) {
+        for _ in (params.dedup_window..floor.count).take(DedupFloor::EVICT_MAX) {
             let smallest = known.pop_first().map(|((request_id, _), _)| request_id);
             floor.floor = floor.floor.max(smallest);
             floor.count -= 1;

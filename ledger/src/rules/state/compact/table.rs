@@ -1,9 +1,9 @@
 //! A hash table from a fingerprint and a number to a byte string, with little memory overhead.
 //!
 //! ```text
-//! slots    6 bytes each: where a record stands, how far the slot is from the first that its name
-//!          may have, and more bits of the name's hash, so that growing reads no records
-//! records  32 bytes and a varint, which are the name, a varint length, the bytes; in blocks, so
+//! slots    6 bytes each: the record's position, the distance from the key's home slot, and extra
+//!          bits of the key's hash, so that growing reads no records
+//! records  the key (32 bytes and a varint), a varint length and the bytes; stored in blocks, so
 //!          that growing copies nothing
 //! ```
 //!
@@ -21,18 +21,18 @@ pub(super) struct Table {
     /// The slots; their number is a power of two.
     slots: Vec<Slot>,
     /// The number of occupied slots.
-    taken: usize,
+    occupied: usize,
     /// The number of extra hash bits that each slot holds. Each doubling uses one up.
-    more_bits: u32,
+    extra_bits: u32,
     blocks: Vec<Box<[u8]>>,
     /// The offset of the free space in the last block.
     end: usize,
     /// Free lists of record positions, by size in [`UNIT`]s.
-    left: BTreeMap<usize, Vec<u32>>,
+    free_lists: BTreeMap<usize, Vec<u32>>,
     /// Records whose keys found no free slot.
-    crowded: BTreeMap<(u64, Fingerprint), Vec<u8>>,
+    overflow: BTreeMap<(u64, Fingerprint), Vec<u8>>,
     /// A reusable buffer for encoding records.
-    room: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 /// A record's position in [`UNIT`]s from 1, or 0 for a free slot; then a [`Mark`].
@@ -44,7 +44,7 @@ const FREE: Slot = ([0; 4], [0; 2]);
 const PROBES: u16 = 32;
 
 /// The number of extra hash bits that fit in a slot.
-const MORE_BITS: u32 = u16::BITS - PROBES.trailing_zeros();
+const EXTRA_BITS: u32 = u16::BITS - PROBES.trailing_zeros();
 
 /// The alignment of records in bytes.
 const UNIT: usize = 4;
@@ -62,9 +62,9 @@ pub(super) struct Full;
 impl Table {
     pub(super) fn get(&self, number: u64, fingerprint: &Fingerprint) -> Option<&[u8]> {
         match self.find(number, fingerprint) {
-            Found::At { place, .. } => Some(self.record(place)?.bytes),
-            Found::Free { .. } => None,
-            Found::Crowded => Some(self.crowded.get(&(number, *fingerprint))?),
+            Probe::At { place, .. } => Some(self.record(place)?.bytes),
+            Probe::Free { .. } => None,
+            Probe::Overflow => Some(self.overflow.get(&(number, *fingerprint))?),
         }
     }
 
@@ -77,19 +77,19 @@ impl Table {
         if bytes.len() > BYTES_MAX {
             return Err(Full);
         }
-        if (self.taken + 1) * 8 > self.slots.len() * 7 {
+        if (self.occupied + 1) * 8 > self.slots.len() * 7 {
             self.grow()?;
         }
         let (slot, mark, before) = match self.find(number, fingerprint) {
-            Found::At { slot, mark, place } => (slot, mark, Some(place)),
-            Found::Free { slot, mark } => (slot, mark, None),
-            Found::Crowded => {
-                self.crowded
+            Probe::At { slot, mark, place } => (slot, mark, Some(place)),
+            Probe::Free { slot, mark } => (slot, mark, None),
+            Probe::Overflow => {
+                self.overflow
                     .insert((number, *fingerprint), bytes.to_owned());
                 return Ok(());
             }
         };
-        let mut record = Writer::within(std::mem::take(&mut self.room));
+        let mut record = Writer::reusing(std::mem::take(&mut self.buffer));
         record
             .raw(&fingerprint.0)
             .varint(number)
@@ -98,24 +98,24 @@ impl Table {
             Some(place) => self.replace(place, record.written())?,
             None => self.add(record.written())?,
         };
-        self.taken += usize::from(before.is_none());
+        self.occupied += usize::from(before.is_none());
         self.set(slot, place, mark);
-        self.room = record.finish();
+        self.buffer = record.finish();
         Ok(())
     }
 
     /// Returns a key's bytes for modification in place.
     pub(super) fn get_mut(&mut self, number: u64, fingerprint: &Fingerprint) -> Option<&mut [u8]> {
         match self.find(number, fingerprint) {
-            Found::At { place, .. } => {
+            Probe::At { place, .. } => {
                 let (block, at) = block_of(place);
                 let record = self.record(place)?;
                 let end = at + record.len;
                 let start = end - record.bytes.len();
                 self.blocks.get_mut(block)?.get_mut(start..end)
             }
-            Found::Free { .. } => None,
-            Found::Crowded => Some(self.crowded.get_mut(&(number, *fingerprint))?),
+            Probe::Free { .. } => None,
+            Probe::Overflow => Some(self.overflow.get_mut(&(number, *fingerprint))?),
         }
     }
 
@@ -128,8 +128,8 @@ impl Table {
             black_box(self.slots.get(home.start).copied());
         }
         let likely = |home| match self.search(home, |_| true) {
-            Found::At { place, .. } => Some(place),
-            Found::Free { .. } | Found::Crowded => None,
+            Probe::At { place, .. } => Some(place),
+            Probe::Free { .. } | Probe::Overflow => None,
         };
         let places: Vec<_> = homes.into_iter().filter_map(likely).collect();
         for place in places {
@@ -141,7 +141,7 @@ impl Table {
 
     /// Returns the number of records.
     pub(super) fn len(&self) -> usize {
-        self.taken + self.crowded.len()
+        self.occupied + self.overflow.len()
     }
 
     /// Returns all records in arbitrary order.
@@ -154,8 +154,8 @@ impl Table {
                 record.bytes,
             ))
         });
-        let crowded = self.crowded.iter();
-        placed.chain(crowded.map(|((number, of), bytes)| (*number, *of, bytes.as_slice())))
+        let overflow = self.overflow.iter();
+        placed.chain(overflow.map(|((number, of), bytes)| (*number, *of, bytes.as_slice())))
     }
 
     /// Replaces the record at a position and returns the new record's position.
@@ -165,36 +165,36 @@ impl Table {
             self.write(place, record);
             return Ok(place);
         }
-        self.left.entry(before).or_default().push(place);
+        self.free_lists.entry(before).or_default().push(place);
         self.add(record)
     }
 
     #[inline]
-    fn find(&self, number: u64, fingerprint: &Fingerprint) -> Found {
+    fn find(&self, number: u64, fingerprint: &Fingerprint) -> Probe {
         self.search(self.home(hash(number, fingerprint)), |place| {
             let record = self.record(place);
             record.is_some_and(|it| it.number == number && *it.fingerprint == fingerprint.0)
         })
     }
 
-    /// Probes from `home`, calling `is_named` for each record whose slot has a matching mark.
-    fn search(&self, home: Home, is_named: impl Fn(u32) -> bool) -> Found {
+    /// Probes from `home`, calling `has_key` for each record whose slot has a matching mark.
+    fn search(&self, home: Home, has_key: impl Fn(u32) -> bool) -> Probe {
         for (slot, mark) in self.probes(home) {
             let found = self.slots.get(slot).copied().unwrap_or(FREE);
             let Some(place) = place_of(found) else {
-                return Found::Free { slot, mark };
+                return Probe::Free { slot, mark };
             };
-            if found.1 == mark && is_named(place) {
-                return Found::At { slot, mark, place };
+            if found.1 == mark && has_key(place) {
+                return Probe::At { slot, mark, place };
             }
         }
-        Found::Crowded
+        Probe::Overflow
     }
 
     /// Returns the home slot for a hash.
     fn home(&self, hash: u64) -> Home {
         let bits = self.slots.len().max(1).trailing_zeros();
-        let more = (hash >> bits) & ((1 << self.more_bits) - 1);
+        let more = (hash >> bits) & ((1 << self.extra_bits) - 1);
         Home {
             start: usize::try_from(hash & ((1 << bits) - 1)).unwrap_or_default(),
             more: u16::try_from(more).unwrap_or_default(),
@@ -214,10 +214,10 @@ impl Table {
     fn grow(&mut self) -> Result<(), Full> {
         let slots = vec![FREE; (self.slots.len() * 2).max(64)];
         let before = std::mem::replace(&mut self.slots, slots);
-        let crowded = std::mem::take(&mut self.crowded);
-        let knows_home = self.more_bits > 0;
-        self.more_bits = self.more_bits.checked_sub(1).unwrap_or(MORE_BITS);
-        self.taken = 0;
+        let overflow = std::mem::take(&mut self.overflow);
+        let knows_home = self.extra_bits > 0;
+        self.extra_bits = self.extra_bits.checked_sub(1).unwrap_or(EXTRA_BITS);
+        self.occupied = 0;
         for (at, slot) in before.iter().enumerate() {
             let Some(place) = place_of(*slot) else {
                 continue;
@@ -230,7 +230,7 @@ impl Table {
             };
             self.place_again(place, home.ok_or(Full)?);
         }
-        for ((number, fingerprint), bytes) in crowded {
+        for ((number, fingerprint), bytes) in overflow {
             self.put(number, &fingerprint, &bytes)?;
         }
         Ok(())
@@ -241,12 +241,12 @@ impl Table {
         let is_free = |(at, _): &(usize, Mark)| self.slots.get(*at) == Some(&FREE);
         if let Some((slot, mark)) = self.probes(home).find(is_free) {
             self.set(slot, place, mark);
-            self.taken += 1;
+            self.occupied += 1;
         } else if let Some(record) = self.record(place) {
             let name = (record.number, Fingerprint(*record.fingerprint));
             let (size, bytes) = (record.units(), record.bytes.into());
-            self.crowded.insert(name, bytes);
-            self.left.entry(size).or_default().push(place);
+            self.overflow.insert(name, bytes);
+            self.free_lists.entry(size).or_default().push(place);
         }
     }
 
@@ -259,8 +259,8 @@ impl Table {
     /// Writes a new record and returns its position.
     fn add(&mut self, record: &[u8]) -> Result<u32, Full> {
         let size = units(record);
-        let left = self.left.get_mut(&size).and_then(Vec::pop);
-        let place = match left {
+        let free_lists = self.free_lists.get_mut(&size).and_then(Vec::pop);
+        let place = match free_lists {
             Some(place) => place,
             None => self.new_place(size)?,
         };
@@ -286,8 +286,8 @@ impl Table {
             .copy_from_slice(record);
     }
 
-    fn record(&self, place: u32) -> Option<Placed<'_>> {
-        Placed::read(self.bytes(place))
+    fn record(&self, place: u32) -> Option<StoredRecord<'_>> {
+        StoredRecord::read(self.bytes(place))
     }
 
     /// Returns the bytes from a position to the end of its block.
@@ -299,14 +299,14 @@ impl Table {
 }
 
 /// A record borrowed from its block.
-struct Placed<'t> {
+struct StoredRecord<'t> {
     fingerprint: &'t [u8; 32],
     number: u64,
     bytes: &'t [u8],
     len: usize,
 }
 
-impl<'t> Placed<'t> {
+impl<'t> StoredRecord<'t> {
     #[inline]
     fn read(from: &'t [u8]) -> Option<Self> {
         let (fingerprint, rest) = from.split_first_chunk()?;
@@ -335,7 +335,7 @@ struct Home {
 type Mark = [u8; 2];
 
 #[derive(Clone, Copy)]
-enum Found {
+enum Probe {
     At {
         slot: usize,
         mark: Mark,
@@ -347,7 +347,7 @@ enum Found {
         mark: Mark,
     },
     /// All of the key's slots are occupied by other keys.
-    Crowded,
+    Overflow,
 }
 
 /// Returns the home of a slot's key after the table has doubled.
@@ -392,7 +392,7 @@ mod tests {
 
     /// Uses mostly colliding keys, with values that grow and shrink.
     #[test]
-    fn a_table_holds_what_a_map_holds_whatever_the_names() {
+    fn a_table_behaves_like_a_map_with_colliding_keys() {
         let (mut table, mut map) = (Table::default(), BTreeMap::new());
         let colliding: Vec<_> = (0_u64..)
             .map(|number| {
@@ -425,6 +425,6 @@ mod tests {
             }
             assert_eq!(table.get(1, &Fingerprint([9; 32])), None);
         }
-        assert!(!table.crowded.is_empty(), "no name was ever crowded out");
+        assert!(!table.overflow.is_empty(), "no name was ever crowded out");
     }
 }

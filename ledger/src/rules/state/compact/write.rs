@@ -7,48 +7,50 @@ use super::lookup::{continued, is_first, may_follow};
 use super::packed::pack_first;
 use crate::codec::Writer;
 use crate::fast::{Envelope, ExactWrite};
-use crate::rules::state::{Answer, LogState};
+use crate::rules::state::{LogState, Response};
 use candor_verify::entry::Params;
 
 impl CompactState {
     /// Applies a write if the rules certainly allow it. The caller has checked its position,
     /// fingerprint and request digest.
-    pub(crate) fn take_write(&mut self, log: &LogState, write: &ExactWrite) -> bool {
+    pub(crate) fn try_apply_write(&mut self, log: &LogState, write: &ExactWrite) -> bool {
         let (envelope, fields) = (&write.envelope, &write.settings.fields);
-        let tenant = self.texts.number_for(&envelope.asker.tenant);
-        let model = self.texts.model(&fields.model_name, &fields.model_version);
-        let observed = write.own.told.observed_model_version.as_ref();
+        let tenant = self.strings.number_for(&envelope.caller.tenant);
+        let model = self
+            .strings
+            .model(&fields.model_name, &fields.model_version);
+        let observed = write.unique.metadata.observed_model_version.as_ref();
         let is_allowed = may_follow(log, envelope)
             && observed.is_none_or(|observed| *observed == fields.model_version)
             && is_within(&log.params, write)
-            && write.own.version == 1
+            && write.unique.version == 1
             && self.was_never_set(tenant, envelope)
             && !self.superseded.contains(&model)
-            && !self.erased.contains(&write.own.output_hash)
+            && !self.erased.contains(&write.unique.output_hash)
             && self.requests.is_new(&log.params, envelope);
         if !is_allowed {
             return false;
         }
-        let mut packed = Writer::within(std::mem::take(&mut self.room));
-        pack_first(&mut packed, write, model, &mut self.texts);
-        self.room = packed.finish();
+        let mut packed = Writer::reusing(std::mem::take(&mut self.buffer));
+        pack_first(&mut packed, write, model, &mut self.strings);
+        self.buffer = packed.finish();
         if self
             .results
-            .put(tenant, &envelope.subject, &self.room)
+            .put(tenant, &envelope.subject, &self.buffer)
             .is_err()
         {
             return false;
         }
-        let deadline = envelope.time.plus_millis(write.own.ttl_ms);
+        let deadline = envelope.time.plus_millis(write.unique.ttl_ms);
         self.active.add(write, deadline);
-        self.shorten_deadlines();
-        let answer = Answer::Written {
-            version: write.own.version,
+        self.trim_deadlines();
+        let answer = Response::Written {
+            version: write.unique.version,
             renewed: false,
             deadline,
         };
         self.requests
-            .remember(&log.params, envelope, write.own.request, answer);
+            .remember(&log.params, envelope, write.unique.request, answer);
         true
     }
 
@@ -62,6 +64,6 @@ impl CompactState {
     }
 }
 
-fn is_within(params: &Params, ExactWrite { own, .. }: &ExactWrite) -> bool {
-    own.output_len <= params.value_len_max && (1..=params.ttl_ms_max).contains(&own.ttl_ms)
+fn is_within(params: &Params, ExactWrite { unique, .. }: &ExactWrite) -> bool {
+    unique.output_len <= params.value_len_max && (1..=params.ttl_ms_max).contains(&unique.ttl_ms)
 }

@@ -12,7 +12,7 @@ use super::{Case, Folder, OTHER, lines, pack, random, with_lines};
 use crate::sample::{Sample, TENANT, fingerprint};
 
 /// Two tenants, results that come and go, and a last checkpoint without the second node.
-pub(crate) fn story() -> Sample {
+pub(crate) fn sample_ledger() -> Sample {
     let mut sample = Sample::new("python");
     let write = sample.write("what?", b"the output");
     let body = sample.entries[2].body.clone();
@@ -89,18 +89,18 @@ fn flipped(good: &[Case], seed: &str, round: usize) -> Case {
     let bytes = folder.get_mut(name).unwrap();
     let (at, bit) = (number(bytes.len(), "byte"), number(8, "bit"));
     bytes[at] ^= 1 << bit;
-    let mended = round % 2 == 1;
-    if mended {
-        mend(&mut folder, name == CHECKPOINT_FILE);
+    let repaired = round % 2 == 1;
+    if repaired {
+        repair(&mut folder, name == CHECKPOINT_FILE);
     }
     let name = format!(
-        "{}: {name}, byte {at}, bit {bit}, mended: {mended}",
+        "{}: {name}, byte {at}, bit {bit}, mended: {repaired}",
         picked.name
     );
     Case { name, folder }
 }
 
-pub(crate) fn mend(folder: &mut Folder, note_too: bool) {
+pub(crate) fn repair(folder: &mut Folder, note_too: bool) {
     if note_too {
         let receipt = &folder[GENESIS_FILE];
         let blank = receipt.windows(2).position(|pair| pair == b"\n\n").unwrap();
@@ -231,7 +231,7 @@ fn swapped_signatures(picked: &Case, how: usize, at: usize) -> Case {
     };
     let note = format!("{text}\n\n{}\n", signatures.join("\n"));
     folder.insert(CHECKPOINT_FILE, note.into_bytes());
-    mend(&mut folder, true);
+    repair(&mut folder, true);
     let name = format!("{}: signature line {at} {what}", picked.name);
     Case { name, folder }
 }

@@ -16,7 +16,7 @@ const SEQ: u64 = 9;
 
 /// Entries of all operations but `ledger.rules`, each with one change.
 pub(crate) fn mutated(sample: &Sample, seed: &str) -> Vec<Case> {
-    let lines = lines_of_the_first_story();
+    let lines = lines_of_the_first_scenario();
     let one_entry = pack(sample, SEQ, SEQ, None);
     let case = |change: String, entry: &Value| {
         let mut line = serde_json_canonicalizer::to_vec(entry).unwrap();
@@ -60,7 +60,7 @@ fn named_of_another_kind(lines: &[Value]) -> Vec<(String, Value)> {
     found.into_iter().collect()
 }
 
-fn lines_of_the_first_story() -> Vec<Value> {
+fn lines_of_the_first_scenario() -> Vec<Value> {
     let vectors: Value = serde_json::from_str(include_str!("../../../vectors/fold.json")).unwrap();
     let commands = vectors["stories"][0]["commands"].as_array().unwrap();
     let lines = commands

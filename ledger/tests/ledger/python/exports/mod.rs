@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::digest::sha3_256;
-use candor_ledger::export::check::{ExportQuestion, ExportReport};
+use candor_ledger::export::check::{ExpectedExport, ExportReport};
 use candor_ledger::export::{CHECKPOINT_FILE, ENTRIES_FILE, EXPORT_FILE};
 use candor_ledger::ids::TreeSize;
 use candor_ledger::note::Note;
@@ -19,9 +19,9 @@ use candor_ledger::tree::root_at;
 use candor_ledger::verify::{Outcome, Verdict};
 use serde_json::{Value, json};
 
-mod crimes;
 mod damage;
 mod forms;
+mod violations;
 
 use crate::pack::{Folder, pack};
 use crate::sample::{ORIGIN, Sample};
@@ -35,30 +35,32 @@ struct Case {
 }
 
 #[test]
-fn a_program_without_our_code_says_the_same_of_every_export_good_or_not() {
+fn an_independent_verifier_agrees_on_valid_and_invalid_exports() {
     let python = super::python();
     let seed = std::env::var("CANDOR_SEED").unwrap_or_else(|_| "python exports".to_owned());
     println!("CANDOR_SEED={seed}");
-    let sample = damage::story();
+    let sample = damage::sample_ledger();
     let policy = sample.policy();
     let good = damage::good(&sample);
     let mut cases = damage::damaged(&good, &sample, &seed);
-    cases.extend(crimes::all());
+    cases.extend(violations::all());
     cases.extend(forms::mutated(&sample, &seed));
     println!("{} exports besides the good one", cases.len());
 
-    for (case, said, report) in judged(&python, &good, &policy) {
+    for (case, theirs, report) in judged(&python, &good, &policy) {
         let report = report.unwrap();
         assert_eq!(report.outcome, Outcome::Proved, "{}", case.name);
-        assert_eq!(said, facts(case, &report), "{}", case.name);
+        assert_eq!(theirs, facts(case, &report), "{}", case.name);
     }
     let mut codes: BTreeMap<String, u32> = BTreeMap::new();
     let mut disagreements = Vec::new();
     let pinned = judged(&python, &good, &pinned(&sample));
-    for (case, said, report) in judged(&python, &cases, &policy).into_iter().chain(pinned) {
-        match agreed(case, &said, report) {
+    for (case, theirs, report) in judged(&python, &cases, &policy).into_iter().chain(pinned) {
+        match agreed(case, &theirs, report) {
             Ok(code) => *codes.entry(code).or_default() += 1,
-            Err(ours) => disagreements.push(format!("{}: {ours}, and Python {said}", case.name)),
+            Err(ours) => {
+                disagreements.push(format!("{}: {ours}, and Python {theirs}", case.name));
+            }
         }
     }
     println!("{codes:#?}");
@@ -82,24 +84,24 @@ fn judged<'a>(
 ) -> Vec<(&'a Case, Value, Option<ExportReport>)> {
     let place = tempfile::tempdir().unwrap();
     let python = start(python, cases, policy, place.path());
-    let read = |case: &Case| crate::reader::check(&case.folder, policy, &ExportQuestion::default());
+    let read = |case: &Case| crate::reader::check(&case.folder, policy, &ExpectedExport::default());
     let reports: Vec<_> = cases.iter().map(read).collect();
     let output = python.wait_with_output().unwrap();
     let lines = String::from_utf8(output.stdout).unwrap();
-    let mut said: Vec<Value> = lines
+    let mut theirs: Vec<Value> = lines
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
-    assert_eq!(said.len(), cases.len());
-    let all_hold = said.iter().all(|said| said.get("refused").is_none());
+    assert_eq!(theirs.len(), cases.len());
+    let all_hold = theirs.iter().all(|theirs| theirs.get("refused").is_none());
     assert_eq!(output.status.code(), Some(i32::from(!all_hold)));
-    for (at, said) in said.iter_mut().enumerate() {
-        let folder = said.as_object_mut().unwrap().remove("folder");
+    for (at, theirs) in theirs.iter_mut().enumerate() {
+        let folder = theirs.as_object_mut().unwrap().remove("folder");
         assert_eq!(folder, Some(json!(at.to_string())));
     }
-    let judged = cases.iter().zip(said).zip(reports);
+    let judged = cases.iter().zip(theirs).zip(reports);
     judged
-        .map(|((case, said), report)| (case, said, report))
+        .map(|((case, theirs), report)| (case, theirs, report))
         .collect()
 }
 
@@ -150,13 +152,17 @@ fn facts(case: &Case, report: &ExportReport) -> Value {
 
 /// Checks that both verifiers accept with the same facts, or both reject for a shared reason:
 /// Python's first must be among ours. Returns that reason, or our verdict if they disagree.
-fn agreed(case: &Case, said: &Value, report: Option<ExportReport>) -> Result<String, String> {
-    let theirs = said["refused"].as_str();
+fn agreed(
+    case: &Case,
+    python_report: &Value,
+    report: Option<ExportReport>,
+) -> Result<String, String> {
+    let theirs = python_report["refused"].as_str();
     let ours = match report {
         None => vec!["not-readable"],
         Some(report) if report.outcome == Outcome::Proved => {
             let facts = facts(case, &report);
-            let same = *said == facts;
+            let same = *python_report == facts;
             return same.then(|| "proved".to_owned()).ok_or(facts.to_string());
         }
         Some(report) => report.findings.iter().map(|finding| finding.code).collect(),

@@ -38,7 +38,7 @@ const LIES: [(Rule, Lie); 12] = [
 ];
 
 #[test]
-fn every_lie_in_a_first_write_is_found() {
+fn every_forged_field_of_a_first_write_is_detected() {
     let mut world = World::new().upgraded();
     world.ask(get(exact("missed").fingerprint()));
     world.ask(set(exact("held"), "erased", TTL_MS));
@@ -47,9 +47,9 @@ fn every_lie_in_a_first_write_is_found() {
     for prompt in ["missed", "never asked"] {
         let mut entry = first_write(&world, &exact(prompt));
         accepted(&world, &entry);
-        for (rule, lie) in LIES {
+        for (rule, forgery) in LIES {
             let mut entry = entry.clone();
-            lie(&mut entry);
+            forgery(&mut entry);
             sign_request(&mut entry);
             refused(&world, &entry, rule);
         }
@@ -57,8 +57,8 @@ fn every_lie_in_a_first_write_is_found() {
         refused(&world, &entry, Rule::RequestDigest);
     }
     refused(&world, &first_write(&world, &exact("held")), Rule::Version);
-    let gave_way = exact_of("never asked", &model("old"));
-    refused(&world, &first_write(&world, &gave_way), Rule::Refusal);
+    let superseded = exact_of("never asked", &model("old"));
+    refused(&world, &first_write(&world, &superseded), Rule::Refusal);
 }
 
 /// [`replay`] requires the same message from both, which distinguishes a used id from one below the
@@ -86,7 +86,7 @@ fn an_audit_remembers_the_same_requests_as_the_rules_while_the_window_shrinks() 
 }
 
 #[test]
-fn results_written_after_an_expiry_or_a_change_of_model_expire_and_give_way_too() {
+fn results_written_after_an_expiry_or_model_change_also_expire_and_are_superseded() {
     let mut world = World::new();
     for version in ["first", "second"] {
         world.ask(set(exact(version), "A", TTL_MS));

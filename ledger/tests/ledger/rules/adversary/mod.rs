@@ -3,8 +3,8 @@
 use candor_ledger::canonical;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{
-    Body, Entry, LOG_ACTOR, MissReason, Nonce, Op, ReadHit, ReadMiss, Refusal, Refused, Revocation,
-    Subject, SubjectState, Supersede, SupersedeBy, Told, Write,
+    Body, Entry, LOG_ACTOR, Metadata, MissReason, Nonce, Op, ReadHit, ReadMiss, Refusal, Refused,
+    Revocation, Subject, SubjectState, Supersede, SupersedeBy, Write,
 };
 use candor_ledger::fingerprint::{Fingerprint, FingerprintFields};
 use candor_ledger::ids::Seq;
@@ -197,7 +197,7 @@ fn write(fields: &FingerprintFields, version: u64, text: &str) -> Write {
         media_type: "text/plain".to_owned(),
         ttl_ms: TTL_MS,
         version,
-        told: Told::default(),
+        told: Metadata::default(),
         semantic: None,
         request: REQUEST,
     }

@@ -15,7 +15,7 @@ use crate::rules::support::{
 };
 
 #[test]
-fn place_chain_time_and_lifecycle_are_held() {
+fn position_chain_time_and_lifecycle_are_enforced() {
     let scene = Scene::new();
     let (world, base) = (
         &scene.world,
@@ -108,7 +108,7 @@ fn the_log_and_clients_keep_to_their_own_operations_and_subjects() {
 }
 
 #[test]
-fn requests_take_effect_once_under_the_digest_of_what_they_ask() {
+fn requests_take_effect_once_under_their_own_digest() {
     let mut scene = Scene::new();
     let used = scene.world.entries[1].request_id;
     let base = scene.forge(&scene.active, write_body(&scene.active, 2, "A"));

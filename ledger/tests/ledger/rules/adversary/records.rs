@@ -25,7 +25,7 @@ const LIES: [(Rule, Lie); 7] = [
 ];
 
 #[test]
-fn every_lie_in_a_record_is_found() {
+fn every_forged_field_of_a_record_is_detected() {
     let mut world = World::new().upgraded();
     world.ask(add(decision("known"), &["a", "b", "c"]));
     let first = world.entries.last().unwrap().clone();
@@ -37,9 +37,9 @@ fn every_lie_in_a_record_is_found() {
     ] {
         let mut entry = record(&world, subject);
         accepted(&world, &entry);
-        for (rule, lie) in LIES {
+        for (rule, forgery) in LIES {
             let mut entry = entry.clone();
-            lie(&mut entry);
+            forgery(&mut entry);
             sign_request(&mut entry);
             refused(&world, &entry, rule);
         }

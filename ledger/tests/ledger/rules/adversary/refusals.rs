@@ -17,9 +17,9 @@ type Lie<'a> = (&'a FingerprintFields, Op, SubjectState, Refusal);
 fn what_the_state_allows_cannot_be_refused() {
     let scene = Scene::new();
     let (active, overdue, gone) = (&scene.active, &scene.overdue, &scene.gone);
-    let lies: [Lie<'_>; 17] = [
+    let forgeries: [Lie<'_>; 17] = [
         // The state is wrong.
-        (active, CacheWrite, Superseded, gave_way(active)),
+        (active, CacheWrite, Superseded, superseded_by(active)),
         (active, CacheRevoke, Absent, Refusal::Absent),
         (overdue, CacheRevoke, Active, mismatch("y")),
         // The state is correct, but does not forbid the operation.
@@ -36,9 +36,9 @@ fn what_the_state_allows_cannot_be_refused() {
         (active, CacheVerify, Active, ahead(1)),
         (active, CacheVerify, Active, Refusal::Absent),
         (active, CacheReadHit, Active, Refusal::Absent),
-        (gone, CacheWrite, Superseded, gave_way(overdue)),
+        (gone, CacheWrite, Superseded, superseded_by(overdue)),
     ];
-    for (fields, asked, state, refusal) in lies {
+    for (fields, asked, state, refusal) in forgeries {
         let shown = format!("{asked} {refusal}");
         let entry = scene.forge(fields, refused_body(asked, state, refusal));
         let error = evolve(&scene.world.state, &entry).expect_err(&shown);
@@ -61,8 +61,8 @@ fn what_the_state_forbids_can_be_refused_for_its_own_reason() {
         (active, CacheReinstate, Active, version_active("R")),
         (active, CacheSupersede, Active, circular(gone)),
         (active, CacheVerify, Active, ahead(10_000)),
-        (gone, CacheWrite, Superseded, gave_way(active)),
-        (gone, CacheRevoke, Superseded, gave_way(active)),
+        (gone, CacheWrite, Superseded, superseded_by(active)),
+        (gone, CacheRevoke, Superseded, superseded_by(active)),
         (&never, CacheRevoke, Absent, Refusal::Absent),
     ];
     for (fields, asked, state, refusal) in right {
@@ -72,7 +72,7 @@ fn what_the_state_forbids_can_be_refused_for_its_own_reason() {
 }
 
 #[test]
-fn a_model_that_may_give_way_cannot_be_refused() {
+fn an_allowed_model_supersession_cannot_be_refused() {
     let scene = Scene::new();
     let from = Subject::Model(model("checkpoint-1"));
     let successor = || Subject::Model(model("x"));
@@ -92,7 +92,7 @@ fn a_model_that_may_give_way_cannot_be_refused() {
 }
 
 #[test]
-fn a_set_for_a_model_that_gave_way_is_refused_for_that_model_and_no_other() {
+fn a_set_for_a_superseded_model_is_refused_for_that_model_only() {
     let mut scene = Scene::new();
     let [old, new, other] = ["checkpoint-1", "checkpoint-2", "checkpoint-0"].map(model);
     for gone in [&old, &other] {
@@ -122,7 +122,7 @@ fn a_set_for_a_model_that_gave_way_is_refused_for_that_model_and_no_other() {
     refused(world, &forged(&never, Absent, of(&new)), Rule::Refusal);
 }
 
-fn gave_way(to: &FingerprintFields) -> Refusal {
+fn superseded_by(to: &FingerprintFields) -> Refusal {
     Refusal::Superseded {
         successor: subject(to),
     }

@@ -19,29 +19,29 @@ use crate::rules::support::{
 };
 
 #[test]
-fn a_question_about_the_past_names_a_past_and_no_record_that_answers_none() {
+fn point_in_time_lookups_reject_the_future_and_result_only_records() {
     let scene = Scene::new();
     let world = &scene.world;
     let size = TreeSize(u64::try_from(world.lines.len()).unwrap());
-    let asked = |fields: &FingerprintFields, as_of, time| {
+    let lookup = |fields: &FingerprintFields, as_of, time| {
         scene.forge(fields, Body::ReadAsOf(ReadAsOf { as_of, time }))
     };
     for as_of in [TreeSize(1), size] {
         for time in [None, Some(world.now)] {
-            accepted(world, &asked(&scene.active, as_of, time));
-            accepted(world, &asked(&exact("never"), as_of, time));
-            refused(world, &asked(&scene.record, as_of, time), Rule::State);
+            accepted(world, &lookup(&scene.active, as_of, time));
+            accepted(world, &lookup(&exact("never"), as_of, time));
+            refused(world, &lookup(&scene.record, as_of, time), Rule::State);
         }
     }
     for as_of in [TreeSize(0), TreeSize(size.0 + 1)] {
-        refused(world, &asked(&scene.active, as_of, None), Rule::AsOf);
+        refused(world, &lookup(&scene.active, as_of, None), Rule::AsOf);
     }
     let later = Some(world.now.plus_millis(1));
-    refused(world, &asked(&scene.active, size, later), Rule::AsOf);
+    refused(world, &lookup(&scene.active, size, later), Rule::AsOf);
 }
 
 #[test]
-fn nothing_is_disclosed_once_its_bytes_are_erased_or_its_model_gave_way() {
+fn nothing_is_disclosed_once_erased_or_its_model_is_superseded() {
     let all = ["a", "b", "c"].map(exact);
     let world = |params| {
         let mut world = World::with(params).upgraded();
@@ -62,22 +62,22 @@ fn nothing_is_disclosed_once_its_bytes_are_erased_or_its_model_gave_way() {
     };
     let mut erased = world(Params::DEFAULT);
     // Only the first is superseded at once; the others are still ACTIVE by their entries.
-    let mut gave_way = world(Params {
+    let mut superseded = world(Params {
         entries_per_operation_max: 2,
         ..Params::DEFAULT
     });
     for fields in &all {
         accepted(&erased, &hit(&erased, fields));
-        accepted(&gave_way, &hit(&gave_way, fields));
+        accepted(&superseded, &hit(&superseded, fields));
     }
     erased.ask(erase(subject(&exact("other")), "A"));
-    gave_way.ask(model_supersede(
+    superseded.ask(model_supersede(
         model("checkpoint-1"),
         model("checkpoint-2"),
     ));
     for fields in &all {
         refused(&erased, &hit(&erased, fields), Rule::State);
-        refused(&gave_way, &hit(&gave_way, fields), Rule::State);
+        refused(&superseded, &hit(&superseded, fields), Rule::State);
     }
 }
 
@@ -204,7 +204,7 @@ fn results_are_written_only_where_and_as_the_rules_allow() {
 }
 
 #[test]
-fn a_conflict_is_about_other_bytes_than_those_that_are_held() {
+fn a_conflict_requires_a_value_that_differs_from_the_stored_one() {
     let scene = Scene::new();
     let (world, active) = (&scene.world, &scene.active);
     let conflict = WriteConflict {
@@ -260,7 +260,7 @@ fn a_conflict_is_about_other_bytes_than_those_that_are_held() {
 }
 
 #[test]
-fn nothing_is_written_for_a_model_that_gave_way() {
+fn nothing_is_written_for_a_superseded_model() {
     let mut scene = Scene::new();
     let gone = model_supersede(model("checkpoint-1"), model("checkpoint-2"));
     scene.world.ask(gone);
@@ -273,7 +273,7 @@ fn nothing_is_written_for_a_model_that_gave_way() {
 }
 
 #[test]
-fn results_give_way_only_by_the_rules() {
+fn results_are_superseded_only_by_the_rules() {
     let scene = Scene::new();
     let (world, active) = (&scene.world, &scene.active);
     let own = active.fingerprint();
@@ -426,7 +426,7 @@ fn results_follow_their_model_in_order_and_before_anything_expires() {
 }
 
 #[test]
-fn a_model_gives_way_once_and_closes_no_circle() {
+fn a_model_is_superseded_once_and_without_a_cycle() {
     let mut world = World::new();
     world.ask(model_supersede(
         model("checkpoint-1"),

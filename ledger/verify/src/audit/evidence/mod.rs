@@ -24,6 +24,10 @@ use crate::tree::NodeHash;
 
 mod read;
 
+// Former names.
+#[doc(hidden)]
+pub use self::{EvidenceEntry as ShownEntry, EvidenceValue as ShownValue};
+
 /// The required value of `format`.
 pub const FORMAT: &str = "candor.evidence.v1";
 
@@ -70,16 +74,16 @@ pub struct Evidence {
     /// Complete checkpoint notes, without duplicates.
     pub notes: Vec<String>,
     /// Entries in ascending index order, without duplicates.
-    pub entries: Vec<ShownEntry>,
+    pub entries: Vec<EvidenceEntry>,
     /// Values that the entries refer to by hash.
-    pub values: Vec<ShownValue>,
+    pub values: Vec<EvidenceValue>,
     /// The claims; at least one.
     pub claims: Vec<Claim>,
 }
 
 /// An entry with its inclusion proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShownEntry {
+pub struct EvidenceEntry {
     /// The entry's bytes, without the LF that ends them in files.
     pub line: String,
     /// The entry's position in the tree, which must equal its `seq`.
@@ -92,7 +96,7 @@ pub struct ShownEntry {
 
 /// A value and its claimed hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShownValue {
+pub struct EvidenceValue {
     /// SHA3-256 of the bytes, as recorded in `cache.write`.
     pub output_hash: [u8; 32],
     /// The bytes as stored; ciphertext if the client encrypts.
@@ -186,21 +190,21 @@ impl Evidence {
             ("subject", self.subject.as_str().into()),
             ("size", Value::number(self.size.0)),
             ("notes", list(&self.notes, |note| note.as_str().into())),
-            ("entries", list(&self.entries, ShownEntry::to_value)),
-            ("values", list(&self.values, ShownValue::to_value)),
+            ("entries", list(&self.entries, EvidenceEntry::to_value)),
+            ("values", list(&self.values, EvidenceValue::to_value)),
             ("claims", list(&self.claims, Claim::to_value)),
         ]);
         Value::Object(object).to_text() + "\n"
     }
 
     /// Returns the entry at a position, if the file contains it.
-    pub fn entry(&self, seq: Seq) -> Option<&ShownEntry> {
+    pub fn entry(&self, seq: Seq) -> Option<&EvidenceEntry> {
         let at = self.entries.binary_search_by_key(&seq, |entry| entry.index);
         self.entries.get(at.ok()?)
     }
 
     /// Returns the value with this hash, if the file contains it.
-    pub fn value(&self, output_hash: &[u8; 32]) -> Option<&ShownValue> {
+    pub fn value(&self, output_hash: &[u8; 32]) -> Option<&EvidenceValue> {
         self.values
             .iter()
             .find(|value| value.output_hash == *output_hash)
@@ -241,7 +245,7 @@ impl Claim {
     }
 }
 
-impl ShownEntry {
+impl EvidenceEntry {
     fn to_value(&self) -> Value {
         Value::Object(Object::from([
             ("line", self.line.as_str().into()),
@@ -252,7 +256,7 @@ impl ShownEntry {
     }
 }
 
-impl ShownValue {
+impl EvidenceValue {
     fn to_value(&self) -> Value {
         let hash = TaggedDigest::sha3(self.output_hash).to_string();
         Value::Object(Object::from([
@@ -300,7 +304,7 @@ impl EvidenceBuilder {
         (note, size): (&str, TreeSize),
     ) -> Self {
         self.0.size = self.0.size.max(size);
-        let entry = ShownEntry {
+        let entry = EvidenceEntry {
             line: line.to_owned(),
             index,
             path: path.to_vec(),
@@ -319,7 +323,7 @@ impl EvidenceBuilder {
     pub fn value(mut self, bytes: &[u8]) -> Self {
         let output_hash = sha3_256(bytes);
         if self.0.value(&output_hash).is_none() {
-            self.0.values.push(ShownValue {
+            self.0.values.push(EvidenceValue {
                 output_hash,
                 bytes: bytes.to_vec(),
             });
@@ -347,8 +351,8 @@ impl EvidenceBuilder {
 
     fn note_position(&mut self, note: &str) -> u64 {
         let notes = &mut self.0.notes;
-        let held = notes.iter().position(|held| held == note);
-        let at = held.unwrap_or_else(|| {
+        let existing = notes.iter().position(|existing| existing == note);
+        let at = existing.unwrap_or_else(|| {
             notes.push(note.to_owned());
             notes.len() - 1
         });

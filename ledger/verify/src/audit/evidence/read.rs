@@ -1,8 +1,8 @@
 //! Parsing and structural validation of [`Evidence`].
 
 use super::{
-    CLAIMS_MAX, Claim, ENTRIES_MAX, EVIDENCE_LEN_MAX, Evidence, EvidenceError, FORMAT, NOTES_MAX,
-    PATH_LEN_MAX, SEPARATORS_MAX, ShownEntry, ShownValue, VALUES_MAX,
+    CLAIMS_MAX, Claim, ENTRIES_MAX, EVIDENCE_LEN_MAX, Evidence, EvidenceEntry, EvidenceError,
+    EvidenceValue, FORMAT, NOTES_MAX, PATH_LEN_MAX, SEPARATORS_MAX, VALUES_MAX,
 };
 use crate::format::canonical::{self, Object, Value};
 use crate::format::digest::TaggedDigest;
@@ -21,7 +21,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Evidence, EvidenceError> {
         Some(Value::Str(format)) => return Err(EvidenceError::Format(format.clone())),
         _ => return Err(EvidenceError::Format(String::new())),
     };
-    let mut file = Part::of(file, "the file".to_owned());
+    let mut file = ObjectReader::of(file, "the file".to_owned());
     let evidence = Evidence {
         origin: file.text("origin")?,
         tenant: file.text("tenant")?,
@@ -61,14 +61,14 @@ pub(super) fn check_form(evidence: &Evidence) -> Result<(), EvidenceError> {
     if claims.is_empty() {
         return Err(field("claims", "expected at least one claim"));
     }
-    check_once("notes", notes)?;
-    check_once("claims", claims)?;
+    check_unique("notes", notes)?;
+    check_unique("claims", claims)?;
     let hashes: Vec<[u8; 32]> = values.iter().map(|value| value.output_hash).collect();
-    check_once("values", &hashes)?;
+    check_unique("values", &hashes)?;
     check_entries(entries, notes.len())
 }
 
-fn check_entries(entries: &[ShownEntry], notes: usize) -> Result<(), EvidenceError> {
+fn check_entries(entries: &[EvidenceEntry], notes: usize) -> Result<(), EvidenceError> {
     for (at, (entry, after)) in entries.iter().zip(entries.iter().skip(1)).enumerate() {
         if entry.index >= after.index {
             let problem = format!(
@@ -80,7 +80,10 @@ fn check_entries(entries: &[ShownEntry], notes: usize) -> Result<(), EvidenceErr
     }
     for (at, entry) in entries.iter().enumerate() {
         let problem = if usize::try_from(entry.note).map_or(true, |note| note >= notes) {
-            format!("note `{}` is out of range: the file has {notes} notes", entry.note)
+            format!(
+                "note `{}` is out of range: the file has {notes} notes",
+                entry.note
+            )
         } else if entry.path.len() > PATH_LEN_MAX {
             format!(
                 "the path has {} hashes, the limit is {PATH_LEN_MAX}",
@@ -94,7 +97,7 @@ fn check_entries(entries: &[ShownEntry], notes: usize) -> Result<(), EvidenceErr
     Ok(())
 }
 
-fn check_once<T: Ord>(name: &str, items: &[T]) -> Result<(), EvidenceError> {
+fn check_unique<T: Ord>(name: &str, items: &[T]) -> Result<(), EvidenceError> {
     let mut seen = std::collections::BTreeMap::new();
     for (at, item) in items.iter().enumerate() {
         if let Some(first) = seen.insert(item, at) {
@@ -128,21 +131,21 @@ fn check_len(at: &str, len: usize, len_max: usize) -> Result<(), EvidenceError> 
     Ok(())
 }
 
-fn entry(at: &str, item: Value) -> Result<ShownEntry, EvidenceError> {
-    let mut part = Part::object(item, at)?;
-    let entry = ShownEntry {
-        line: part.text("line")?,
-        index: Seq(part.number("index")?),
-        path: part.list("path", PATH_LEN_MAX, hash)?,
-        note: part.number("note")?,
+fn entry(at: &str, item: Value) -> Result<EvidenceEntry, EvidenceError> {
+    let mut reader = ObjectReader::object(item, at)?;
+    let entry = EvidenceEntry {
+        line: reader.text("line")?,
+        index: Seq(reader.number("index")?),
+        path: reader.list("path", PATH_LEN_MAX, hash)?,
+        note: reader.number("note")?,
     };
-    part.end()?;
+    reader.end()?;
     Ok(entry)
 }
 
-fn value(at: &str, item: Value) -> Result<ShownValue, EvidenceError> {
-    let mut part = Part::object(item, at)?;
-    let hash = part.text("output_hash")?;
+fn value(at: &str, item: Value) -> Result<EvidenceValue, EvidenceError> {
+    let mut reader = ObjectReader::object(item, at)?;
+    let hash = reader.text("output_hash")?;
     let digest = TaggedDigest::parse(&hash).ok();
     let output_hash = digest
         .filter(|digest| TaggedDigest::sha3(digest.bytes).to_string() == hash)
@@ -153,15 +156,17 @@ fn value(at: &str, item: Value) -> Result<ShownValue, EvidenceError> {
             )
         })?
         .bytes;
-    let encoded = part.text("base64")?;
+    let encoded = reader.text("base64")?;
     let bytes = parse_base64(&encoded).ok_or_else(|| field(&format!("{at}.base64"), NOT_BASE64))?;
-    part.end()?;
-    Ok(ShownValue { output_hash, bytes })
+    reader.end()?;
+    Ok(EvidenceValue { output_hash, bytes })
 }
 
 fn hash(at: &str, item: Value) -> Result<NodeHash, EvidenceError> {
     let bytes = parse_base64(&as_text(item, at)?).ok_or_else(|| field(at, NOT_BASE64))?;
-    let hash = bytes.try_into().map_err(|_| field(at, "expected 32 bytes"))?;
+    let hash = bytes
+        .try_into()
+        .map_err(|_| field(at, "expected 32 bytes"))?;
     Ok(NodeHash(hash))
 }
 
@@ -179,9 +184,9 @@ fn claims(items: Value) -> Result<Vec<Claim>, EvidenceError> {
 
 fn claim(position: usize, item: Value) -> Result<Claim, EvidenceError> {
     let at = format!("claims[{position}]");
-    let mut part = Part::object(item, &at)?;
-    let kind = part.text("type")?;
-    let mut args = Part::object(part.take("args")?, &format!("{at}.args"))?;
+    let mut reader = ObjectReader::object(item, &at)?;
+    let kind = reader.text("type")?;
+    let mut args = ObjectReader::object(reader.take("args")?, &format!("{at}.args"))?;
     let claim = match kind.as_str() {
         "entry" => Claim::Entry {
             seq: Seq(args.number("seq")?),
@@ -202,7 +207,7 @@ fn claim(position: usize, item: Value) -> Result<Claim, EvidenceError> {
         _ => return Err(EvidenceError::UnknownClaim { at: position, kind }),
     };
     args.end()?;
-    part.end()?;
+    reader.end()?;
     match claim {
         Claim::Range { from, to } if from > to => Err(field(&at, "`from` is after `to`")),
         Claim::SubjectLifecycle { from_n, to_n } if from_n == 0 || from_n > to_n => {
@@ -213,12 +218,12 @@ fn claim(position: usize, item: Value) -> Result<Claim, EvidenceError> {
 }
 
 /// An object whose keys are consumed one by one. A leftover key is an error.
-struct Part {
+struct ObjectReader {
     at: String,
     members: Object,
 }
 
-impl Part {
+impl ObjectReader {
     fn of(members: Object, at: String) -> Self {
         Self { at, members }
     }

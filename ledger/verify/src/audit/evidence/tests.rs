@@ -39,7 +39,7 @@ fn sample() -> Evidence {
 }
 
 #[test]
-fn what_is_built_is_sorted_holds_each_part_once_and_reads_back_as_written() {
+fn built_evidence_is_sorted_deduplicated_and_round_trips() {
     let evidence = sample();
     assert_eq!(evidence.size, TreeSize(12));
     assert_eq!(evidence.notes.len(), 2);
@@ -55,12 +55,12 @@ fn what_is_built_is_sorted_holds_each_part_once_and_reads_back_as_written() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table")]
-fn formatting_is_free_but_keys_types_and_spellings_are_not() {
+fn whitespace_is_free_but_keys_types_and_encodings_are_strict() {
     let text = sample().render();
     let spaced = text.replace("\"claims\"", " \n\t\"claims\"");
     assert_eq!(Evidence::parse(spaced.as_bytes()).unwrap(), sample());
     let hash = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
-    for (from, to, says) in [
+    for (from, to, expected_text) in [
         (
             "evidence.v1",
             "evidence.v2",
@@ -88,11 +88,7 @@ fn formatting_is_free_but_keys_types_and_spellings_are_not() {
             "size: expected a non-negative integer",
         ),
         ("\"size\":12", "\"size\":1e1", "invalid JSON"),
-        (
-            "\"size\":12",
-            "\"size\":12,\"size\":12",
-            "invalid JSON",
-        ),
+        ("\"size\":12", "\"size\":12,\"size\":12", "invalid JSON"),
         (
             "\"index\":9",
             "\"index\":3",
@@ -119,7 +115,11 @@ fn formatting_is_free_but_keys_types_and_spellings_are_not() {
             "path[0]: expected canonical base64",
         ),
         (hash, "BwcHBw==", "path[0]: expected 32 bytes"),
-        ("\"sha3-256:", "\"sha-256:", "output_hash: expected sha3-256:"),
+        (
+            "\"sha3-256:",
+            "\"sha-256:",
+            "output_hash: expected sha3-256:",
+        ),
         (
             "\"output_hash\":\"sha3-256:",
             "\"output_hash\":\"",
@@ -160,12 +160,12 @@ fn formatting_is_free_but_keys_types_and_spellings_are_not() {
         let changed = text.replacen(from, to, 1);
         assert_ne!(changed, text, "{from} is not in the sample");
         let error = Evidence::parse(changed.as_bytes()).unwrap_err().to_string();
-        assert!(error.contains(says), "{to}: {error}");
+        assert!(error.contains(expected_text), "{to}: {error}");
     }
 }
 
 #[test]
-fn evidence_without_a_claim_or_a_note_is_not_made() {
+fn the_builder_rejects_evidence_without_a_claim_or_a_note() {
     let empty = EvidenceBuilder::new("o", "t", "ledger");
     assert!(
         empty
@@ -180,7 +180,7 @@ fn evidence_without_a_claim_or_a_note_is_not_made() {
 }
 
 #[test]
-fn limits_hold_before_memory_is_spent() {
+fn limits_are_enforced_before_memory_is_allocated() {
     let mut commas = sample().render().into_bytes();
     commas.extend(vec![b','; SEPARATORS_MAX]);
     let refused = Evidence::parse(&commas).unwrap_err();

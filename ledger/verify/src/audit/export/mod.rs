@@ -1,17 +1,17 @@
 //! An export: a range of the ledger, stored as a directory that anyone can verify offline.
 //!
 //! ```text
-//! README.txt        what this is, for people
-//! checkpoint        the signed note under which the range stands
+//! README.txt        a human-readable description
+//! checkpoint        the signed note that covers the range
 //! entries.jsonl     a line for each position of the range, LF after each: the entry, or
-//!                   {"leaf":"sha-256:<hex>"} where it is not the reader's to see
+//!                   {"leaf":"sha-256:<hex>"} if it is not disclosed
 //! export.json       canonical JSON and a LF:
 //!   { "files": { "README.txt": "sha3-256:<hex>", .. }, "format": "candor.export.v1",
 //!     "from": seq, "frontier": ["<base64>", ..], "origin": .., "path": ["<base64>", ..],
 //!     "size": S, "tenant": .., "to": seq }
 //! genesis.receipt   the ledger's first entry under the same checkpoint
 //! members.json      if members changed: a JSON list of the receipts of those changes, oldest first
-//! policy.txt        what the exporter trusted: for comparison, never a reason to trust
+//! policy.txt        the exporter's trust policy: for comparison only, never trusted
 //! ```
 //!
 //! `frontier` holds the complete subtrees before `from`. Together with the lines they give the root

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::entries::{CheckedEntry, EntryVerdict, is_about_the_log};
 use super::notes::CheckedNote;
 use super::{
-    ClaimReport, Fault, Finding, Judgement, NOT_AUDITED, Tests, Verdict, is_about_shown, quoted,
+    ClaimReport, Fault, Finding, Judgement, NOT_AUDITED, Tests, Verdict, is_about_entries, quoted,
 };
 use crate::audit::evidence::{Claim, Evidence};
 use crate::entry::Body;
@@ -16,7 +16,7 @@ use crate::format::digest::sha3_256;
 use crate::format::ids::Seq;
 
 /// Maximum number of gaps that a message lists.
-const NAMED_MAX: usize = 10;
+const GAPS_LISTED_MAX: usize = 10;
 
 /// The inputs for judging claims.
 pub(super) struct Judge<'a> {
@@ -25,7 +25,7 @@ pub(super) struct Judge<'a> {
     entries: &'a [CheckedEntry<'a>],
     findings: &'a [Finding],
     /// Whether the evidence has the requested origin, tenant and subject.
-    asked: bool,
+    matches_request: bool,
     /// The committed events of the subject, by ordinal.
     events: BTreeMap<u64, &'a CheckedEntry<'a>>,
     /// The first tampering finding at each entry.
@@ -41,7 +41,7 @@ impl<'a> Judge<'a> {
         notes: &'a [CheckedNote],
         entries: &'a [CheckedEntry<'a>],
         findings: &'a [Finding],
-        asked: bool,
+        matches_request: bool,
     ) -> Self {
         let about_subject = entries.iter().filter(|checked| checked.about_subject);
         let events = about_subject.filter_map(|checked| Some((checked.entry.as_ref()?.n, checked)));
@@ -51,7 +51,7 @@ impl<'a> Judge<'a> {
             notes,
             entries,
             findings,
-            asked,
+            matches_request,
             events: events.collect(),
             faults: tampered.filter_map(|f| Some((f.seq?, f))).collect(),
         }
@@ -60,7 +60,7 @@ impl<'a> Judge<'a> {
     /// Returns the verdict on one claim.
     pub(super) fn judge(&self, claim: &Claim) -> ClaimReport {
         let judged = match claim {
-            _ if !self.asked => Err(not_proved(
+            _ if !self.matches_request => Err(not_proved(
                 "the evidence does not match the requested origin, tenant or subject",
             )),
             Claim::Entry { seq } => self.judge_entry(*seq).map(|_| ()),
@@ -71,7 +71,10 @@ impl<'a> Judge<'a> {
             Claim::Value { seq } => self.judge_value(*seq),
         };
         let judgement = judged.err().unwrap_or_else(|| {
-            Judgement::new(Verdict::Proved, format!("under {}", self.resting_on(claim)))
+            Judgement::new(
+                Verdict::Proved,
+                format!("under {}", self.describe_checkpoint(claim)),
+            )
         });
         ClaimReport {
             claim: claim.clone(),
@@ -135,7 +138,7 @@ impl<'a> Judge<'a> {
                 "entry {seq} is about the log, not about this subject"
             )));
         }
-        self.no_fault_at(seq)?;
+        self.require_no_fault_at(seq)?;
         Ok(checked)
     }
 
@@ -147,16 +150,18 @@ impl<'a> Judge<'a> {
         }
         let first = self.entries.partition_point(|checked| checked.seq() < from);
         let rest = self.entries.iter().skip(first).map(CheckedEntry::seq);
-        let shown: Vec<Seq> = rest.take_while(|seq| *seq <= to).collect();
+        let present: Vec<Seq> = rest.take_while(|seq| *seq <= to).collect();
         let wanted = to.0 - from.0;
-        if u64::try_from(shown.len()).ok() != wanted.checked_add(1) {
-            let holes = holes(from.0, to.0, shown.iter().map(|seq| seq.0));
-            return Err(not_proved(format!("entries are missing from the file: {holes}")));
+        if u64::try_from(present.len()).ok() != wanted.checked_add(1) {
+            let gaps = gaps(from.0, to.0, present.iter().map(|seq| seq.0));
+            return Err(not_proved(format!(
+                "entries are missing from the file: {gaps}"
+            )));
         }
-        for seq in shown {
+        for seq in present {
             let checked = self.proved_entry(seq)?;
-            self.is_as_of_size(checked)?;
-            self.no_fault_at(seq)?;
+            self.require_newest_checkpoint(checked)?;
+            self.require_no_fault_at(seq)?;
         }
         Ok(())
     }
@@ -164,15 +169,17 @@ impl<'a> Judge<'a> {
     fn judge_lifecycle(&self, from_n: u64, to_n: u64) -> Judged<()> {
         let events = &self.events;
         let wanted = to_n - from_n;
-        let shown: Vec<_> = events.range(from_n..=to_n).collect();
-        if u64::try_from(shown.len()).ok() != wanted.checked_add(1) {
-            let holes = holes(from_n, to_n, shown.iter().map(|(n, _)| **n));
-            return Err(not_proved(format!("events are missing from the file: {holes}")));
+        let present: Vec<_> = events.range(from_n..=to_n).collect();
+        if u64::try_from(present.len()).ok() != wanted.checked_add(1) {
+            let gaps = gaps(from_n, to_n, present.iter().map(|(n, _)| **n));
+            return Err(not_proved(format!(
+                "events are missing from the file: {gaps}"
+            )));
         }
-        for (_, checked) in shown {
+        for (_, checked) in present {
             self.proved_entry(checked.seq())?;
-            self.is_as_of_size(checked)?;
-            self.no_fault_at(checked.seq())?;
+            self.require_newest_checkpoint(checked)?;
+            self.require_no_fault_at(checked.seq())?;
         }
         Ok(())
     }
@@ -193,7 +200,10 @@ impl<'a> Judge<'a> {
         }
         let len = u64::try_from(value.bytes.len()).unwrap_or(u64::MAX);
         if len != write.output_len {
-            let problem = format!("entry {seq} states {} bytes, but the value has {len}", write.output_len);
+            let problem = format!(
+                "entry {seq} states {} bytes, but the value has {len}",
+                write.output_len
+            );
             return Err(Judgement::new(Verdict::Refuted, problem));
         }
         Ok(())
@@ -203,7 +213,7 @@ impl<'a> Judge<'a> {
     fn judge_complete(&self) -> Judgement {
         let events = &self.events;
         let last = events.last_key_value().map_or(0, |(n, _)| *n);
-        let missing = holes(1, last, events.keys().copied());
+        let missing = gaps(1, last, events.keys().copied());
         if !missing.is_empty() {
             let problem = format!("the file itself shows that events are missing: {missing}");
             return Judgement::new(Verdict::Refuted, problem);
@@ -218,12 +228,14 @@ impl<'a> Judge<'a> {
                 let problem = format!("entry {} is about this subject", checked.seq());
                 Judgement::new(Verdict::Refuted, problem)
             }
-            None => not_proved("checkpoints of this version cannot prove that a subject does not exist"),
+            None => {
+                not_proved("checkpoints of this version cannot prove that a subject does not exist")
+            }
         }
     }
 
     fn proved_entry(&self, seq: Seq) -> Judged<&CheckedEntry<'_>> {
-        let Some(checked) = self.shown_at(seq) else {
+        let Some(checked) = self.entry_at(seq) else {
             return Err(not_proved(format!("entry {seq} is not in the file")));
         };
         match checked.verdict {
@@ -241,14 +253,14 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn shown_at(&self, seq: Seq) -> Option<&CheckedEntry<'_>> {
+    fn entry_at(&self, seq: Seq) -> Option<&CheckedEntry<'_>> {
         let at = self.entries.binary_search_by_key(&seq, CheckedEntry::seq);
         self.entries.get(at.ok()?)
     }
 
     /// Requires the newest checkpoint. A sequence is only unbroken within one tree, because two
     /// checkpoints could belong to different histories.
-    fn is_as_of_size(&self, checked: &CheckedEntry<'_>) -> Judged<()> {
+    fn require_newest_checkpoint(&self, checked: &CheckedEntry<'_>) -> Judged<()> {
         if checked.size == Some(self.evidence.size) {
             return Ok(());
         }
@@ -260,7 +272,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Refutes the claim if there is a tampering finding at this entry.
-    fn no_fault_at(&self, seq: Seq) -> Judged<()> {
+    fn require_no_fault_at(&self, seq: Seq) -> Judged<()> {
         match self.faults.get(&seq) {
             Some(finding) => Err(Judgement::new(Verdict::Refuted, finding.to_string())),
             None => Ok(()),
@@ -282,14 +294,14 @@ impl<'a> Judge<'a> {
                 .map_or("a claim is refuted".to_owned(), ToString::to_string);
             return Judgement::new(Verdict::Refuted, first);
         }
-        let mut about_shown = claims
+        let mut about_entries = claims
             .iter()
-            .filter(|c| is_about_shown(&c.claim))
+            .filter(|c| is_about_entries(&c.claim))
             .peekable();
-        if about_shown.peek().is_none() {
+        if about_entries.peek().is_none() {
             return not_proved("no claim refers to entries in the file");
         }
-        match about_shown.find(|c| c.judgement.verdict != Verdict::Proved) {
+        match about_entries.find(|c| c.judgement.verdict != Verdict::Proved) {
             Some(claim) => not_proved(format!("this claim is not proved: {}", claim.statement)),
             None => Judgement::new(
                 Verdict::Proved,
@@ -320,7 +332,9 @@ impl<'a> Judge<'a> {
             reasons.push("one compromised machine could have made this".to_owned());
         }
         for family in self.notes.iter().flat_map(|note| &note.report.distrusted) {
-            let reason = format!("`{family}` is distrusted: the verdict relies on the other signature algorithms");
+            let reason = format!(
+                "`{family}` is distrusted: the verdict relies on the other signature algorithms"
+            );
             if !reasons.contains(&reason) {
                 reasons.push(reason);
             }
@@ -332,8 +346,9 @@ impl<'a> Judge<'a> {
     }
 
     fn complete(claims: &[ClaimReport]) -> Judgement {
-        let refuted =
-            |c: &&ClaimReport| !is_about_shown(&c.claim) && c.judgement.verdict == Verdict::Refuted;
+        let refuted = |c: &&ClaimReport| {
+            !is_about_entries(&c.claim) && c.judgement.verdict == Verdict::Refuted
+        };
         match claims.iter().find(refuted) {
             Some(claim) => claim.judgement.clone(),
             None => not_proved(NEWER_EVENTS),
@@ -361,13 +376,13 @@ impl<'a> Judge<'a> {
     }
 
     fn op_of(&self, seq: Seq) -> Option<String> {
-        Some(self.shown_at(seq)?.entry.as_ref()?.op().to_string())
+        Some(self.entry_at(seq)?.entry.as_ref()?.op().to_string())
     }
 
-    fn resting_on(&self, claim: &Claim) -> String {
+    fn describe_checkpoint(&self, claim: &Claim) -> String {
         let size = match claim {
             Claim::Entry { seq } | Claim::Value { seq } => {
-                self.shown_at(*seq).and_then(|checked| checked.size)
+                self.entry_at(*seq).and_then(|checked| checked.size)
             }
             _ => Some(self.evidence.size),
         };
@@ -393,7 +408,7 @@ fn not_proved(reason: impl Into<String>) -> Judgement {
 
 /// Lists the numbers from `from` to `to` that are missing from `present`, which must be ascending.
 /// Returns an empty string if none are missing.
-fn holes(from: u64, to: u64, present: impl Iterator<Item = u64>) -> String {
+fn gaps(from: u64, to: u64, present: impl Iterator<Item = u64>) -> String {
     let mut named = Vec::new();
     let mut next = from;
     let ends = present.chain([to.saturating_add(1)]);
@@ -405,8 +420,8 @@ fn holes(from: u64, to: u64, present: impl Iterator<Item = u64>) -> String {
         }
         next = number.saturating_add(1);
     }
-    let more = named.len().saturating_sub(NAMED_MAX);
-    named.truncate(NAMED_MAX);
+    let more = named.len().saturating_sub(GAPS_LISTED_MAX);
+    named.truncate(GAPS_LISTED_MAX);
     let named = named.join(", ");
     if more > 0 {
         return format!("{named} and {more} more");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::notes::CheckedNote;
 use super::{Fault, Finding, quoted};
-use crate::audit::evidence::{Evidence, ShownEntry};
+use crate::audit::evidence::{Evidence, EvidenceEntry};
 use crate::entry::{Body, Entry, EntryError, Refusal, Subject};
 use crate::format::digest::{ChainHash, TaggedDigest, sha3_256};
 use crate::format::ids::{Seq, TreeSize};
@@ -25,7 +25,7 @@ pub(super) enum EntryVerdict {
 
 /// An entry of the evidence after checking.
 pub(super) struct CheckedEntry<'a> {
-    pub(super) shown: &'a ShownEntry,
+    pub(super) source: &'a EvidenceEntry,
     pub(super) verdict: EntryVerdict,
     /// The entry, if it is committed and could be parsed.
     pub(super) entry: Option<Entry>,
@@ -37,7 +37,7 @@ pub(super) struct CheckedEntry<'a> {
 
 impl CheckedEntry<'_> {
     pub(super) fn seq(&self) -> Seq {
-        self.shown.index
+        self.source.index
     }
 }
 
@@ -47,7 +47,7 @@ pub(super) fn check_entries<'a>(
     notes: &[CheckedNote],
     findings: &mut Vec<Finding>,
 ) -> Vec<CheckedEntry<'a>> {
-    let check = |shown| check_entry(shown, evidence, notes, findings);
+    let check = |source| check_entry(source, evidence, notes, findings);
     evidence.entries.iter().map(check).collect()
 }
 
@@ -68,9 +68,10 @@ pub(super) fn check_values(
             let place = format!("values[{at}]");
             let finding = Finding::new(Fault::Tampered, "value-changed", place, problem);
             let [expected, found] = [value.output_hash, found].map(TaggedDigest::sha3);
-            findings.push(finding.but(expected, found));
+            findings.push(finding.with_mismatch(expected, found));
         } else if all_read && !named.contains(&found) {
-            let problem = "no entry in the file refers to this value, so its source cannot be verified";
+            let problem =
+                "no entry in the file refers to this value, so its source cannot be verified";
             let (code, place) = ("value-not-named", format!("values[{at}]"));
             let finding = Finding::new(Fault::NotUnderstood, code, place, problem);
             findings.push(finding);
@@ -101,17 +102,17 @@ fn outputs(body: &Body) -> Vec<[u8; 32]> {
 }
 
 fn check_entry<'a>(
-    shown: &'a ShownEntry,
+    source: &'a EvidenceEntry,
     evidence: &Evidence,
     notes: &[CheckedNote],
     findings: &mut Vec<Finding>,
 ) -> CheckedEntry<'a> {
-    let note = usize::try_from(shown.note)
+    let note = usize::try_from(source.note)
         .ok()
         .and_then(|at| notes.get(at));
     let checkpoint = note.and_then(|note| note.checkpoint.as_ref());
     let mut checked = CheckedEntry {
-        shown,
+        source,
         verdict: EntryVerdict::NotUnderstood,
         entry: None,
         about_subject: false,
@@ -120,10 +121,10 @@ fn check_entry<'a>(
     let (Some(note), Some(checkpoint)) = (note, checkpoint) else {
         return checked;
     };
-    let line = shown.line.as_bytes();
+    let line = source.line.as_bytes();
     let leaf = leaf_hash(line);
-    let (index, size) = (shown.index, checkpoint.size);
-    if let Err(error) = verify_inclusion(&leaf, index, size, &shown.path, &checkpoint.root) {
+    let (index, size) = (source.index, checkpoint.size);
+    if let Err(error) = verify_inclusion(&leaf, index, size, &source.path, &checkpoint.root) {
         let problem = format!(
             "the entry does not match the checkpoint of size {size} at this position: {error}"
         );
@@ -133,7 +134,7 @@ fn check_entry<'a>(
     }
     match Entry::parse(line) {
         Ok(entry) => {
-            let wrong = content_problems(&entry, shown, evidence, note)
+            let wrong = content_problems(&entry, source, evidence, note)
                 .or_else(|| seal_problem(&entry, line, note));
             checked.about_subject = is_about(&entry, evidence);
             checked.entry = Some(entry);
@@ -175,14 +176,14 @@ pub fn unreadable(seq: Seq, error: &EntryError) -> Finding {
 /// Checks a committed entry against its position, the evidence and its own fields.
 fn content_problems(
     entry: &Entry,
-    shown: &ShownEntry,
+    source: &EvidenceEntry,
     evidence: &Evidence,
     note: &CheckedNote,
 ) -> Option<Finding> {
-    let at = |code, problem: &str| Finding::tampered(code, shown.index, problem);
-    if entry.seq != shown.index {
+    let at = |code, problem: &str| Finding::tampered(code, source.index, problem);
+    if entry.seq != source.index {
         let problem = "the entry's `seq` does not match its position in the tree";
-        return Some(at("entry-seq", problem).but(shown.index, entry.seq));
+        return Some(at("entry-seq", problem).with_mismatch(source.index, entry.seq));
     }
     if !belongs(entry, evidence) {
         let problem = "the entry belongs to a different tenant or subject than the evidence";
@@ -198,7 +199,7 @@ fn content_problems(
                 quoted(&entry.tenant)
             ),
         );
-        return Some(at("entry-foreign", problem).but(expected, found));
+        return Some(at("entry-foreign", problem).with_mismatch(expected, found));
     }
     fingerprint_problem(entry).or_else(|| attestation_problem(entry, note.signed_origin()?))
 }
@@ -227,7 +228,7 @@ pub(crate) fn fingerprint_problem(entry: &Entry) -> Option<Finding> {
     }
     let problem = "the fingerprint of the write's fields does not match its subject";
     let finding = Finding::tampered("entry-fingerprint", entry.seq, problem);
-    Some(finding.but(computed, quoted(&entry.subject.to_string())))
+    Some(finding.with_mismatch(computed, quoted(&entry.subject.to_string())))
 }
 
 /// Checks that the checkpoint's lines after the root match the seal. If one differs, this
@@ -243,19 +244,21 @@ pub(crate) fn seal_problem(entry: &Entry, line: &[u8], note: &CheckedNote) -> Op
     };
     let Body::Seal(seal) = &entry.body else {
         let what = "its last entry must be a ledger.seal";
-        return Some(contradiction(what).but("ledger.seal", entry.op()));
+        return Some(contradiction(what).with_mismatch("ledger.seal", entry.op()));
     };
     let chain = ChainHash::of(line);
     if chain != checkpoint.chain {
-        return Some(contradiction("its `chain` line differs").but(chain, checkpoint.chain));
+        return Some(
+            contradiction("its `chain` line differs").with_mismatch(chain, checkpoint.chain),
+        );
     }
     if seal.keyset != checkpoint.keyset {
         let [expected, found] = [seal.keyset, checkpoint.keyset].map(TaggedDigest::sha3);
-        return Some(contradiction("its `keyset` line differs").but(expected, found));
+        return Some(contradiction("its `keyset` line differs").with_mismatch(expected, found));
     }
     if entry.time != checkpoint.sealed {
         return Some(
-            contradiction("its `sealed` line differs").but(entry.time, checkpoint.sealed),
+            contradiction("its `sealed` line differs").with_mismatch(entry.time, checkpoint.sealed),
         );
     }
     None

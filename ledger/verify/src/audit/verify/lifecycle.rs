@@ -26,22 +26,22 @@ pub(super) fn check_order(entries: &[CheckedEntry<'_>], findings: &mut Vec<Findi
         lifecycles.entry(key).or_default().push(entry);
     }
     for lifecycle in lifecycles.values() {
-        let mut walk = Walk::default();
+        let mut check = LifecycleCheck::default();
         for entry in lifecycle {
-            walk.next(entry, findings);
+            check.next(entry, findings);
         }
     }
 }
 
 /// A check of one subject's events, in order. It stores the last event and the writes.
 #[derive(Default)]
-pub(crate) struct Walk {
+pub(crate) struct LifecycleCheck {
     last: Option<(Seq, u64)>,
     newest: NewestResult,
-    writes: BTreeMap<Seq, Held>,
+    writes: BTreeMap<Seq, WrittenResult>,
 }
 
-impl Walk {
+impl LifecycleCheck {
     /// Returns the position of the previous event.
     pub(crate) fn last(&self) -> Option<Seq> {
         self.last.map(|(seq, _)| seq)
@@ -65,50 +65,55 @@ impl Walk {
         if let Body::ReadHit(hit) = &entry.body {
             findings.extend(self.hit_problem(entry, hit));
         }
-        if let Some(held) = held(entry) {
-            self.writes.insert(entry.seq, held);
+        if let Some(written) = written(entry) {
+            self.writes.insert(entry.seq, written);
         }
         self.newest = core::mem::take(&mut self.newest).after(entry);
     }
 
     fn hit_problem(&self, entry: &Entry, hit: &ReadHit) -> Option<Finding> {
         let broken = |problem: &str| broken("disclosure-forbidden", entry.seq, problem);
-        let held = match &self.newest {
+        let written = match &self.newest {
             NewestResult::NeverSet => {
-                return Some(broken("a result was disclosed although none had been written"));
+                return Some(broken(
+                    "a result was disclosed although none had been written",
+                ));
             }
-            NewestResult::OutOfService(held, why) if held.write_seq == hit.write_seq => {
+            NewestResult::OutOfService(written, why) if written.write_seq == hit.write_seq => {
                 let problem = format!("a result was disclosed although it is {why}");
-                return Some(broken(&problem).but("an active result", why));
+                return Some(broken(&problem).with_mismatch("an active result", why));
             }
-            NewestResult::OutOfService(held, _) | NewestResult::InService(held) => *held,
+            NewestResult::OutOfService(written, _) | NewestResult::InService(written) => *written,
             // Earlier events are missing, so compare the hit with the write that it refers to, if
             // that write is present.
             NewestResult::Unknown => match self.writes.get(&hit.write_seq) {
-                Some(held) => *held,
+                Some(written) => *written,
                 _ if hit.write_seq < entry.seq => return None,
                 _ => return Some(broken("a result was disclosed before it was written")),
             },
         };
-        if held.write_seq != hit.write_seq {
+        if written.write_seq != hit.write_seq {
             let problem = "the disclosure does not refer to the latest write";
-            return Some(broken(problem).but(held.write_seq, hit.write_seq));
+            return Some(broken(problem).with_mismatch(written.write_seq, hit.write_seq));
         }
-        if held.version != hit.version {
+        if written.version != hit.version {
             return Some(
                 broken("the disclosed version does not match the write")
-                    .but(held.version, hit.version),
+                    .with_mismatch(written.version, hit.version),
             );
         }
-        if held.output_hash != hit.output_hash {
-            let [expected, found] = [held.output_hash, hit.output_hash].map(TaggedDigest::sha3);
+        if written.output_hash != hit.output_hash {
+            let [expected, found] = [written.output_hash, hit.output_hash].map(TaggedDigest::sha3);
             return Some(
-                broken("the disclosed output does not match the write").but(expected, found),
+                broken("the disclosed output does not match the write")
+                    .with_mismatch(expected, found),
             );
         }
-        if entry.time >= held.deadline {
-            let expected = format!("before {}", held.deadline);
-            return Some(broken("an expired result was disclosed").but(expected, entry.time));
+        if entry.time >= written.deadline {
+            let expected = format!("before {}", written.deadline);
+            return Some(
+                broken("an expired result was disclosed").with_mismatch(expected, entry.time),
+            );
         }
         None
     }
@@ -120,7 +125,7 @@ fn readable<'a>(checked: &'a CheckedEntry<'_>) -> Option<(&'a Entry, &'a str)> {
         EntryVerdict::Proved | EntryVerdict::NotTrusted
     );
     let entry = checked.entry.as_ref().filter(|_| committed)?;
-    Some((entry, checked.shown.line.as_str()))
+    Some((entry, checked.source.line.as_str()))
 }
 
 fn broken(code: &'static str, seq: Seq, problem: &str) -> Finding {
@@ -144,7 +149,7 @@ pub fn chain_broken(entry: &Entry, head: ChainHash) -> Finding {
             Finding::tampered("chain-broken", before, problem)
         }
     };
-    finding.but(entry.prev, head)
+    finding.with_mismatch(entry.prev, head)
 }
 
 /// Checks that time does not go backwards and that adjacent entries are chained.
@@ -152,13 +157,13 @@ fn chain_problem((before, line): &(&Entry, &str), after: &Entry) -> Option<Findi
     if after.time < before.time {
         let problem = format!("time goes backwards from entry {}", before.seq);
         let finding = broken("time-goes-back", after.seq, &problem);
-        return Some(finding.but(format_args!("{} or later", before.time), after.time));
+        return Some(finding.with_mismatch(format_args!("{} or later", before.time), after.time));
     }
     let neighbours = before.seq.size_including().map(|size| size.0) == Some(after.seq.0);
     let head = ChainHash::of(line.as_bytes());
     if neighbours && after.prev != head {
         let problem = "`prev` is not the hash of the previous entry";
-        return Some(broken("chain-broken", after.seq, problem).but(head, after.prev));
+        return Some(broken("chain-broken", after.seq, problem).with_mismatch(head, after.prev));
     }
     None
 }
@@ -188,19 +193,20 @@ fn link_problem((seq, n): (Seq, u64), after: &Entry) -> Option<Finding> {
         let problem = format!("entry {seq} of the same subject has ordinal {n}");
         let expected = format!("ordinal above {n}");
         let finding = broken("lifecycle-broken", after.seq, &problem);
-        return Some(finding.but(expected, format_args!("ordinal {}", after.n)));
+        return Some(finding.with_mismatch(expected, format_args!("ordinal {}", after.n)));
     }
     let is_next = after.n == n.saturating_add(1);
     let links_to_before = after.subject_prev == Some(seq);
     let links_beyond = after.subject_prev.is_none_or(|prev| prev < seq);
     if is_next && !links_to_before {
         let problem = "the event's `subject_prev` is not the subject's previous event";
-        return Some(broken("lifecycle-broken", after.seq, problem).but(seq, found));
+        return Some(broken("lifecycle-broken", after.seq, problem).with_mismatch(seq, found));
     }
     if !is_next && (links_to_before || links_beyond) {
         let expected = format!("an entry after {seq}");
-        let problem = "the event's ordinal implies an event in between, but its `subject_prev` does not";
-        return Some(broken("lifecycle-broken", after.seq, problem).but(expected, found));
+        let problem =
+            "the event's ordinal implies an event in between, but its `subject_prev` does not";
+        return Some(broken("lifecycle-broken", after.seq, problem).with_mismatch(expected, found));
     }
     None
 }
@@ -214,13 +220,13 @@ enum NewestResult {
     /// No result was ever set.
     NeverSet,
     /// The result may be disclosed.
-    InService(Held),
+    InService(WrittenResult),
     /// The result must not be disclosed, for the given reason.
-    OutOfService(Held, &'static str),
+    OutOfService(WrittenResult, &'static str),
 }
 
 #[derive(Clone, Copy)]
-struct Held {
+struct WrittenResult {
     write_seq: Seq,
     version: u64,
     output_hash: [u8; 32],
@@ -230,28 +236,32 @@ struct Held {
 impl NewestResult {
     fn after(self, entry: &Entry) -> Self {
         match (&entry.body, self) {
-            (Body::Write(_), _) => held(entry).map_or(Self::Unknown, Self::InService),
-            (Body::Revoke(revocation), Self::InService(held))
-                if revocation.version == held.version =>
+            (Body::Write(_), _) => written(entry).map_or(Self::Unknown, Self::InService),
+            (Body::Revoke(revocation), Self::InService(written))
+                if revocation.version == written.version =>
             {
-                Self::OutOfService(held, "revoked")
+                Self::OutOfService(written, "revoked")
             }
-            (Body::Reinstate(revocation), Self::OutOfService(held, "revoked"))
-                if revocation.version == held.version =>
+            (Body::Reinstate(revocation), Self::OutOfService(written, "revoked"))
+                if revocation.version == written.version =>
             {
-                Self::InService(held)
+                Self::InService(written)
             }
             // This concerns an older version, whose write came earlier.
             (Body::Revoke(_) | Body::Reinstate(_), _) => Self::Unknown,
-            (Body::Erase(erase), Self::InService(held)) if erase.digest == held.output_hash => {
-                Self::OutOfService(held, "erased")
+            (Body::Erase(erase), Self::InService(written))
+                if erase.digest == written.output_hash =>
+            {
+                Self::OutOfService(written, "erased")
             }
-            (Body::Expire(_), Self::InService(held)) => Self::OutOfService(held, "expired"),
-            (Body::Supersede(_), Self::InService(held)) => Self::OutOfService(held, "superseded"),
-            (Body::ReadMiss(miss), Self::InService(held)) => match miss.reason {
-                MissReason::Erased => Self::OutOfService(held, "erased"),
-                MissReason::Expired => Self::OutOfService(held, "expired"),
-                MissReason::Superseded(_) => Self::OutOfService(held, "superseded"),
+            (Body::Expire(_), Self::InService(written)) => Self::OutOfService(written, "expired"),
+            (Body::Supersede(_), Self::InService(written)) => {
+                Self::OutOfService(written, "superseded")
+            }
+            (Body::ReadMiss(miss), Self::InService(written)) => match miss.reason {
+                MissReason::Erased => Self::OutOfService(written, "erased"),
+                MissReason::Expired => Self::OutOfService(written, "expired"),
+                MissReason::Superseded(_) => Self::OutOfService(written, "superseded"),
                 _ => Self::Unknown,
             },
             (_, newest) => newest,
@@ -259,7 +269,7 @@ impl NewestResult {
     }
 }
 
-fn held(entry: &Entry) -> Option<Held> {
+fn written(entry: &Entry) -> Option<WrittenResult> {
     let Body::Write(write) = &entry.body else {
         return None;
     };
@@ -269,7 +279,7 @@ fn held(entry: &Entry) -> Option<Held> {
         ttl_ms,
         ..
     } = **write;
-    Some(Held {
+    Some(WrittenResult {
         write_seq: entry.seq,
         version,
         output_hash,

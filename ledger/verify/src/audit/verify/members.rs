@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use super::Finding;
 use super::entries::is_about_the_log;
 use super::notes::{CheckedNote, check_note};
-use crate::audit::evidence::{Evidence, ShownEntry};
+use crate::audit::evidence::{Evidence, EvidenceEntry};
 use crate::audit::proof::TlogProof;
 use crate::audit::receipt::Receipt;
 use crate::audit::succession::Succession;
@@ -16,20 +16,20 @@ use crate::trust::policy::Policy;
 
 /// The auditor's policy, and the policy derived from it through membership changes.
 pub(crate) struct Members<'p> {
-    given: &'p Policy,
+    original: &'p Policy,
     followed: Option<Policy>,
 }
 
 impl<'p> Members<'p> {
     /// Applies the changes that verify under the policy and skips the rest.
-    pub(crate) fn follow(given: &'p Policy, changes: &[Receipt]) -> Self {
-        let followed = Succession::new(given).and_then(|mut succession| {
+    pub(crate) fn follow(original: &'p Policy, changes: &[Receipt]) -> Self {
+        let followed = Succession::new(original).and_then(|mut succession| {
             for change in changes {
                 let _ = succession.follow(change);
             }
             succession.last().map(|_| succession.policy_with_former())
         });
-        Self { given, followed }
+        Self { original, followed }
     }
 
     /// Like [`check_note`], but retries with later and earlier members if only the quorum is
@@ -41,7 +41,7 @@ impl<'p> Members<'p> {
         findings: &mut Vec<Finding>,
     ) -> CheckedNote {
         let mut found = Vec::new();
-        let checked = check_note(place.to_owned(), note, self.given, &mut found);
+        let checked = check_note(place.to_owned(), note, self.original, &mut found);
         if let Some(checkpoint) = checked
             .checkpoint
             .as_ref()
@@ -50,7 +50,7 @@ impl<'p> Members<'p> {
             let former = self
                 .followed
                 .as_ref()
-                .unwrap_or(self.given)
+                .unwrap_or(self.original)
                 .former_at(checkpoint.size);
             for policy in self.followed.iter().chain(&former) {
                 let mut other = check_note(place.to_owned(), note, policy, &mut Vec::new());
@@ -81,8 +81,8 @@ impl<'p> Members<'p> {
             .rev()
             .take(CHANGES_MAX)
         {
-            let is_under = |shown: &ShownEntry| usize::try_from(shown.note) == Ok(at);
-            let under = || evidence.entries.iter().filter(|shown| is_under(shown));
+            let is_under = |entry: &EvidenceEntry| usize::try_from(entry.note) == Ok(at);
+            let under = || evidence.entries.iter().filter(|entry| is_under(entry));
             if is_about_the_log(evidence) || under().count() == 0 || !under().all(is_change) {
                 break;
             }
@@ -91,13 +91,14 @@ impl<'p> Members<'p> {
             if lacks_only_quorum(&found) && size < Some(evidence.size) {
                 let rest = rest.to_mut();
                 rest.notes.remove(at);
-                rest.entries.retain(|shown| !is_under(shown));
-                let later =
-                    |shown: &&mut ShownEntry| usize::try_from(shown.note).is_ok_and(|it| it > at);
+                rest.entries.retain(|entry| !is_under(entry));
+                let later = |entry: &&mut EvidenceEntry| {
+                    usize::try_from(entry.note).is_ok_and(|it| it > at)
+                };
                 rest.entries
                     .iter_mut()
                     .filter(later)
-                    .for_each(|shown| shown.note -= 1);
+                    .for_each(|entry| entry.note -= 1);
             }
         }
         rest
@@ -109,14 +110,14 @@ const OTHER_MEMBERS: &str = "its signers are not the policy's current members: t
 
 /// Returns the `ledger.member` entries of the evidence as receipts.
 pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
-    let receipt = |shown: &ShownEntry| {
-        let note = evidence.notes.get(usize::try_from(shown.note).ok()?)?;
-        let (index, path) = (shown.index, shown.path.clone());
+    let receipt = |source: &EvidenceEntry| {
+        let note = evidence.notes.get(usize::try_from(source.note).ok()?)?;
+        let (index, path) = (source.index, source.path.clone());
         let note = Note::parse(note.as_bytes()).ok()?;
-        let (entry, proof) = (shown.line.clone().into(), TlogProof { index, path, note });
+        let (entry, proof) = (source.line.clone().into(), TlogProof { index, path, note });
         Some(Receipt { entry, proof })
     };
-    let changes = evidence.entries.iter().filter(|shown| is_change(shown));
+    let changes = evidence.entries.iter().filter(|source| is_change(source));
     changes.filter_map(receipt).take(CHANGES_MAX).collect()
 }
 
@@ -124,9 +125,10 @@ pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
 /// note.
 const CHANGES_MAX: usize = 2_048;
 
-fn is_change(shown: &ShownEntry) -> bool {
+fn is_change(source: &EvidenceEntry) -> bool {
     let is_member = |entry: Entry| matches!(entry.body, Body::Member(_));
-    shown.line.contains("ledger.member") && Entry::parse(shown.line.as_bytes()).is_ok_and(is_member)
+    source.line.contains("ledger.member")
+        && Entry::parse(source.line.as_bytes()).is_ok_and(is_member)
 }
 
 fn lacks_only_quorum(findings: &[Finding]) -> bool {

@@ -13,7 +13,7 @@
 
 use crate::audit::evidence::{Claim, Evidence};
 use crate::format::canonical::QUOTED_CHARS_MAX;
-use crate::format::shown::shown;
+use crate::format::escape::escaped;
 use crate::trust::policy::Policy;
 
 mod claims;
@@ -30,10 +30,14 @@ pub use report::{
     ClaimReport, Fault, Finding, Judgement, NoteReport, Outcome, Report, Tests, Verdict,
 };
 
+// Former names.
+#[doc(hidden)]
+pub use self::ExpectedEvidence as Question;
+
 /// The origin, tenant and subject that the auditor requested. Evidence that does not match is
 /// rejected, even if it is genuine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Question {
+pub struct ExpectedEvidence {
     /// The log's name.
     pub origin: Option<String>,
     /// The tenant that must own the entries.
@@ -48,17 +52,21 @@ pub struct Question {
 /// exception is a membership receipt that predates the policy, which the policy cannot verify.
 ///
 /// Cost: about 0.6 ms per note, plus parsing and about 25 hashes per entry.
-pub fn verify_evidence(evidence: &Evidence, policy: &Policy, question: &Question) -> Report {
+pub fn verify_evidence(
+    evidence: &Evidence,
+    policy: &Policy,
+    expected: &ExpectedEvidence,
+) -> Report {
     let members = members::Members::follow(policy, &members::changes_in(evidence));
     let evidence = &*members.without_older_changes(evidence);
-    let mut findings = other_question(evidence, question);
-    let asked = findings.is_empty();
+    let mut findings = check_expectations(evidence, expected);
+    let matches_request = findings.is_empty();
     let check = |place: &str, note: &[u8], found: &mut _| members.check(place, note, found);
     let notes = notes::check_notes(evidence, check, &mut findings);
     let entries = entries::check_entries(evidence, &notes, &mut findings);
     entries::check_values(evidence, &entries, &mut findings);
     lifecycle::check_order(&entries, &mut findings);
-    let judge = claims::Judge::new(evidence, &notes, &entries, &findings, asked);
+    let judge = claims::Judge::new(evidence, &notes, &entries, &findings, matches_request);
     let claims: Vec<ClaimReport> = evidence.claims.iter().map(|c| judge.judge(c)).collect();
     let tests = judge.tests(&claims);
     let caveats = judge.caveats();
@@ -96,7 +104,7 @@ impl Report {
 fn outcome_required(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Proved | Outcome::PolicyNotMet => Outcome::PolicyNotMet,
-        graver => graver,
+        worse => worse,
     }
 }
 
@@ -120,16 +128,16 @@ fn outcome(findings: &[Finding], claims: &[ClaimReport]) -> Outcome {
     }
 }
 
-fn other_question(evidence: &Evidence, question: &Question) -> Vec<Finding> {
-    not_asked_for(
+fn check_expectations(evidence: &Evidence, expected: &ExpectedEvidence) -> Vec<Finding> {
+    mismatches(
         "evidence about",
         [
-            ("origin", "other-origin", &question.origin, &evidence.origin),
-            ("tenant", "other-tenant", &question.tenant, &evidence.tenant),
+            ("origin", "other-origin", &expected.origin, &evidence.origin),
+            ("tenant", "other-tenant", &expected.tenant, &evidence.tenant),
             (
                 "subject",
                 "other-subject",
-                &question.subject,
+                &expected.subject,
                 &evidence.subject,
             ),
         ],
@@ -138,16 +146,18 @@ fn other_question(evidence: &Evidence, question: &Question) -> Vec<Finding> {
 
 /// Returns a finding for each part that differs from the request. A part consists of its name, the
 /// finding's code, the requested value and the actual value.
-pub(crate) fn not_asked_for<const N: usize>(
+pub(crate) fn mismatches<const N: usize>(
     what: &str,
     parts: [(&str, &'static str, &Option<String>, &String); N],
 ) -> Vec<Finding> {
-    let problems = parts.into_iter().filter_map(|(name, code, asked, found)| {
-        let asked = asked.as_ref().filter(|asked| *asked != found)?;
-        let problem = format!("this is {what} a different {name} than requested");
-        let finding = Finding::new(Fault::OtherQuestion, code, name, problem);
-        Some(finding.but(quoted(asked), quoted(found)))
-    });
+    let problems = parts
+        .into_iter()
+        .filter_map(|(name, code, requested, found)| {
+            let requested = requested.as_ref().filter(|requested| *requested != found)?;
+            let problem = format!("this is {what} a different {name} than requested");
+            let finding = Finding::new(Fault::OtherQuestion, code, name, problem);
+            Some(finding.with_mismatch(quoted(requested), quoted(found)))
+        });
     problems.collect()
 }
 
@@ -161,10 +171,10 @@ pub const NOT_AUDITED: &str =
 pub fn quoted(text: &str) -> String {
     let cut: String = text.chars().take(QUOTED_CHARS_MAX).collect();
     let more = if cut.len() < text.len() { ".." } else { "" };
-    format!("`{}{more}`", shown(&cut))
+    format!("`{}{more}`", escaped(&cut))
 }
 
 /// Returns whether a claim is about the entries in the file, as opposed to the absence of others.
-fn is_about_shown(claim: &Claim) -> bool {
+fn is_about_entries(claim: &Claim) -> bool {
     !matches!(claim, Claim::SubjectAbsent | Claim::SubjectComplete)
 }

@@ -35,7 +35,7 @@ pub(crate) fn check_notes(
         .collect();
     check_origin(evidence, &notes, findings);
     check_size(evidence, &notes, findings);
-    check_one_text_a_size(&notes, findings);
+    check_no_fork(&notes, findings);
     notes
 }
 
@@ -78,7 +78,7 @@ pub fn check_note(
     }
     for refusal in &verdict.refusals {
         let (fault, code) = fault_of(refusal);
-        let problem = quoted_free(&refusal.to_string());
+        let problem = escape_message(&refusal.to_string());
         findings.push(Finding::new(fault, code, place.clone(), problem));
     }
     let checkpoint = Checkpoint::parse(&note.text).ok();
@@ -179,7 +179,7 @@ fn judgement(verdict: &PolicyVerdict) -> Judgement {
         reasons: verdict
             .refusals
             .iter()
-            .map(|r| quoted_free(&r.to_string()))
+            .map(|r| escape_message(&r.to_string()))
             .collect(),
     }
 }
@@ -196,8 +196,8 @@ pub fn count(number: usize, noun: &str) -> String {
 }
 
 /// Escapes an entire message, which may contain untrusted names.
-fn quoted_free(message: &str) -> String {
-    crate::format::shown::shown(message).to_string()
+fn escape_message(message: &str) -> String {
+    crate::format::escape::escaped(message).to_string()
 }
 
 fn fault_of(refusal: &Refusal) -> (Fault, &'static str) {
@@ -226,7 +226,7 @@ fn check_origin(evidence: &Evidence, notes: &[CheckedNote], findings: &mut Vec<F
             let place = note.report.place.clone();
             let finding = Finding::new(Fault::Tampered, "note-foreign", place, problem);
             let [expected, found] = [&evidence.origin, &checkpoint.origin].map(|o| quoted(o));
-            findings.push(finding.but(expected, found));
+            findings.push(finding.with_mismatch(expected, found));
         }
     }
 }
@@ -240,12 +240,12 @@ fn check_size(evidence: &Evidence, notes: &[CheckedNote], findings: &mut Vec<Fin
     if let Some(newest) = newest.filter(|newest| *newest != evidence.size) {
         let problem = "the evidence's size does not match its newest checkpoint";
         let finding = Finding::new(Fault::Tampered, "size-contradicted", "size", problem);
-        findings.push(finding.but(newest, evidence.size));
+        findings.push(finding.with_mismatch(newest, evidence.size));
     }
 }
 
 /// INV-4: each size has one checkpoint text. Two signed texts prove that the log forked.
-fn check_one_text_a_size(notes: &[CheckedNote], findings: &mut Vec<Finding>) {
+fn check_no_fork(notes: &[CheckedNote], findings: &mut Vec<Finding>) {
     let mut seen = std::collections::BTreeMap::new();
     for note in notes.iter().filter(|note| note.accepted) {
         let Some(checkpoint) = &note.checkpoint else {
@@ -253,10 +253,10 @@ fn check_one_text_a_size(notes: &[CheckedNote], findings: &mut Vec<Finding>) {
         };
         let text = checkpoint.text();
         let place = &note.report.place;
-        let (first, held) = seen
+        let (first, first_text) = seen
             .entry(checkpoint.size)
             .or_insert_with(|| (place.clone(), text.clone()));
-        if *held != text {
+        if *first_text != text {
             let problem = format!(
                 "the log signed two different histories of size {}: this checkpoint and {first}",
                 checkpoint.size

@@ -43,14 +43,14 @@ impl Judgement {
     /// Returns the judgement that the most severe finding implies for the entries, or `None` if no
     /// finding contradicts them or prevented their check.
     #[doc(hidden)]
-    pub fn of_gravest(findings: &[Finding]) -> Option<Self> {
-        let gravest = findings.iter().max_by_key(|finding| finding.fault)?;
-        let verdict = match gravest.fault {
+    pub fn of_most_severe(findings: &[Finding]) -> Option<Self> {
+        let most_severe = findings.iter().max_by_key(|finding| finding.fault)?;
+        let verdict = match most_severe.fault {
             Fault::Tampered => Verdict::Refuted,
             Fault::NotUnderstood => Verdict::NotProved,
             Fault::PolicyNotMet | Fault::OtherQuestion => return None,
         };
-        Some(Self::new(verdict, gravest.to_string()))
+        Some(Self::new(verdict, most_severe.to_string()))
     }
 }
 
@@ -189,12 +189,19 @@ impl Finding {
 
     /// Adds the expected and actual values.
     #[must_use]
-    pub fn but(self, expected: impl fmt::Display, found: impl fmt::Display) -> Self {
+    pub fn with_mismatch(self, expected: impl fmt::Display, found: impl fmt::Display) -> Self {
         Self {
             expected: Some(expected.to_string()),
             found: Some(found.to_string()),
             ..self
         }
+    }
+
+    /// The former name of [`Finding::with_mismatch`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn but(self, expected: impl fmt::Display, found: impl fmt::Display) -> Self {
+        self.with_mismatch(expected, found)
     }
 }
 

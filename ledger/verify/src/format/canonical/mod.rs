@@ -121,7 +121,7 @@ impl Value {
     /// The boolean, if this is one.
     pub fn as_bool(&self) -> Option<bool> {
         match self {
-            Self::Bool(truth) => Some(*truth),
+            Self::Bool(boolean) => Some(*boolean),
             _ => None,
         }
     }
@@ -169,7 +169,7 @@ impl Value {
     fn write(&self, out: &mut String) {
         match self {
             Self::Null => out.push_str("null"),
-            Self::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
+            Self::Bool(boolean) => out.push_str(if *boolean { "true" } else { "false" }),
             Self::Int(number) => out.push_str(&number.to_string()),
             Self::Str(text) => write_string(text, out),
             Self::Array(items) => write_list(items, ('[', ']'), out, Value::write),
@@ -202,7 +202,7 @@ impl Object {
             Ok(at) => self
                 .0
                 .get_mut(at)
-                .map(|(_, held)| core::mem::replace(held, value)),
+                .map(|(_, existing)| core::mem::replace(existing, value)),
             Err(at) => {
                 self.0.insert(at, (key, value));
                 None
@@ -264,7 +264,8 @@ impl Object {
 
     /// Returns the key's position, or its insertion point as the error.
     fn position(&self, key: &str) -> Result<usize, usize> {
-        self.0.binary_search_by(|(held, _)| utf16_order(held, key))
+        self.0
+            .binary_search_by(|(existing, _)| utf16_order(existing, key))
     }
 }
 
@@ -371,8 +372,8 @@ impl<const N: usize> From<[(&str, Value); N]> for Object {
 }
 
 impl From<bool> for Value {
-    fn from(truth: bool) -> Self {
-        Self::Bool(truth)
+    fn from(boolean: bool) -> Self {
+        Self::Bool(boolean)
     }
 }
 

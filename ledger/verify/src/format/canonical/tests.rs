@@ -10,7 +10,7 @@ fn text_of(json: &str) -> String {
 }
 
 #[test]
-fn writes_the_one_canonical_spelling() {
+fn writes_the_canonical_form() {
     for (given, canonical) in [
         (" null ", "null"),
         ("\t[ true ,\r\nfalse ]", "[true,false]"),
@@ -129,7 +129,7 @@ fn refuses_what_two_readers_could_understand_differently() {
 }
 
 #[test]
-fn refuses_numbers_that_readers_round_or_spell_differently() {
+fn rejects_numbers_that_parsers_round_or_format_differently() {
     let number = |at, found: &str, problem| JsonError::Number {
         at,
         found: found.to_owned(),

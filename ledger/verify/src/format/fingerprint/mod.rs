@@ -22,7 +22,7 @@ use core::fmt;
 use crate::format::canonical::{self, Object, Value};
 use crate::format::decimal::Decimal;
 use crate::format::digest::{TaggedDigest, sha3_256, write_tagged};
-use crate::format::shown;
+use crate::format::escape;
 use crate::format::text::parse_hex;
 
 /// Maximum length in bytes of a model name, version, hardware class or computation type.
@@ -44,8 +44,10 @@ pub struct Fingerprint(pub [u8; 32]);
 
 /// An error from parsing a fingerprint; holds the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a fingerprint: expected [fingerprint:][sha3-256:] and 64 lower-case hex \
-     digits")]
+#[error(
+    "{0:?} is not a fingerprint: expected [fingerprint:][sha3-256:] and 64 lower-case hex \
+     digits"
+)]
 pub struct FingerprintError(pub String);
 
 impl Fingerprint {
@@ -118,7 +120,7 @@ impl Pattern {
             .into_iter()
             .find(|pattern| pattern.as_str() == text)
             .ok_or_else(|| {
-                let found = shown(text);
+                let found = quote(text);
                 FieldError::new(
                     "pattern",
                     format!("must be exact, semantic or result-only, not {found}"),
@@ -203,8 +205,8 @@ impl FingerprintFields {
     /// Names and values in the order of the preimage.
     pub fn fields(&self) -> Vec<(&'static str, &str)> {
         match self {
-            Self::Exact(fields) | Self::Semantic(fields) => fields.named().into(),
-            Self::ResultOnly(fields) => fields.named().into(),
+            Self::Exact(fields) | Self::Semantic(fields) => fields.named_values().into(),
+            Self::ResultOnly(fields) => fields.named_values().into(),
         }
     }
 
@@ -265,7 +267,7 @@ impl FingerprintFields {
     pub fn from_object(pattern: Pattern, object: &Object) -> Result<Self, FieldError> {
         Self::from_texts(pattern, |field| match object.get(field) {
             Some(Value::Str(text)) => Ok(text.clone()),
-            other => Err(no_text(field, other.map(Value::kind))),
+            other => Err(not_a_string(field, other.map(Value::kind))),
         })
     }
 
@@ -313,7 +315,7 @@ impl ExactFields {
     /// Appends the preimage of the `exact` fingerprint of another prompt under these settings.
     #[doc(hidden)]
     pub fn append_preimage_for(&self, prompt_hash: &str, bytes: &mut Vec<u8>) {
-        let fields = self.named().map(|(name, value)| match name {
+        let fields = self.named_values().map(|(name, value)| match name {
             "prompt_hash" => (name, prompt_hash),
             _ => (name, value),
         });
@@ -335,7 +337,7 @@ impl ExactFields {
     }
 
     /// Returns the names and values in preimage order.
-    fn named(&self) -> [(&'static str, &str); 8] {
+    fn named_values(&self) -> [(&'static str, &str); 8] {
         [
             ("model_name", &self.model_name),
             ("model_version", &self.model_version),
@@ -386,7 +388,7 @@ impl ResultOnlyFields {
     }
 
     /// Returns the names and values in preimage order.
-    fn named(&self) -> [(&'static str, &str); 4] {
+    fn named_values(&self) -> [(&'static str, &str); 4] {
         [
             ("model_version", &self.model_version),
             ("computation_type", &self.computation_type),
@@ -416,7 +418,7 @@ impl FieldError {
 }
 
 /// Returns the error for a field that is missing or not a string.
-pub(crate) fn no_text(field: &'static str, kind: Option<&'static str>) -> FieldError {
+pub(crate) fn not_a_string(field: &'static str, kind: Option<&'static str>) -> FieldError {
     let problem = kind.map(|kind| format!("is {kind}, not a string"));
     FieldError::new(field, problem.unwrap_or_else(|| "is missing".to_owned()))
 }
@@ -435,18 +437,18 @@ pub fn name_problem(name: &str) -> Option<String> {
         return None;
     }
     let char = name.chars().find(|char| !char.is_ascii_graphic())?;
-    let char = seen(char);
+    let char = describe_char(char);
     Some(format!(
         "contains {char}: names must be printable ASCII without spaces"
     ))
 }
 
 /// Describes a character for a message: literally, or by its code point if it is invisible.
-fn seen(char: char) -> String {
+fn describe_char(char: char) -> String {
     let text = char.to_string();
     match char {
         ' ' => "a space".to_owned(),
-        _ if shown::shown(&text).to_string() == text => format!("`{text}`"),
+        _ if escape::escaped(&text).to_string() == text => format!("`{text}`"),
         _ => format!("U+{:04X}", u32::from(char)),
     }
 }
@@ -470,7 +472,7 @@ fn check_digest(field: &'static str, text: &str) -> Result<(), FieldError> {
     if TaggedDigest::parse_tagged(text).is_some() {
         return Ok(());
     }
-    check_spelling(field, text, &tagged(field, text)?)
+    check_canonical(field, text, &tagged(field, text)?)
 }
 
 fn check_decimal(field: &'static str, text: &str) -> Result<(), FieldError> {
@@ -478,7 +480,7 @@ fn check_decimal(field: &'static str, text: &str) -> Result<(), FieldError> {
     if let [] | [b'0'..=b'9'] | [b'0'..=b'9', b'.', b'1'..=b'9'] = text.as_bytes() {
         return Ok(());
     }
-    check_spelling(field, text, &or_empty(text, |text| decimal(field, text))?)
+    check_canonical(field, text, &or_empty(text, |text| decimal(field, text))?)
 }
 
 fn check_parameters(text: &str) -> Result<(), FieldError> {
@@ -491,14 +493,14 @@ fn check_parameters(text: &str) -> Result<(), FieldError> {
     if text == "{}" {
         return Ok(());
     }
-    check_spelling("parameters", text, &parameters(text)?)
+    check_canonical("parameters", text, &parameters(text)?)
 }
 
-fn check_spelling(field: &'static str, found: &str, wanted: &str) -> Result<(), FieldError> {
+fn check_canonical(field: &'static str, found: &str, wanted: &str) -> Result<(), FieldError> {
     if found == wanted {
         return Ok(());
     }
-    let (found, wanted) = (shown(found), shown(wanted));
+    let (found, wanted) = (quote(found), quote(wanted));
     let problem = format!("must be written {wanted}, not {found}");
     Err(FieldError::new(field, problem))
 }
@@ -516,7 +518,7 @@ fn or_empty(
 
 fn tagged(field: &'static str, text: &str) -> Result<String, FieldError> {
     let digest = TaggedDigest::parse(text).map_err(|_| {
-        let found = shown(text);
+        let found = quote(text);
         let want = "sha3-256:, sha-256: or hmac-sha3-256: and 64 lower-case hex digits";
         FieldError::new(field, format!("must be {want}, not {found}"))
     })?;
@@ -543,7 +545,7 @@ fn parameters(text: &str) -> Result<String, FieldError> {
     };
     for (key, value) in object.iter() {
         if !matches!(value, Value::Str(_) | Value::Int(_) | Value::Bool(_)) {
-            let (key, kind) = (shown(key), value.kind());
+            let (key, kind) = (quote(key), value.kind());
             return Err(refused(format!(
                 "contains {kind} under {key}: replace a list or object with its tagged digest"
             )));
@@ -553,7 +555,7 @@ fn parameters(text: &str) -> Result<String, FieldError> {
 }
 
 /// Escapes and truncates text for a message.
-fn shown(text: &str) -> String {
+fn quote(text: &str) -> String {
     const CHARS_MAX: usize = 80;
     let start: String = text.chars().take(CHARS_MAX).collect();
     let more = if start.len() < text.len() { " ..." } else { "" };

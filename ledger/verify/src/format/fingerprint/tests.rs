@@ -41,7 +41,7 @@ fn the_preimage_is_laid_out_as_documented() {
 }
 
 #[test]
-fn a_fingerprint_is_read_in_three_spellings_and_written_in_one() {
+fn a_fingerprint_is_parsed_in_three_forms_and_written_in_one() {
     let hex = "0123456789abcdef".repeat(4);
     let full = format!("fingerprint:sha3-256:{hex}");
     for text in [&full, &format!("sha3-256:{hex}"), &hex] {
@@ -63,7 +63,7 @@ fn a_fingerprint_is_read_in_three_spellings_and_written_in_one() {
 }
 
 #[test]
-fn what_two_users_mean_alike_is_one_fingerprint() {
+fn equivalent_fields_have_the_same_fingerprint() {
     let canonical = exact();
     let spelled = ExactFields {
         prompt_hash: "ab".repeat(32),
@@ -141,7 +141,7 @@ fn field_mut<'a>(fields: &'a mut ExactFields, name: &str) -> &'a mut String {
 }
 
 #[test]
-fn limits_are_reached_and_not_passed() {
+fn limits_can_be_reached_but_not_exceeded() {
     let mut fields = exact();
     fields.model_name = "x".repeat(NAME_LEN_MAX);
     fields.parameters = format!(r#"{{"a":"{}"}}"#, "x".repeat(PARAMETERS_LEN_MAX - 8));
@@ -158,7 +158,7 @@ fn limits_are_reached_and_not_passed() {
 }
 
 #[test]
-fn an_entry_body_gives_its_fields_back() {
+fn fields_round_trip_through_an_entry_body() {
     for fields in [
         FingerprintFields::Exact(exact()),
         FingerprintFields::Semantic(exact()),

@@ -80,8 +80,10 @@ pub enum NoteParseError {
         problem: &'static str,
     },
     /// A byte-order mark before the text, as some editors write.
-    #[error("the note begins with a byte-order mark: an editor changed it, so use the original \
-         file")]
+    #[error(
+        "the note begins with a byte-order mark: an editor changed it, so use the original \
+         file"
+    )]
     Marked,
     /// No blank line, no text before it, or no signature line after it.
     #[error("malformed note: expected text, a blank line, signature lines and a final LF")]
@@ -112,13 +114,13 @@ impl Note {
     /// # Errors
     /// [`NoteParseError`] names the line; nothing is repaired or skipped.
     pub fn parse(bytes: &[u8]) -> Result<Self, NoteParseError> {
-        let whole = as_text(bytes)?;
+        let input = as_text(bytes)?;
         // Signature lines are long, and searching for one character is much faster than for two.
-        let mut breaks = whole.rmatch_indices('\n').map(|(at, _)| at);
-        let is_blank_line = |end: &usize| whole[..*end].ends_with('\n');
+        let mut breaks = input.rmatch_indices('\n').map(|(at, _)| at);
+        let is_blank_line = |end: &usize| input[..*end].ends_with('\n');
         let end = breaks.find(is_blank_line);
         let end = end.ok_or(NoteParseError::NoSignatures)?;
-        let (text, rest) = whole.split_at(end);
+        let (text, rest) = input.split_at(end);
         let lines = rest
             .strip_prefix('\n')
             .and_then(|rest| rest.strip_suffix('\n'))

@@ -34,7 +34,7 @@ fn texts_with_blank_lines_and_signature_lookalikes_end_at_the_last_blank_line() 
 }
 
 #[test]
-fn refuses_every_other_spelling_and_names_the_line() {
+fn rejects_non_canonical_notes_and_names_the_line() {
     let line = |tail: &str| format!("text\n\n\u{2014} {tail}");
     for (content, at) in [
         (line("x AQIDBAU=\n\u{2014} y AQIDBAU\n"), 4),
@@ -103,7 +103,7 @@ fn limits_hold_at_their_values() {
 }
 
 #[test]
-fn verifier_keys_have_one_spelling_and_a_true_id() {
+fn verifier_keys_must_be_canonical_and_match_their_id() {
     let (name, rest) = VKEY.split_once('+').unwrap();
     let (id, key) = rest.split_once('+').unwrap();
     let form = |text: &str| assert_eq!(VerifierKey::parse(text), Err(VkeyError::Form), "{text}");

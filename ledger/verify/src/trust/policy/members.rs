@@ -36,9 +36,9 @@ impl Policy {
         });
         let mut names = Vec::new();
         for member in members {
-            let held = policy.cosigners.iter().find(|c| is_of(c, member));
-            if let Some(held) = held {
-                names.push(held.name.clone());
+            let existing = policy.cosigners.iter().find(|c| is_of(c, member));
+            if let Some(existing) = existing {
+                names.push(existing.name.clone());
                 continue;
             }
             let (origin, node) = parse_cosigner_name(&member.name)?;

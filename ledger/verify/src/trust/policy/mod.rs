@@ -4,10 +4,10 @@
 //! candor-policy v1
 //! keyset <origin> <suite> <vkey> <vkey> <vkey>   all must verify; several lines are alternatives
 //! node <name> <vkey>                             a member of the log; counts as vouched
-//! witness <name> <vkey> [<url>]                  somebody outside it; counts as witnessed
+//! witness <name> <vkey> [<url>]                  an outside party; counts as witnessed
 //! group <name> all|any|<k> <members...>          of nodes, witnesses and groups
 //! quorum <name>|none                             exactly one
-//! pin <origin> <size> <root>                     what the auditor knows already
+//! pin <origin> <size> <root>                     a root that the auditor already knows
 //! former <size> <vkey>...                        the members that signed up to this size
 //! ```
 //!
@@ -35,6 +35,10 @@ mod quorum;
 
 pub use export::C2spExport;
 pub use parse::{POLICY_GROUPS_MAX, POLICY_KEYS_MAX, POLICY_LEN_MAX, PolicyError, PolicyProblem};
+
+// Former names.
+#[doc(hidden)]
+pub use self::{NodeCosignature as Vouched, WitnessCosignature as Witnessed};
 
 /// An auditor's trust policy. It must come from the auditor, never from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,9 +102,9 @@ pub struct PolicyVerdict {
     /// All reasons to reject the note; empty if it is accepted.
     pub refusals: Vec<Refusal>,
     /// The nodes of this log that the policy names and whose cosignature verified.
-    pub vouched: Vec<Vouched>,
+    pub vouched: Vec<NodeCosignature>,
     /// The witnesses that the policy names and whose cosignature verified.
-    pub witnessed: Vec<Witnessed>,
+    pub witnessed: Vec<WitnessCosignature>,
     /// Name and key id of lines by keys that the policy does not name.
     pub unknown: Vec<(String, [u8; 4])>,
     /// The limits of what an accepted note proves under this policy.
@@ -109,7 +113,7 @@ pub struct PolicyVerdict {
 
 /// A node's verified cosignature.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Vouched {
+pub struct NodeCosignature {
     /// The node's name in the policy.
     pub name: String,
     /// The node's id in the log.
@@ -120,7 +124,7 @@ pub struct Vouched {
 
 /// A witness's verified cosignature.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Witnessed {
+pub struct WitnessCosignature {
     /// The witness's name in the policy.
     pub name: String,
     /// The signing time, in seconds since the Unix epoch by the witness's own clock. 0 means that
@@ -397,10 +401,12 @@ impl PolicyVerdict {
     fn count(&mut self, cosigner: &Cosigner, time_unix_s: u64, checkpoint: &Checkpoint) {
         let name = cosigner.name.clone();
         match &cosigner.role {
-            Role::Witness { .. } => self.witnessed.push(Witnessed { name, time_unix_s }),
+            Role::Witness { .. } => self
+                .witnessed
+                .push(WitnessCosignature { name, time_unix_s }),
             Role::Node { origin, node } if *origin == checkpoint.origin => {
                 let node = *node;
-                self.vouched.push(Vouched {
+                self.vouched.push(NodeCosignature {
                     name,
                     node,
                     time_unix_s,

@@ -98,8 +98,10 @@ pub enum PolicyProblem {
     #[error("duplicate `{0}` line")]
     Second(&'static str),
     /// The threshold is zero, invalid, or greater than the number of members.
-    #[error("invalid threshold `{got}` for {members} members: expected `all`, `any` or a number \
-         from 1 to {members}")]
+    #[error(
+        "invalid threshold `{got}` for {members} members: expected `all`, `any` or a number \
+         from 1 to {members}"
+    )]
     Threshold {
         /// The threshold as written.
         got: String,
@@ -210,7 +212,7 @@ impl Reader {
             .and_then(|suite| u16::try_from(suite).ok())
             .ok_or(form)?;
         let keys = KeySet::from_vkeys(origin, suite, [first, second, third])?;
-        check_room("keyset", self.keysets.len(), POLICY_KEYS_MAX)?;
+        check_limit("keyset", self.keysets.len(), POLICY_KEYS_MAX)?;
         if self.keysets.iter().any(|other| other.id() == keys.id()) {
             return Err(PolicyProblem::Second("keyset"));
         }
@@ -252,7 +254,7 @@ impl Reader {
     }
 
     fn cosigner(&mut self, name: &str, role: Role, key: VerifierKey) -> Result<(), PolicyProblem> {
-        check_room("node and witness", self.cosigners.len(), POLICY_KEYS_MAX)?;
+        check_limit("node and witness", self.cosigners.len(), POLICY_KEYS_MAX)?;
         self.check_new_name(name)?;
         let log_keys = self.keysets.iter().flat_map(KeySet::keys);
         let mut keys = log_keys.chain(self.cosigners.iter().map(|c| &c.key));
@@ -270,7 +272,7 @@ impl Reader {
         let [name, threshold, members @ ..] = items else {
             return Err(PolicyProblem::Form("group <name> all|any|<k> <members...>"));
         };
-        check_room("group", self.groups.len(), POLICY_GROUPS_MAX)?;
+        check_limit("group", self.groups.len(), POLICY_GROUPS_MAX)?;
         self.check_new_name(name)?;
         let threshold = parse_threshold(threshold, members.len())?;
         for member in members {
@@ -312,7 +314,7 @@ impl Reader {
             size: parse_decimal(size).map(TreeSize).ok_or_else(form)?,
             root: parse_base64_32(root).map(NodeHash).ok_or_else(form)?,
         };
-        check_room("pin", self.pins.len(), POLICY_KEYS_MAX)?;
+        check_limit("pin", self.pins.len(), POLICY_KEYS_MAX)?;
         if !self.keysets.iter().any(|keys| keys.origin() == origin) {
             return Err(PolicyProblem::Undefined(origin.to_owned()));
         }
@@ -405,7 +407,7 @@ impl Reader {
     }
 }
 
-fn check_room(item: &'static str, len: usize, max: usize) -> Result<(), PolicyProblem> {
+fn check_limit(item: &'static str, len: usize, max: usize) -> Result<(), PolicyProblem> {
     if len < max {
         Ok(())
     } else {

@@ -31,7 +31,7 @@ fn verifies_rfc_8032_and_refuses_a_signature_of_another_length_or_context() {
 }
 
 #[test]
-fn refuses_ed25519_keys_that_anybody_could_use_or_that_have_two_spellings() {
+fn rejects_weak_and_non_canonical_ed25519_keys() {
     // The eight points of small order, and two non-canonical encodings of y = 1.
     for hex_key in [
         "0100000000000000000000000000000000000000000000000000000000000000",

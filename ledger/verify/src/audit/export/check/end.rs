@@ -1,10 +1,12 @@
 //! The final step of an export check: missing entries, the consistency proof and the three
 //! verdicts.
 
-use super::{Bound, ExportCheck, ExportQuestion, ExportReport, GENESIS_FILE, receipt_entry};
+use super::{
+    Bound, ExpectedExport, ExportCheck, ExportReport, GENESIS_FILE, verify_genesis_receipt,
+};
 use crate::audit::export::{CHECKPOINT_FILE, Export};
 use crate::audit::verify::{
-    Fault, Finding, Judgement, NOT_AUDITED, Outcome, Tests, Verdict, not_asked_for, quoted,
+    Fault, Finding, Judgement, NOT_AUDITED, Outcome, Tests, Verdict, mismatches, quoted,
 };
 use crate::entry::Body;
 use crate::format::ids::Seq;
@@ -14,20 +16,23 @@ use crate::trust::keyset::KeySet;
 
 impl ExportCheck<'_> {
     /// Finishes the check and compares the export with what the auditor requested.
-    pub fn finish(mut self, question: &ExportQuestion) -> ExportReport {
+    pub fn finish(mut self, expected: &ExpectedExport) -> ExportReport {
         let committed = self.check_committed();
         if committed {
             self.findings.append(&mut self.broken_rules);
         }
         self.check_genesis();
         if committed && self.shown == 0 {
-            let (code, problem) = ("entries-not-shown", "the export contains only hashes, no entries");
+            let (code, problem) = (
+                "entries-not-shown",
+                "the export contains only hashes, no entries",
+            );
             let (fault, place) = (Fault::NotUnderstood, "the export");
             let finding = Finding::new(fault, code, place, problem);
             self.findings.push(finding);
         }
-        self.check_names(question);
-        self.check_range(question);
+        self.check_names(expected);
+        self.check_range(expected);
         let tests = self.tests();
         let caveats = self.caveats();
         let last = self.last();
@@ -67,7 +72,9 @@ impl ExportCheck<'_> {
         }
         let (Export { from, to, .. }, size) = (&self.export, frontier.size());
         if !size.covers(*to) {
-            let problem = format!("the range ends at entry {to}, but the entries from this one on are missing");
+            let problem = format!(
+                "the range ends at entry {to}, but the entries from this one on are missing"
+            );
             let finding = Finding::tampered("entries-missing", Seq(size.0), problem);
             self.findings.push(finding);
             return false;
@@ -94,7 +101,7 @@ impl ExportCheck<'_> {
             self.findings.push(finding);
             return;
         };
-        let body = receipt_entry(receipt, &self.note, checkpoint).map(|entry| entry.body);
+        let body = verify_genesis_receipt(receipt, &self.note, checkpoint).map(|entry| entry.body);
         let problem = match body {
             Err(problem) => quoted(&problem),
             Ok(Body::Genesis(genesis)) if genesis.origin == self.export.origin => {
@@ -116,18 +123,18 @@ impl ExportCheck<'_> {
         self.findings.push(finding);
     }
 
-    fn check_names(&mut self, question: &ExportQuestion) {
+    fn check_names(&mut self, expected: &ExpectedExport) {
         let export = &self.export;
-        self.findings.extend(not_asked_for(
+        self.findings.extend(mismatches(
             "an export of",
             [
-                ("origin", "other-origin", &question.origin, &export.origin),
-                ("tenant", "other-tenant", &question.tenant, &export.tenant),
+                ("origin", "other-origin", &expected.origin, &export.origin),
+                ("tenant", "other-tenant", &expected.tenant, &export.tenant),
             ],
         ));
     }
 
-    fn check_range(&mut self, question: &ExportQuestion) {
+    fn check_range(&mut self, expected: &ExpectedExport) {
         let Export { from, to, .. } = self.export;
         let (first, last) = (self.first, self.last());
         // The first entry must precede the requested time, or be the ledger's first.
@@ -139,23 +146,23 @@ impl ExportCheck<'_> {
             Bound::Seq(seq) => to >= seq,
             Bound::Time(time) => last.is_some_and(|last| last > time),
         };
-        let words = |seq: Seq, time: Option<Micros>| match time {
+        let describe = |seq: Seq, time: Option<Micros>| match time {
             Some(time) => format!("entry {seq} at {time}"),
             None => format!("entry {seq}"),
         };
-        let late = question.from.filter(|bound| !starts(*bound));
-        let early = question.to.filter(|bound| !ends(*bound));
+        let late = expected.from.filter(|bound| !starts(*bound));
+        let early = expected.to.filter(|bound| !ends(*bound));
         let uncovered = [
-            late.map(|bound| ("starts after", bound, words(from, first))),
-            early.map(|bound| ("ends before", bound, words(to, last))),
+            late.map(|bound| ("starts after", bound, describe(from, first))),
+            early.map(|bound| ("ends before", bound, describe(to, last))),
         ];
         for (how, bound, found) in uncovered.into_iter().flatten() {
             let problem = format!("the export {how} the requested range does");
             let (code, place) = ("range-not-covered", format!("entries {from} to {to}"));
             let finding = Finding::new(Fault::OtherQuestion, code, place, problem);
             self.findings.push(match bound {
-                Bound::Seq(seq) => finding.but(format_args!("entry {seq}"), found),
-                Bound::Time(time) => finding.but(time, found),
+                Bound::Seq(seq) => finding.with_mismatch(format_args!("entry {seq}"), found),
+                Bound::Time(time) => finding.with_mismatch(time, found),
             });
         }
     }
@@ -163,8 +170,8 @@ impl ExportCheck<'_> {
     /// Returns the time of the last entry in the range, if it is disclosed.
     fn last(&self) -> Option<Micros> {
         let size = self.frontier.as_ref().map(Frontier::size);
-        let is_whole = size.is_some_and(|size| size.covers(self.export.to));
-        self.time.filter(|_| is_whole && self.before.is_some())
+        let is_complete = size.is_some_and(|size| size.covers(self.export.to));
+        self.time.filter(|_| is_complete && self.before.is_some())
     }
 
     /// Computes the three verdicts. INV-10: each defaults to "not proved".
@@ -181,7 +188,7 @@ impl ExportCheck<'_> {
     }
 
     fn tamper_evident(&self) -> Judgement {
-        if let Some(judgement) = Judgement::of_gravest(&self.findings) {
+        if let Some(judgement) = Judgement::of_most_severe(&self.findings) {
             return judgement;
         }
         let accepted = self.checkpoint.as_ref().filter(|checked| checked.accepted);
@@ -192,9 +199,7 @@ impl ExportCheck<'_> {
         let (Export { from, to, .. }, sealed) = (&self.export, signed.sealed);
         Judgement::new(
             Verdict::Proved,
-            format!(
-                "every position from {from} to {to} matches the checkpoint sealed at {sealed}"
-            ),
+            format!("every position from {from} to {to} matches the checkpoint sealed at {sealed}"),
         )
     }
 
@@ -246,7 +251,9 @@ impl ExportCheck<'_> {
                 .to_owned(),
         ];
         if self.compared {
-            caveats.push("a root pinned in your policy is within this range and was compared".to_owned());
+            caveats.push(
+                "a root pinned in your policy is within this range and was compared".to_owned(),
+            );
         }
         caveats.extend(self.caveats.iter().cloned());
         caveats

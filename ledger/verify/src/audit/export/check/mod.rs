@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! the checkpoint      policy: three signatures, quorum
-//! each line           an entry in canonical form at its place, of whom the export says; or a leaf hash
-//! each pair of them   chain, time, lifecycles, as far as both are shown
-//! at the end          frontier + lines -> root at `to + 1` -> path -> the root that was signed
+//! each line           a canonical entry with the right position and tenant, or a leaf hash
+//! each pair of lines  chain, time and lifecycles, if both entries are disclosed
+//! at the end          frontier + lines -> root at `to + 1` -> path -> the signed root
 //! ```
 //!
 //! The caller supplies the bytes: first the small files ([`ExportCheck::push_file`]), then the
@@ -19,7 +19,7 @@ use crate::audit::receipt::Receipt;
 use crate::audit::verify::entries::{
     attestation_problem, fingerprint_problem, seal_problem, unreadable,
 };
-use crate::audit::verify::lifecycle::{Walk, chain_broken};
+use crate::audit::verify::lifecycle::{LifecycleCheck, chain_broken};
 use crate::audit::verify::members::Members;
 use crate::audit::verify::notes::CheckedNote;
 use crate::audit::verify::{Fault, Finding, NoteReport, Outcome, Tests, quoted};
@@ -31,6 +31,10 @@ use crate::tree::{Frontier, NodeHash, leaf_hash, verify_inclusion};
 use crate::trust::policy::Policy;
 
 mod end;
+
+// Former names.
+#[doc(hidden)]
+pub use self::ExpectedExport as ExportQuestion;
 
 /// One end of the requested range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +72,7 @@ impl Bound {
 /// The log, tenant and range that the auditor requested. An export that does not match is rejected,
 /// even if it is genuine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ExportQuestion {
+pub struct ExpectedExport {
     /// The log's name.
     pub origin: Option<String>,
     /// The tenant whose entries must be disclosed.
@@ -125,7 +129,7 @@ pub struct ExportCheck<'p> {
     before: Option<ChainHash>,
     /// The time of the newest disclosed entry.
     time: Option<Micros>,
-    lives: BTreeMap<(String, String), Walk>,
+    lifecycles: BTreeMap<(String, String), LifecycleCheck>,
     shown: u64,
     hidden: u64,
     first: Option<Micros>,
@@ -163,7 +167,7 @@ impl<'p> ExportCheck<'p> {
             frontier,
             before: None,
             time: None,
-            lives: BTreeMap::new(),
+            lifecycles: BTreeMap::new(),
             shown: 0,
             hidden: 0,
             first: None,
@@ -191,10 +195,10 @@ impl<'p> ExportCheck<'p> {
             let problem = "the file does not match its digest in export.json";
             let finding = Finding::new(Fault::Tampered, "file-changed", name, problem);
             let [expected, found] = [*expected, found].map(TaggedDigest::sha3);
-            self.findings.push(finding.but(expected, found));
+            self.findings.push(finding.with_mismatch(expected, found));
         }
         match name {
-            super::CHECKPOINT_FILE => self.take_checkpoint(name, bytes),
+            super::CHECKPOINT_FILE => self.check_checkpoint(name, bytes),
             GENESIS_FILE => self.genesis = Some(bytes.to_vec()),
             _ => (),
         }
@@ -213,9 +217,9 @@ impl<'p> ExportCheck<'p> {
             return false;
         }
         match parse_hidden(line) {
-            Some(leaf) => self.take_hidden(seq, leaf),
+            Some(leaf) => self.push_hidden(seq, leaf),
             None => match Entry::parse(line) {
-                Ok(entry) => self.take_entry(seq, &entry, line),
+                Ok(entry) => self.push_entry(seq, &entry, line),
                 Err(error) => self.stop(unreadable(seq, &error)),
             },
         }
@@ -238,7 +242,7 @@ impl<'p> ExportCheck<'p> {
         Some(Seq(frontier.size().0))
     }
 
-    fn take_checkpoint(&mut self, place: &str, note: &[u8]) {
+    fn check_checkpoint(&mut self, place: &str, note: &[u8]) {
         let checked = self.members.check(place, note, &mut self.findings);
         if let Some(checkpoint) = &checked.checkpoint {
             let facts = [
@@ -255,10 +259,11 @@ impl<'p> ExportCheck<'p> {
             ];
             for (what, expected, found) in facts {
                 if expected != found {
-                    let problem = format!("the {what} in export.json does not match the checkpoint");
+                    let problem =
+                        format!("the {what} in export.json does not match the checkpoint");
                     let (code, place) = ("export-contradicts-checkpoint", "export.json");
                     let finding = Finding::new(Fault::Tampered, code, place, problem);
-                    self.findings.push(finding.but(expected, found));
+                    self.findings.push(finding.with_mismatch(expected, found));
                 }
             }
         }
@@ -266,7 +271,7 @@ impl<'p> ExportCheck<'p> {
         self.checkpoint = Some(checked);
     }
 
-    fn take_hidden(&mut self, seq: Seq, leaf: NodeHash) {
+    fn push_hidden(&mut self, seq: Seq, leaf: NodeHash) {
         if self.export.tenant.is_empty() {
             let problem = "only the entry's hash is given, although the export claims to disclose all entries";
             let finding = Finding::tampered("entry-hidden", seq, problem);
@@ -274,17 +279,17 @@ impl<'p> ExportCheck<'p> {
         }
         self.hidden += 1;
         self.before = None;
-        self.grow(leaf);
+        self.push_leaf(leaf);
     }
 
-    fn take_entry(&mut self, seq: Seq, entry: &Entry, line: &[u8]) {
+    fn push_entry(&mut self, seq: Seq, entry: &Entry, line: &[u8]) {
         if entry.seq != seq {
             let problem = "a different entry is at this position";
             let finding = Finding::tampered("entry-out-of-order", seq, problem);
-            return self.stop(finding.but(seq, entry.seq));
+            return self.stop(finding.with_mismatch(seq, entry.seq));
         }
-        self.check_owner(entry);
-        self.check_before(entry);
+        self.check_tenant(entry);
+        self.check_against_previous(entry);
         self.check_lifecycle(entry);
         let checkpoint = self.checkpoint.as_ref();
         let own = fingerprint_problem(entry)
@@ -297,11 +302,11 @@ impl<'p> ExportCheck<'p> {
         self.shown += 1;
         self.time = Some(entry.time);
         self.before = Some(ChainHash::of(line));
-        self.grow(leaf_hash(line));
+        self.push_leaf(leaf_hash(line));
     }
 
     /// Checks that an entry belongs to the export's tenant or to the log itself.
-    fn check_owner(&mut self, entry: &Entry) {
+    fn check_tenant(&mut self, entry: &Entry) {
         let tenant = &self.export.tenant;
         if tenant.is_empty() || entry.tenant.is_empty() || entry.tenant == *tenant {
             return;
@@ -309,10 +314,10 @@ impl<'p> ExportCheck<'p> {
         let problem = "the entry belongs to a different tenant than the export";
         let finding = Finding::tampered("entry-foreign", entry.seq, problem);
         let [expected, found] = [tenant, &entry.tenant].map(|name| quoted(name));
-        self.findings.push(finding.but(expected, found));
+        self.findings.push(finding.with_mismatch(expected, found));
     }
 
-    fn check_before(&mut self, entry: &Entry) {
+    fn check_against_previous(&mut self, entry: &Entry) {
         if let Some(before) = self.before.filter(|before| *before != entry.prev) {
             self.findings.push(chain_broken(entry, before));
         }
@@ -320,17 +325,17 @@ impl<'p> ExportCheck<'p> {
             let problem = "rule broken by the cluster: time goes backwards";
             let finding = Finding::tampered("time-goes-back", entry.seq, problem);
             self.broken_rules
-                .push(finding.but(format_args!("{time} or later"), entry.time));
+                .push(finding.with_mismatch(format_args!("{time} or later"), entry.time));
         }
     }
 
     fn check_lifecycle(&mut self, entry: &Entry) {
         let key = (entry.tenant.clone(), entry.subject.to_string());
-        let walk = self.lives.entry(key).or_default();
+        let lifecycle = self.lifecycles.entry(key).or_default();
         let missing = entry
             .subject_prev
             .filter(|prev| *prev >= self.export.from && *prev < entry.seq)
-            .filter(|prev| walk.last() < Some(*prev));
+            .filter(|prev| lifecycle.last() < Some(*prev));
         if let Some(missing) = missing {
             let problem = format!(
                 "only the entry's hash is given, but it must be disclosed because entry {} \
@@ -340,10 +345,10 @@ impl<'p> ExportCheck<'p> {
             self.broken_rules
                 .push(Finding::tampered("entry-hidden", missing, problem));
         }
-        walk.next(entry, &mut self.broken_rules);
+        lifecycle.next(entry, &mut self.broken_rules);
     }
 
-    fn grow(&mut self, leaf: NodeHash) {
+    fn push_leaf(&mut self, leaf: NodeHash) {
         let Some(frontier) = &mut self.frontier else {
             return;
         };
@@ -365,10 +370,11 @@ impl<'p> ExportCheck<'p> {
             self.compared = true;
             let root = frontier.root();
             if pin.root != root {
-                let problem = format!("the root at size {size} does not match the root pinned in the policy");
+                let problem =
+                    format!("the root at size {size} does not match the root pinned in the policy");
                 let code = "history-rewritten";
                 let finding = Finding::tampered(code, last, problem);
-                self.findings.push(finding.but(pin.root, root));
+                self.findings.push(finding.with_mismatch(pin.root, root));
             }
         }
     }
@@ -380,7 +386,11 @@ impl<'p> ExportCheck<'p> {
 }
 
 /// Verifies that a receipt proves entry 0 under the export's own checkpoint, and returns the entry.
-fn receipt_entry(receipt: &[u8], note: &[u8], checkpoint: &CheckedNote) -> Result<Entry, String> {
+fn verify_genesis_receipt(
+    receipt: &[u8],
+    note: &[u8],
+    checkpoint: &CheckedNote,
+) -> Result<Entry, String> {
     let receipt = Receipt::parse(receipt).map_err(|error| error.to_string())?;
     if receipt.note().encode().as_bytes() != note {
         return Err("the receipt uses a different checkpoint than the export".to_owned());
@@ -395,7 +405,10 @@ fn receipt_entry(receipt: &[u8], note: &[u8], checkpoint: &CheckedNote) -> Resul
     let entry = Entry::parse(&receipt.entry).map_err(|error| error.to_string())?;
     // A dishonest log could have committed a second genesis entry at a later position.
     if (proof.index, entry.seq) != (Seq(0), Seq(0)) {
-        return Err(format!("the receipt is for entry {}, not for the first entry", proof.index));
+        return Err(format!(
+            "the receipt is for entry {}, not for the first entry",
+            proof.index
+        ));
     }
     Ok(entry)
 }

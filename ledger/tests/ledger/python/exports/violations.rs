@@ -54,10 +54,10 @@ const WRITE: Seq = Seq(1);
 const OF_ANOTHER: u64 = 2;
 const HIT: u64 = 4;
 
-type Crime = fn(&mut Sample);
+type Violation = fn(&mut Sample);
 
 /// Some of these are violations in only some exports or in none; both verifiers must then accept.
-const CRIMES: [(&str, Crime); 31] = [
+const CRIMES: [(&str, Violation); 31] = [
     ("nothing", |_| ()),
     ("time goes back", |s| {
         push_changed(s, |e| e.time = Micros(e.time.0 - 10_000));
@@ -243,7 +243,7 @@ fn miss(sample: &mut Sample, reason: MissReason) {
 
 /// A second genesis with other members, presented as the first.
 fn genesis_of_another_place() -> Case {
-    let mut sample = damage::story();
+    let mut sample = damage::sample_ledger();
     let mut genesis = sample.genesis();
     genesis.members.truncate(1);
     let seq = sample.push("", Subject::Ledger, Body::Genesis(Box::new(genesis)));
@@ -258,7 +258,7 @@ fn genesis_of_another_place() -> Case {
     };
     let mut folder = pack(&sample, 4, 9, None);
     folder.insert(GENESIS_FILE, receipt.encode());
-    damage::mend(&mut folder, false);
+    damage::repair(&mut folder, false);
     let name = "a genesis of another place".to_owned();
     Case { name, folder }
 }

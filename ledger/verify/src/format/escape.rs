@@ -12,15 +12,15 @@ use core::fmt::{self, Write as _};
 /// The result has no line breaks, direction overrides or invisible characters, and different inputs
 /// give different results. Look-alike letters are not escaped: names in entries are ASCII
 /// ([`crate::format::fingerprint`]).
-pub fn shown(text: &str) -> Shown<'_> {
-    Shown(text)
+pub fn escaped(text: &str) -> Escaped<'_> {
+    Escaped(text)
 }
 
-/// Displays a text escaped; see [`shown`].
+/// Displays a text escaped; see [`escaped`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shown<'a>(&'a str);
+pub struct Escaped<'a>(&'a str);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for char in self.0.chars() {
             match char {
@@ -93,7 +93,7 @@ mod tests {
             ),
             ("a\u{a0}b\u{3000}c", "a\\u{a0}b\\u{3000}c"),
         ] {
-            assert_eq!(shown(text).to_string(), safe);
+            assert_eq!(escaped(text).to_string(), safe);
         }
     }
 

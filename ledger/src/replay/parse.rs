@@ -45,12 +45,12 @@ pub struct RecordText<'a> {
 pub(super) struct Read {
     pub(super) head: ChainHash,
     pub(super) leaf: NodeHash,
-    pub(super) said: Said,
+    pub(super) parsed: Parsed,
 }
 
 /// An entry's contents, as returned by a fast path or by the general parser.
 #[derive(Debug)]
-pub(super) enum Said {
+pub(super) enum Parsed {
     Lookup(Lookup),
     /// A write whose fingerprint and request digest are verified.
     Write(Box<ExactWrite>),
@@ -69,15 +69,16 @@ impl ReadEntry {
     pub fn each_in(mode: Mode, lines: &[&[u8]]) -> Vec<Self> {
         let mut fast = (mode == Mode::Fast).then(FastParser::default);
         let read = |line: &&[u8]| {
-            let (head, said) = if let Some(said) = fast.as_mut().and_then(|fast| fast.parse(line)) {
-                (ChainHash::of(line), said)
-            } else {
-                let entry = Entry::parse(line)?;
-                let digests = Digests::of(&entry, line);
-                (digests.head, Said::Other(Box::new((entry, digests))))
-            };
+            let (head, parsed) =
+                if let Some(parsed) = fast.as_mut().and_then(|fast| fast.parse(line)) {
+                    (ChainHash::of(line), parsed)
+                } else {
+                    let entry = Entry::parse(line)?;
+                    let digests = Digests::of(&entry, line);
+                    (digests.head, Parsed::Other(Box::new((entry, digests))))
+                };
             let leaf = leaf_hash(line);
-            Ok(Read { head, leaf, said })
+            Ok(Read { head, leaf, parsed })
         };
         lines.iter().map(read).map(Self).collect()
     }
@@ -90,25 +91,25 @@ impl ReadEntry {
     /// Returns the entry's operation if it is well-formed.
     #[inline]
     pub fn op(&self) -> Option<Op> {
-        Some(match &self.0.as_ref().ok()?.said {
-            Said::Lookup(Lookup { hit: None, .. }) => Op::CacheReadMiss,
-            Said::Lookup(_) => Op::CacheReadHit,
-            Said::Write(_) => Op::CacheWrite,
-            Said::Record(_) => Op::RecordAdd,
-            Said::Other(other) => other.0.op(),
+        Some(match &self.0.as_ref().ok()?.parsed {
+            Parsed::Lookup(Lookup { hit: None, .. }) => Op::CacheReadMiss,
+            Parsed::Lookup(_) => Op::CacheReadHit,
+            Parsed::Write(_) => Op::CacheWrite,
+            Parsed::Record(_) => Op::RecordAdd,
+            Parsed::Other(other) => other.0.op(),
         })
     }
 
     /// The record of a `record.add`, at far less cost than [`ReadEntry::entry`].
     pub fn record(&self) -> Option<RecordText<'_>> {
-        match &self.0.as_ref().ok()?.said {
-            Said::Record(line) => Some(RecordText {
+        match &self.0.as_ref().ok()?.parsed {
+            Parsed::Record(line) => Some(RecordText {
                 kind: line.kind(),
                 schema: line.schema(),
                 json: line.record().into(),
             }),
-            Said::Other(other) => RecordText::of(&other.0),
-            Said::Lookup(_) | Said::Write(_) => None,
+            Parsed::Other(other) => RecordText::of(&other.0),
+            Parsed::Lookup(_) | Parsed::Write(_) => None,
         }
     }
 }
@@ -137,33 +138,33 @@ struct FastParser {
 
 impl FastParser {
     /// Declines a line with a wrong fingerprint or request digest, so that the rules report it.
-    fn parse(&mut self, line: &[u8]) -> Option<Said> {
+    fn parse(&mut self, line: &[u8]) -> Option<Parsed> {
         if let Some(lookup) = self.lookups.read(line) {
-            return Some(Said::Lookup(lookup));
+            return Some(Parsed::Lookup(lookup));
         }
         if let Some((write, computed)) = self.writes.read(line) {
-            let stated = [write.envelope.subject.0, write.own.request];
-            return (stated == computed).then(|| Said::Write(Box::new(write)));
+            let stated = [write.envelope.subject.0, write.unique.request];
+            return (stated == computed).then(|| Parsed::Write(Box::new(write)));
         }
         let (record, computed) = self.records.read(line)?;
-        (record.body.request == computed).then(|| Said::Record(Box::new(record)))
+        (record.body.request == computed).then(|| Parsed::Record(Box::new(record)))
     }
 }
 
 impl Read {
     /// The envelope of a lookup or a write on the fast path.
     pub(super) fn of_result(&self) -> Option<&Envelope> {
-        match &self.said {
-            Said::Lookup(lookup) => Some(&lookup.envelope),
-            Said::Write(write) => Some(&write.envelope),
-            Said::Record(_) | Said::Other(_) => None,
+        match &self.parsed {
+            Parsed::Lookup(lookup) => Some(&lookup.envelope),
+            Parsed::Write(write) => Some(&write.envelope),
+            Parsed::Record(_) | Parsed::Other(_) => None,
         }
     }
 
     /// The envelope of a record on the fast path.
     pub(super) fn of_record(&self) -> Option<&Envelope<SubjectKey>> {
-        match &self.said {
-            Said::Record(record) => Some(&record.envelope),
+        match &self.parsed {
+            Parsed::Record(record) => Some(&record.envelope),
             _ => None,
         }
     }
@@ -173,32 +174,32 @@ impl Read {
         fn of<S>(envelope: &Envelope<S>) -> (Seq, ChainHash, Micros) {
             (envelope.seq, envelope.prev, envelope.time)
         }
-        match &self.said {
-            Said::Lookup(lookup) => of(&lookup.envelope),
-            Said::Write(write) => of(&write.envelope),
-            Said::Record(record) => of(&record.envelope),
-            Said::Other(other) => (other.0.seq, other.0.prev, other.0.time),
+        match &self.parsed {
+            Parsed::Lookup(lookup) => of(&lookup.envelope),
+            Parsed::Write(write) => of(&write.envelope),
+            Parsed::Record(record) => of(&record.envelope),
+            Parsed::Other(other) => (other.0.seq, other.0.prev, other.0.time),
         }
     }
 
     pub(super) fn entry(&self) -> Cow<'_, Entry> {
-        match &self.said {
-            Said::Lookup(lookup) => Cow::Owned(lookup.to_entry()),
-            Said::Write(write) => Cow::Owned(write.to_entry()),
-            Said::Record(record) => Cow::Owned(record.to_entry()),
-            Said::Other(other) => Cow::Borrowed(&other.0),
+        match &self.parsed {
+            Parsed::Lookup(lookup) => Cow::Owned(lookup.to_entry()),
+            Parsed::Write(write) => Cow::Owned(write.to_entry()),
+            Parsed::Record(record) => Cow::Owned(record.to_entry()),
+            Parsed::Other(other) => Cow::Borrowed(&other.0),
         }
     }
 
     pub(super) fn digests(&self) -> Digests {
-        match &self.said {
-            Said::Lookup(_) | Said::Record(_) => Digests::of_chain(self.head),
-            Said::Write(write) => Digests {
+        match &self.parsed {
+            Parsed::Lookup(_) | Parsed::Record(_) => Digests::of_chain(self.head),
+            Parsed::Write(write) => Digests {
                 head: self.head,
                 fingerprint: Some(write.envelope.subject),
-                request: Some(write.own.request),
+                request: Some(write.unique.request),
             },
-            Said::Other(other) => other.1,
+            Parsed::Other(other) => other.1,
         }
     }
 }
