@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use common::{log, said, shell};
+use common::{log, output_text, shell};
 
 #[allow(dead_code, unreachable_pub, reason = "each test uses a part")]
 mod common;
@@ -63,7 +63,7 @@ impl Network {
             Path::new("/"),
             &lines.join("\n"),
         );
-        assert!(made.status.success(), "{}", said(&made));
+        assert!(made.status.success(), "{}", output_text(&made));
         network
     }
 
@@ -104,17 +104,17 @@ impl Network {
         assert!(
             output.status.success(),
             "{script}\n{}\n{}",
-            said(&output),
+            output_text(&output),
             self.logs()
         );
-        said(&output)
+        output_text(&output)
     }
 
     /// Repeats an operator's command until it prints `wanted`.
     fn until(&self, command: &str, wanted: &str) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let now = said(&self.at(OPERATOR, command).output().unwrap());
+            let now = output_text(&self.at(OPERATOR, command).output().unwrap());
             if now.contains(wanted) {
                 return;
             }
@@ -256,7 +256,7 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
     );
     network.until(
         "candor cluster transfer 3 || candor cluster status",
-        "node 3 leads",
+        "node 3 is the leader",
     );
     network.lose(2);
     let mut join = |id: usize| {
@@ -264,14 +264,14 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
         network.run(OPERATOR, &issue.replace("node-4", &this));
         network.start(id, start);
         sleep(Duration::from_secs(1));
-        network.until(&add.replace("node-4", &this), &format!("node {id} votes"));
+        network.until(&add.replace("node-4", &this), &format!("node {id} is now a voter"));
     };
     join(4);
     join(5);
     join(6);
     network.until(&remove, "removed node 2");
     for id in [5, 6] {
-        network.until("candor cluster transfer 3", "node 3 leads");
+        network.until("candor cluster transfer 3", "node 3 is the leader");
         network.until(
             &remove.replace('2', &id.to_string()),
             &format!("removed node {id}"),

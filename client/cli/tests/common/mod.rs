@@ -95,7 +95,3 @@ pub fn free_ports(count: u16) -> u16 {
 pub fn log(folder: &Path, name: &str) -> File {
     File::create(folder.join(name)).unwrap()
 }
-
-// `hosts.rs` still imports this name.
-#[allow(unused_imports, reason = "each test program uses only some helpers")]
-pub use output_text as said;
