@@ -1,17 +1,18 @@
-//! Going on alone: for a node whose majority is lost for good, and for a folder made of a backup.
+//! Single-node recovery (`--force-new-cluster`), for a cluster that has permanently lost its
+//! majority and for a data directory restored from a backup.
 //!
-//! Offline, the Raft log gets an end that names this node as the only member. Once the node runs and
-//! leads, the ledger says the same: that it joined, if it is new, and that the others left
-//! (`cluster/duties/alone.rs`).
+//! While the node is stopped, this appends a membership to the Raft log that contains only this
+//! node. Once the node is running and leads, `cluster/monitors/recovery.rs` records the same change
+//! in the ledger: that this node joined, if it is new, and that the others left.
 
 use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::rules::{self, LogState, ViewError};
 
-use crate::cluster::duties::alone::Left;
+use crate::cluster::duties::alone::RemovedMembers;
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::keys::{Keys, KeysError};
 use crate::cluster::peers::address_text;
-use crate::cluster::restore::NotBegun;
+use crate::cluster::restore::UnfinishedRestore;
 use crate::commit::consensus::{LogPos, Peer, end_log_alone, last_on_disk};
 use crate::config::{Config, KeysInMemory};
 use crate::data::fold::Fold;
@@ -20,54 +21,60 @@ use crate::data::store::{Ledger, StoreError};
 use crate::data::wal::{self, Recovered, Wal, WalError};
 use crate::env::{Disk, Env};
 
-/// Why a node cannot go on alone.
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::ForceNewClusterError as AloneError;
+
+/// The reason why single-node recovery failed.
 #[derive(Debug, thiserror::Error)]
-pub enum AloneError {
-    /// Another process holds the folder, or the disk failed.
-    #[error("the node's folder: {0}")]
+pub enum ForceNewClusterError {
+    /// Another process has locked the data directory, or the disk failed.
+    #[error("cannot use the data directory: {0}")]
     Folder(#[from] std::io::Error),
-    /// A restore into this folder did not end.
+    /// A restore into this directory did not finish.
     #[error(transparent)]
-    HalfMade(NotBegun),
+    HalfMade(UnfinishedRestore),
     /// There is no ledger.
-    #[error("the folder holds no ledger")]
+    #[error("the data directory contains no ledger")]
     Empty,
-    /// The number belongs to another node, or did.
+    /// The node ID belongs, or belonged, to another node.
     #[error(
-        "number {node} was given out before, and is never used again: set `node.id` above {node_max}"
+        "node ID {node} has been used before and cannot be reused: set `node.id` above \
+             {node_max}"
     )]
     UsedNumber {
-        /// As configured.
+        /// The configured ID.
         node: NodeId,
-        /// The greatest one given out.
+        /// The highest ID assigned so far.
         node_max: NodeId,
     },
     /// This node cannot sign for the log.
     #[error(
-        "the log's keys are missing here, or are others: `candor keys install` puts them there"
+        "the log keys are missing or belong to another log: install them with `candor keys \
+             install`"
     )]
     NoLogKeys,
-    /// The folder is another node's.
+    /// The data directory belongs to another node.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The keys cannot be used.
     #[error(transparent)]
     Keys(#[from] KeysError),
-    /// The ledger's files.
+    /// The ledger's files cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The fold of the ledger's files.
+    /// The state cannot be loaded or rebuilt.
     #[error(transparent)]
     State(#[from] StateError),
-    /// Its store.
+    /// The state cannot be read.
     #[error(transparent)]
     View(#[from] ViewError),
-    /// The Raft log.
+    /// The Raft log cannot be opened.
     #[error(transparent)]
     Wal(#[from] WalError),
 }
 
-/// A stopped node that could go on alone.
+/// A stopped node from which a new single-node cluster can be formed.
 pub struct Survivor<E: Env> {
     env: E,
     node: NodeId,
@@ -83,20 +90,22 @@ pub struct Survivor<E: Env> {
 }
 
 impl<E: Env> Survivor<E> {
-    /// Looks at a node's folder, as a start would.
+    /// Opens a node's data directory, as a normal start would.
     ///
     /// # Errors
-    /// [`AloneError`] when it is in no state to go on.
-    pub fn look(env: E, config: &Config) -> Result<Self, AloneError> {
+    /// [`ForceNewClusterError`] if the directory cannot be recovered from.
+    pub fn open(env: E, config: &Config) -> Result<Self, ForceNewClusterError> {
         let lock = env.disk().lock("lock")?;
-        if let Some(half_made @ NotBegun::HalfMade) = NotBegun::find(env.disk())? {
-            return Err(AloneError::HalfMade(half_made));
+        if let Some(half_made @ UnfinishedRestore::HalfMade) = UnfinishedRestore::find(env.disk())?
+        {
+            return Err(ForceNewClusterError::HalfMade(half_made));
         }
         let opened = Ledger::open(env.disk().clone())?;
         let (engine, limits) = state::engine_in(env.disk(), &config.state);
         let reader = opened.ledger.reader();
         let (state, _) = state::open(engine.as_ref(), limits, &reader, &opened.marker)?;
-        let log = rules::log(&*Fold::new(state, engine).read())?.ok_or(AloneError::Empty)?;
+        let log =
+            rules::log(&*Fold::new(state, engine).read())?.ok_or(ForceNewClusterError::Empty)?;
         let (wal, recovered) = Wal::open(&env, "raft", wal::Limits::default())?;
         let (peer, client) = config.advertised();
         Ok(Self {
@@ -116,18 +125,19 @@ impl<E: Env> Survivor<E> {
         })
     }
 
-    /// Entries of its ledger; those that the Raft log holds beyond them follow at the start.
+    /// Returns the number of ledger entries. Later entries in the Raft log are applied at the next
+    /// start.
     pub fn size(&self) -> TreeSize {
         self.size
     }
 
-    /// Term and index of the Raft log's last entry: of several survivors, the one with the greatest has
-    /// most.
+    /// Returns the term and index of the last Raft log entry. Among several survivors, the one with
+    /// the highest has the most data.
     pub fn last(&self) -> (u64, u64) {
         self.last.map_or((0, 0), |last| (last.term, last.index))
     }
 
-    /// The members that will be removed.
+    /// Returns the members that will be removed.
     pub fn others(&self) -> Vec<NodeId> {
         let members = self.log.members.iter().map(|member| member.node);
         members.filter(|node| *node != self.node).collect()
@@ -136,8 +146,8 @@ impl<E: Env> Survivor<E> {
     /// Makes this node the only member, from its next start on.
     ///
     /// # Errors
-    /// [`AloneError`]; then the same may be tried again.
-    pub async fn go_on_alone(mut self) -> Result<(), AloneError> {
+    /// [`ForceNewClusterError`]. The call can be retried.
+    pub async fn force_new_cluster(mut self) -> Result<(), ForceNewClusterError> {
         let is_member = self
             .log
             .members
@@ -146,26 +156,27 @@ impl<E: Env> Survivor<E> {
         let node_max = self.log.node_max;
         if !is_member && self.node <= node_max {
             let node = self.node;
-            return Err(AloneError::UsedNumber { node, node_max });
+            return Err(ForceNewClusterError::UsedNumber { node, node_max });
         }
-        // A folder of a backup has neither yet. A member's own key is the one that the ledger names.
+        // A restored directory has no identity or cosigner key yet. An existing member's key must
+        // match the one in the ledger.
         Identity::start(&self.env, self.node.0)?;
         let keys = Keys::load_with(&self.env, self.node, self.keys.as_ref())?;
-        let held = keys.log.as_ref().map(|keys| keys.key_set().id());
-        if held != Some(self.log.keyset.id) {
-            return Err(AloneError::NoLogKeys);
+        let keyset_id = keys.log.as_ref().map(|keys| keys.key_set().id());
+        if keyset_id != Some(self.log.keyset.id) {
+            return Err(ForceNewClusterError::NoLogKeys);
         }
         let own = keys.cosigner.as_ref().map(|key| key.public().key);
         let mut members = self.log.members.iter();
-        let named = members.find(|member| member.node == self.node);
-        if named.is_some_and(|named| Some(named.cosigner) != own) {
+        let member_entry = members.find(|member| member.node == self.node);
+        if member_entry.is_some_and(|member_entry| Some(member_entry.cosigner) != own) {
             let node = self.node;
-            return Err(AloneError::UsedNumber { node, node_max });
+            return Err(ForceNewClusterError::UsedNumber { node, node_max });
         }
         let own = (self.node.0, self.peer.clone());
         end_log_alone(&self.wal, &mut self.recovered, self.applied, own).await?;
         self.wal.close().await;
-        Left(self.others()).store(self.env.disk())?;
-        Ok(NotBegun::end(self.env.disk())?)
+        RemovedMembers(self.others()).store(self.env.disk())?;
+        Ok(UnfinishedRestore::end(self.env.disk())?)
     }
 }

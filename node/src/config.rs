@@ -1,8 +1,11 @@
-//! The node's configuration: one TOML file, unknown keys refused, every key in the example.
+//! The node's configuration: one TOML file. Unknown keys are rejected, and the example lists every
+//! key.
 
 mod given;
 mod keys;
 mod network;
+#[cfg(test)]
+mod reference;
 
 use std::net::SocketAddr;
 
@@ -12,49 +15,50 @@ use tracing_subscriber::filter::LevelFilter;
 pub use keys::{KeysInMemory, KeysSection};
 pub use network::{AdvertiseSection, ListenSection, PeersSection, TlsSection};
 
-/// The commented example that `candor config example` prints; a test reads it back.
+/// The commented example that `candor config example` prints. The reference page is generated from
+/// it.
 pub const EXAMPLE: &str = include_str!("config/example.toml");
 
-/// Everything a node is told by its operator. Defaults are those of [`EXAMPLE`].
+/// A node's configuration. The defaults are those of [`EXAMPLE`].
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Who this node is and where its files lie.
+    /// The node's ID and data directory.
     pub node: NodeSection,
-    /// Where it listens.
+    /// Listen addresses.
     pub listen: ListenSection,
-    /// Where others reach it.
+    /// The addresses at which others reach this node.
     #[serde(default)]
     pub advertise: AdvertiseSection,
-    /// Where members are that have all moved at once.
+    /// Peer address overrides, for members that all moved at the same time.
     #[serde(default)]
     pub peers: PeersSection,
-    /// How its connections are secured.
+    /// TLS certificates.
     pub tls: Option<TlsSection>,
-    /// Files with secrets.
+    /// The token file and the signing keys.
     pub keys: KeysSection,
-    /// What it records about access.
+    /// The access trail.
     #[serde(default)]
     pub access: AccessSection,
-    /// How long it keeps outputs.
+    /// Retention of expired outputs.
     #[serde(default)]
     pub values: ValuesSection,
-    /// When groups are closed and signed.
+    /// Checkpoint intervals.
     #[serde(default)]
     pub sealing: SealingSection,
-    /// What it accepts at most.
+    /// Limits on requests, disk use and clock steps.
     #[serde(default)]
     pub limits: LimitsSection,
-    /// Timers of consensus.
+    /// Raft timeouts and log retention.
     #[serde(default)]
     pub raft: RaftSection,
-    /// Where and in how much memory the fold of the ledger is held.
+    /// The state's storage engine and memory budget.
     #[serde(default)]
     pub state: StateSection,
-    /// How it checks its own files.
+    /// Background verification of the node's files.
     #[serde(default)]
     pub verifier: VerifierSection,
-    /// How it writes its own log lines.
+    /// Logging.
     #[serde(default)]
     pub log: LogSection,
 }
@@ -63,9 +67,9 @@ pub struct Config {
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSection {
-    /// Number of this node, unique for ever within the cluster.
+    /// The node's ID, which is never reused within a cluster.
     pub id: u64,
-    /// The node's folder; relative paths count from the configuration file's folder.
+    /// The data directory. A relative path is resolved against the configuration file's directory.
     pub folder: String,
 }
 
@@ -87,7 +91,7 @@ impl Default for AccessSection {
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct ValuesSection {
-    /// An output is removed from the disk this long after it expired; 0 keeps it for ever.
+    /// Seconds after its expiry at which an output is deleted from disk. 0 keeps outputs forever.
     pub remove_expired_after_s: u64,
 }
 
@@ -95,18 +99,20 @@ pub struct ValuesSection {
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct SealingSection {
-    /// Least time between two seals. One seal is 28 kB on every node, and all are kept for an hour: at one
-    /// each 10 ms that is 10 GB, at 40 ms 2.5, at 250 ms 0.4. Ten a second take a tenth of a core from lookups.
+    /// Minimum time between two seals. A seal takes 28 kB on every node, and all are kept for an
+    /// hour: 10 GB at an interval of 10 ms, 2.5 GB at 40 ms, 0.4 GB at 250 ms. Ten seals per second
+    /// use a tenth of a core.
     pub interval_ms: u64,
-    /// The same while a set or another change waits for its seal. Half of it after a seal, the next
-    /// group stays open for callers who ask again. When not given: 40, or `interval_ms` where that is
-    /// neither 250 nor 100.
+    /// Minimum time between two seals while a write is waiting for one. After a seal, the next
+    /// group stays open for half of this time, for callers' follow-up requests. Defaults to 40, or
+    /// to `interval_ms` if that is neither 250 nor 100.
+    #[serde(rename = "interval_when_waiting_ms", alias = "awaited_ms")]
     pub awaited_ms: Option<u64>,
-    /// A group of this many operations is closed at once; 1 gives every operation its own three
-    /// signatures, about 150 a second per core.
+    /// A group is closed as soon as it has this many operations. With 1, every operation gets its
+    /// own three signatures, at about 150 per second and core.
     pub group_limit: u64,
-    /// With nothing to seal, a seal this often shows that nothing is withheld; more often where the
-    /// ledger's own number is smaller.
+    /// Maximum time between two seals of an idle ledger, which prove that nothing is withheld. The
+    /// ledger's own parameter applies if it is smaller.
     pub max_silence_ms: u64,
 }
 
@@ -114,32 +120,32 @@ pub struct SealingSection {
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsSection {
-    /// Operations waiting to be proposed; one more is refused with `queue_full`.
+    /// Maximum number of operations waiting to be proposed. Further ones fail with `QUEUE_FULL`.
     pub queue_operations: usize,
-    /// Bytes of values and requests waiting to be proposed.
+    /// Maximum total size of the values and requests waiting to be proposed.
     pub queue_bytes: u64,
-    /// Operations in one command.
+    /// Maximum number of operations in one command.
     pub command_operations: usize,
-    /// Bytes in one command; always room for one value.
+    /// Maximum size of one command. It always fits at least one value.
     pub command_bytes: u64,
-    /// Commands proposed and not yet applied.
+    /// Maximum number of commands that are proposed but not yet applied.
     pub commands_in_flight: usize,
-    /// Longest deadline a client may ask for.
+    /// Longest deadline that a client may request.
     pub deadline_max_ms: u64,
-    /// Subjects never seen that one principal may bring within an hour; one more is refused with
+    /// Maximum number of new subjects per principal and hour. Further ones fail with
     /// `SUBJECT_LIMIT`.
     pub subjects_per_hour: u64,
-    /// With less than this free on the disk nothing new is proposed, with less than a quarter of it
-    /// no entries are stored. What is on its way at the mark is written three times at most, as
-    /// Raft log, entry and value: 128 MiB of queue and 36 MiB of commands make 492 MiB.
+    /// With less free disk space than this, nothing new is proposed. With less than a quarter of
+    /// it, no entries are stored. Data in flight at that point is written at most three times (Raft
+    /// log, entry, value), so 128 MiB of queue and 36 MiB of commands need 492 MiB.
     pub disk_reserve_bytes: u64,
-    /// A write of the Raft log that takes so long is slow; a leader with three of them among its
-    /// last eight hands over.
+    /// A Raft log write counts as slow after this long. A leader transfers leadership if three of
+    /// its last eight writes were slow.
     pub slow_write_ms: u64,
-    /// A write that takes so long has stalled: nothing new is proposed until it ends.
+    /// A write counts as stalled after this long. Nothing new is proposed until it completes.
     pub stalled_write_ms: u64,
-    /// After a larger step of the wall clock, the node stamps no entry until the clock is back or an
-    /// operator accepts it.
+    /// Largest tolerated step of the wall clock. After a larger one, the node timestamps no entries
+    /// until the clock is corrected or an operator accepts the step.
     pub clock_step_max_ms: u64,
 }
 
@@ -147,18 +153,20 @@ pub struct LimitsSection {
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct RaftSection {
-    /// The leader shows it lives this often.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// A follower stands for election after a silence of `election_max_ms`, and of a time between
-    /// these two more.
+    /// Lower bound of the random election timeout. A follower starts an election after the leader
+    /// has been silent for `election_max_ms` plus that timeout.
     pub election_min_ms: u64,
-    /// See `election_min_ms`.
+    /// Upper bound of the random election timeout.
     pub election_max_ms: u64,
-    /// The log is purged each time it has grown by this many bytes, so it holds between one and two
-    /// times that and a segment of 64 MiB. A member that was away for longer fetches entries
-    /// instead.
+    /// The log is purged each time it has grown by this many bytes, so it holds one to two times
+    /// this size plus a segment of 64 MiB. A member that is further behind catches up from a
+    /// snapshot.
     pub purge_bytes: u64,
-    /// While a member fetches entries, the log that it needs afterwards is kept, up to this length.
+    /// Maximum size of the log while it is retained for a member that is catching up from a
+    /// snapshot.
+    #[serde(rename = "catch_up_retention_bytes", alias = "hold_bytes")]
     pub hold_bytes: u64,
 }
 
@@ -166,21 +174,21 @@ pub struct RaftSection {
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct StateSection {
-    /// What holds the fold on disk. After a change the next start folds the ledger again.
+    /// The storage engine. After a change, the next start rebuilds the state from the ledger.
     pub engine: StateEngine,
-    /// Memory for the fold: a quarter for changes on their way to disk, an eighth each for records
-    /// lately asked for and for telling subjects that were never seen, a half for the engine.
+    /// Memory budget: half for the engine, a quarter for pending writes, an eighth for the record
+    /// cache, and an eighth for the filter that detects new subjects.
     pub memory_bytes: usize,
 }
 
-/// What holds the fold on disk.
+/// The storage engine of the state.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub enum StateEngine {
-    /// fjall 3: memory within its bound at any size.
+    /// fjall 3, which stays within the memory budget at any size.
     #[default]
     Fjall,
-    /// sled 0.34: takes about a gigabyte of memory for each million subjects.
+    /// sled 0.34, which needs about a gigabyte of memory per million subjects.
     Sled,
 }
 
@@ -188,12 +196,13 @@ pub enum StateEngine {
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct VerifierSection {
-    /// Bytes read a second while nothing is known to be damaged.
+    /// Maximum read rate while no damage is known.
     pub bytes_per_second: u64,
-    /// Rest between two passes.
+    /// Pause between two passes.
     pub pause_s: u64,
-    /// Whether damage is repaired from peers; else it is only found and named, and stays as it is
-    /// for whoever looks into it.
+    /// Whether damage is repaired from peers. If not, it is only reported and is left in place for
+    /// investigation.
+    #[serde(rename = "repair", alias = "heal")]
     pub heal: bool,
 }
 
@@ -217,9 +226,9 @@ pub struct LogSection {
     pub format: LogFormat,
 }
 
-/// What logs in this program, by the first part of its names. A filter takes any other word too, as
-/// the name of something that never says anything.
-const LOGGING: [&str; 15] = [
+/// The crates that log in this program. The filter syntax accepts any other word too, as a target
+/// that never logs anything.
+const LOG_TARGETS: [&str; 15] = [
     "candor_client",
     "candor_node",
     "fjall",
@@ -238,18 +247,18 @@ const LOGGING: [&str; 15] = [
 ];
 
 impl LogSection {
-    /// Refuses what would silence the log by mistake: `inof` is a level to nobody.
+    /// Rejects a filter that would silence the log by mistake, such as the typo `inof`.
     fn check(&self) -> Result<(), ConfigError> {
         for part in self.filter.split(',').map(str::trim) {
-            // `[span{field=value}]=level` is for whoever knows why.
+            // Span filters (`[span{field=value}]=level`) are not checked.
             let target = part.split(['=', '[']).next().unwrap_or_default();
             let is_level = !part.contains('=') && part.parse::<LevelFilter>().is_ok();
             let known = |name: &&str| {
-                // A filter goes by how names begin.
+                // Filters match targets by prefix.
                 let rest = target.strip_prefix(*name);
                 name.starts_with(target) || rest.is_some_and(|rest| rest.starts_with(['_', ':']))
             };
-            if !target.is_empty() && !is_level && !LOGGING.iter().any(known) {
+            if !target.is_empty() && !is_level && !LOG_TARGETS.iter().any(known) {
                 let part = part.to_owned();
                 return Err(ConfigError::Filter { part });
             }
@@ -258,32 +267,32 @@ impl LogSection {
     }
 }
 
-/// Shape of the node's own log lines.
+/// The format of the node's log output.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
 }
 
-/// `sealing.interval_ms` and `sealing.awaited_ms` of a cluster whose operator asks for nothing else.
+/// The default of `sealing.interval_ms`.
 const INTERVAL_MS: u64 = 250;
-/// The same in older configurations.
-const INTERVAL_MS_FORMER: u64 = 100;
-const AWAITED_MS: u64 = 40;
+/// The default that older configuration files spell out.
+const OLD_INTERVAL_MS: u64 = 100;
+const WAITING_INTERVAL_MS: u64 = 40;
 
 impl SealingSection {
-    /// `awaited_ms`, given or not.
+    /// Returns `sealing.interval_when_waiting_ms`, or its default.
     pub fn awaited_ms(&self) -> u64 {
-        let usual = match self.interval_ms {
-            INTERVAL_MS | INTERVAL_MS_FORMER => AWAITED_MS,
-            // Whoever saves checkpoints, saves them for sets too.
+        let default = match self.interval_ms {
+            INTERVAL_MS | OLD_INTERVAL_MS => WAITING_INTERVAL_MS,
+            // A custom interval also applies while writes are waiting.
             other => other,
         };
-        self.awaited_ms.unwrap_or(usual)
+        self.awaited_ms.unwrap_or(default)
     }
 }
 
@@ -346,42 +355,43 @@ impl Default for LogSection {
     }
 }
 
-/// Why a configuration is refused; the text says which key.
+/// An invalid configuration. The message names the key.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// Not TOML, an unknown key, a missing key or a wrong type.
+    /// Invalid TOML, an unknown or missing key, or a value of the wrong type.
     #[error("line {line}: {problem}")]
     Parse {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// The parser's word, on one line.
+        /// The parser's message, on one line.
         problem: String,
     },
-    /// As [`ConfigError::Parse`], with keys from the surroundings, which stand on no line.
+    /// Like [`ConfigError::Parse`], but with overrides from environment variables, which have no
+    /// line number.
     #[error("with `{}` from the environment: {problem}", names.join("`, `"))]
     Given {
-        /// The variables.
+        /// The names of the variables.
         names: Vec<String>,
-        /// The parser's word, on one line.
+        /// The parser's message, on one line.
         problem: String,
     },
-    /// Two listeners, or two nodes, would share an address.
-    #[error("`{key}` is {address}, which `{other}` has already")]
+    /// Two listeners, or two nodes, use the same address.
+    #[error("`{key}` is {address}, which `{other}` already uses")]
     AddressTwice {
         /// Dotted path of the key.
         key: &'static str,
-        /// What stands there.
+        /// The duplicate address.
         address: SocketAddr,
         /// Dotted path of the other key.
         other: &'static str,
     },
-    /// A part of the filter that would let nothing through.
+    /// A filter directive that matches nothing.
     #[error(
-        "`log.filter` has `{part}`, which is neither a level (off, error, warn, info, debug, trace) \
-         nor a part of the program, such as `candor_node`"
+        "`log.filter` contains `{part}`, which is neither a level (off, error, warn, info, \
+             debug, trace) nor a log target such as `candor_node`"
     )]
     Filter {
-        /// As it stands there.
+        /// The directive as written.
         part: String,
     },
     /// A value outside its range.
@@ -389,40 +399,44 @@ pub enum ConfigError {
     Range {
         /// Dotted path of the key.
         key: &'static str,
-        /// What stands there.
+        /// The configured value.
         found: String,
-        /// What would be accepted.
+        /// A description of the valid values.
         want: &'static str,
     },
 }
 
 impl Config {
-    /// Reads and checks a configuration file's text.
+    /// Parses and validates the text of a configuration file.
     ///
     /// # Errors
     /// [`ConfigError`], naming the key.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        Self::parse_given(text, |_| None)
+        Self::parse_with_env(text, |_| None)
     }
 
-    /// The same, where `variable` may give a key instead: `CANDOR_NODE_ID` for `node.id`.
+    /// Like [`Config::parse`], but environment variables override keys: `CANDOR_NODE_ID` sets
+    /// `node.id`. `variable` looks one up by name.
     ///
     /// # Errors
     /// [`ConfigError`], naming the key.
-    pub fn parse_given(
+    pub fn parse_with_env(
         text: &str,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let given = given::find(variable);
-        let config = if given.is_empty() {
+        let overrides = given::find(variable);
+        let config = if overrides.is_empty() {
             toml::from_str(text).map_err(|error| parse_error(text, &error))?
         } else {
-            let names = given.iter().map(|given| given.name.clone()).collect();
+            let names = overrides.iter().map(|it| it.name.clone()).collect();
             let mut table: toml::Table = text.parse().map_err(|error| parse_error(text, &error))?;
-            given::put(given, &mut table);
+            given::apply(overrides, &mut table);
             table.try_into().map_err(|error| {
-                let problem = on_one_line(&error);
-                ConfigError::Given { names, problem }
+                let message = single_line_message(&error);
+                ConfigError::Given {
+                    names,
+                    problem: message,
+                }
             })?
         };
         Self::check(&config)?;
@@ -431,7 +445,7 @@ impl Config {
 
     #[expect(clippy::too_many_lines, reason = "a table of keys and their ranges")]
     fn check(&self) -> Result<(), ConfigError> {
-        let need = |ok: bool, key, found: String, want| {
+        let require = |ok: bool, key, found: String, want| {
             if ok {
                 Ok(())
             } else {
@@ -441,11 +455,11 @@ impl Config {
         network::check(self)?;
         self.log.check()?;
         let (sealing, limits, raft) = (&self.sealing, &self.limits, &self.raft);
-        need(
+        require(
             self.node.id > 0,
             "node.id",
             self.node.id.to_string(),
-            "want 1 or more",
+            "expected 1 or more",
         )?;
         for (key, value, from, to, want) in [
             (
@@ -453,126 +467,126 @@ impl Config {
                 sealing.interval_ms,
                 1,
                 3_600_000,
-                "want 1 to 3600000",
+                "expected 1 to 3600000",
             ),
             (
-                "sealing.awaited_ms",
+                "sealing.interval_when_waiting_ms",
                 sealing.awaited_ms(),
                 1,
                 3_600_000,
-                "want 1 to 3600000",
+                "expected 1 to 3600000",
             ),
             (
                 "sealing.group_limit",
                 sealing.group_limit,
                 1,
                 100_000,
-                "want 1 to 100000",
+                "expected 1 to 100000",
             ),
             (
                 "sealing.max_silence_ms",
                 sealing.max_silence_ms,
                 1_000,
                 86_400_000,
-                "want 1000 to 86400000",
+                "expected 1000 to 86400000",
             ),
             (
                 "limits.command_bytes",
                 limits.command_bytes,
                 9 << 20,
                 15 << 20,
-                "want 9 to 15 MiB: one value of 8 MiB must fit, and a peer message carries it",
+                "expected 9 to 15 MiB, to fit one value of 8 MiB and to fit in a peer message",
             ),
             (
                 "limits.queue_bytes",
                 limits.queue_bytes,
                 limits.command_bytes,
                 1 << 40,
-                "want at least limits.command_bytes",
+                "expected at least `limits.command_bytes`",
             ),
             (
                 "limits.deadline_max_ms",
                 limits.deadline_max_ms,
                 100,
                 3_600_000,
-                "want 100 to 3600000",
+                "expected 100 to 3600000",
             ),
             (
                 "raft.heartbeat_ms",
                 raft.heartbeat_ms,
                 10,
                 10_000,
-                "want 10 to 10000",
+                "expected 10 to 10000",
             ),
             (
                 "raft.election_min_ms",
                 raft.election_min_ms,
                 raft.heartbeat_ms.saturating_mul(3),
                 600_000,
-                "want at least three heartbeats",
+                "expected at least three times `raft.heartbeat_ms`",
             ),
             (
                 "raft.election_max_ms",
                 raft.election_max_ms,
                 raft.election_min_ms.saturating_add(1),
                 600_000,
-                "want more than raft.election_min_ms",
+                "expected more than `raft.election_min_ms`",
             ),
             (
                 "limits.slow_write_ms",
                 limits.slow_write_ms,
                 1,
                 600_000,
-                "want 1 to 600000",
+                "expected 1 to 600000",
             ),
             (
                 "limits.stalled_write_ms",
                 limits.stalled_write_ms,
                 limits.slow_write_ms,
                 600_000,
-                "want limits.slow_write_ms to 600000",
+                "expected `limits.slow_write_ms` to 600000",
             ),
             (
                 "limits.clock_step_max_ms",
                 limits.clock_step_max_ms,
                 5_000,
                 86_400_000,
-                "want 5000 to 86400000",
+                "expected 5000 to 86400000",
             ),
             (
                 "raft.purge_bytes",
                 raft.purge_bytes,
                 1 << 16,
                 1 << 40,
-                "want 64 KiB to 1 TiB",
+                "expected 64 KiB to 1 TiB",
             ),
             (
-                "raft.hold_bytes",
+                "raft.catch_up_retention_bytes",
                 raft.hold_bytes,
                 raft.purge_bytes,
                 1 << 50,
-                "want at least raft.purge_bytes",
+                "expected at least `raft.purge_bytes`",
             ),
         ] {
-            need((from..=to).contains(&value), key, value.to_string(), want)?;
+            require((from..=to).contains(&value), key, value.to_string(), want)?;
         }
         for (key, value) in [
             ("limits.queue_operations", limits.queue_operations),
             ("limits.command_operations", limits.command_operations),
             ("limits.commands_in_flight", limits.commands_in_flight),
         ] {
-            need(
+            require(
                 (1..=1 << 20).contains(&value),
                 key,
                 value.to_string(),
-                "want 1 to 1048576",
+                "expected 1 to 1048576",
             )?;
         }
-        need(
+        require(
             (16 << 20..=1 << 40).contains(&self.state.memory_bytes),
             "state.memory_bytes",
             self.state.memory_bytes.to_string(),
-            "want 16 MiB or more",
+            "expected 16 MiB or more",
         )
     }
 }
@@ -584,11 +598,11 @@ fn parse_error(text: &str, error: &toml::de::Error) -> ConfigError {
     let key = key.map_or(String::new(), |(key, _)| format!("`{}`: ", key.trim()));
     ConfigError::Parse {
         line: line + 1,
-        problem: key + &on_one_line(error),
+        problem: key + &single_line_message(error),
     }
 }
 
-fn on_one_line(error: &toml::de::Error) -> String {
+fn single_line_message(error: &toml::de::Error) -> String {
     error.message().trim().replace('\n', ", ")
 }
 
@@ -598,17 +612,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_holds_every_key_with_its_default() {
+    fn the_example_lists_every_key_with_its_default() {
         let config = Config::parse(EXAMPLE).unwrap();
-        let (sealing, usual) = (config.sealing.clone(), SealingSection::default());
-        assert_eq!(sealing.awaited_ms(), usual.awaited_ms());
-        let awaited_ms = usual.awaited_ms;
+        let (sealing, default) = (config.sealing.clone(), SealingSection::default());
+        assert_eq!(sealing.awaited_ms(), default.awaited_ms());
+        let awaited_ms = default.awaited_ms;
         assert_eq!(
             SealingSection {
                 awaited_ms,
                 ..sealing
             },
-            usual
+            default
         );
         assert_eq!(config.limits, LimitsSection::default());
         assert_eq!(config.access, AccessSection::default());
@@ -630,12 +644,12 @@ mod tests {
         assert_eq!(
             keys.len(),
             36,
-            "a key was added without its line in the example: {keys:?}"
+            "a key is missing from the example: {keys:?}"
         );
     }
 
     #[test]
-    fn refuses_unknown_keys_foreign_addresses_and_values_out_of_range() {
+    fn rejects_unknown_keys_invalid_addresses_and_values_out_of_range() {
         for (from, to, named) in [
             ("id = 1", "id = 1\ncolour = 3", "colour"),
             ("id = 1", "id = 0", "node.id"),
@@ -664,16 +678,16 @@ mod tests {
             (
                 "peer = \"127.0.0.1:7402\"",
                 "peer = \"127.0.0.1:7401\"",
-                "`listen.client` has already",
+                "`listen.client` already uses",
             ),
             (
                 "id = 1",
                 "id = 1\nmodell = \"模型\"",
-                "line 7: `modell`: unknown field",
+                "line 6: `modell`: unknown field",
             ),
         ] {
             let text = EXAMPLE.replace(from, to);
-            assert_ne!(text, EXAMPLE, "{from} does not stand in the example");
+            assert_ne!(text, EXAMPLE, "the example does not contain {from}");
             let error = Config::parse(&text).unwrap_err().to_string();
             assert!(error.contains(named), "{error} does not name {named}");
             assert!(!error.contains('\n'), "{error}");
@@ -681,47 +695,83 @@ mod tests {
     }
 
     #[test]
-    fn a_node_listens_off_loopback_with_tls_and_says_where_it_is_reached() {
+    fn listening_on_all_interfaces_requires_tls_and_advertised_addresses() {
         let tls = "[tls]\ncertificate = \"a\"\nkey = \"b\"\nca = \"c\"\n";
         let open = EXAMPLE.replace("\"127.0.0.1:", "\"0.0.0.0:");
-        let refused = |text: &str| Config::parse(text).unwrap_err().to_string();
-        assert!(refused(&open).contains("`listen.client` is 0.0.0.0:7401"));
+        let error = |text: &str| Config::parse(text).unwrap_err().to_string();
+        assert!(error(&open).contains("`listen.client` is 0.0.0.0:7401"));
         let open = format!("{open}{tls}");
-        assert!(refused(&open).contains("`advertise.client` is missing"));
-        let said =
+        assert!(error(&open).contains("`advertise.client` is missing"));
+        let with_host =
             |host: &str| format!("{open}[advertise]\nclient = \"{host}:1\"\npeer = \"[::1]:2\"\n");
-        let config = Config::parse(&said("node-1")).unwrap();
+        let config = Config::parse(&with_host("node-1")).unwrap();
         assert_eq!(
             config.advertised(),
             ("[::1]:2".to_owned(), "node-1:1".to_owned())
         );
         assert_eq!(config.hosts(), ["::1", "node-1"]);
-        assert!(refused(&said("https://node-1")).contains("want `host:port`"));
+        assert!(error(&with_host("https://node-1")).contains("expected `host:port`"));
     }
 
     #[test]
-    fn a_variable_stands_for_any_key_of_the_file() {
-        let given = |name: &str| {
+    fn environment_variables_override_keys() {
+        let variables = |name: &str| {
             let value = match name {
                 "CANDOR_NODE_ID" => "7",
-                "CANDOR_VERIFIER_HEAL" => "false",
+                "CANDOR_VERIFIER_REPAIR" => "false",
                 "CANDOR_ADVERTISE_PEER" => "node-7:7402",
                 "CANDOR_LOG_FILTER" => "",
                 _ => return None,
             };
             Some(value.to_owned())
         };
-        let config = Config::parse_given(EXAMPLE, given).unwrap();
+        let config = Config::parse_with_env(EXAMPLE, variables).unwrap();
         assert_eq!((config.node.id, config.verifier.heal), (7, false));
         assert_eq!(config.advertise.peer.as_deref(), Some("node-7:7402"));
         assert_eq!(config.log.filter, "info");
-        let wrong = |name: &str| (name == "CANDOR_NODE_ID").then(|| "seven".to_owned());
-        let refused = Config::parse_given(EXAMPLE, wrong).unwrap_err().to_string();
-        assert!(refused.contains("`CANDOR_NODE_ID`"), "{refused}");
+        let invalid = |name: &str| (name == "CANDOR_NODE_ID").then(|| "seven".to_owned());
+        let error = Config::parse_with_env(EXAMPLE, invalid)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("`CANDOR_NODE_ID`"), "{error}");
     }
 
     #[test]
-    fn a_log_filter_is_taken_as_the_logger_takes_it() {
+    fn renamed_keys_and_their_variables_work_under_both_names() {
+        let minimal = "[node]\nid = 1\nfolder = \"a\"\n[keys]\ntokens = \"b\"\n[listen]\n\
+                       client = \"127.0.0.1:1\"\npeer = \"127.0.0.1:2\"\nhttp = \"127.0.0.1:3\"\n";
+        let values = [
+            ("9000000000", "7000000000"),
+            ("70", "90"),
+            ("false", "true"),
+        ];
+        for ((section, current, old), (value, other)) in given::RENAMED.into_iter().zip(values) {
+            let file = |key, value| format!("{minimal}[{section}]\n{key} = {value}\n");
+            let parse = |text: &str, variables: &[(&str, &str)]| {
+                let variable = |name: &str| {
+                    let is_requested = |key: &str| given::variable_name(section, key) == name;
+                    let entry = variables.iter().find(|(key, _)| is_requested(key));
+                    entry.map(|(_, value)| (*value).to_owned())
+                };
+                Config::parse_with_env(text, variable).unwrap()
+            };
+            let expected = parse(&file(current, value), &[]);
+            assert_ne!(expected, parse(minimal, &[]), "{current}");
+            assert_eq!(parse(&file(old, value), &[]), expected, "{old}");
+            for in_file in [current, old] {
+                for in_variable in [current, old] {
+                    let config = parse(&file(in_file, other), &[(in_variable, value)]);
+                    assert_eq!(config, expected, "{in_variable} overrides {in_file}");
+                }
+            }
+            assert_eq!(parse(minimal, &[(current, value), (old, other)]), expected);
+            let both = format!("{}{old} = {value}\n", file(current, value));
+            assert!(Config::parse(&both).is_err(), "{both}");
+        }
+    }
+
+    #[test]
+    fn valid_log_filters_are_accepted() {
         for filter in [
             "off",
             "WARN",

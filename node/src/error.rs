@@ -1,5 +1,5 @@
-//! The only map from errors to gRPC statuses. Codes and their statuses are `candor_proto`'s; each
-//! is explained in `docs/reference/errors.md`.
+//! The single mapping from errors to gRPC statuses. `candor_proto` defines the codes and their
+//! statuses, and `docs/reference/errors.md` explains them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,22 +12,26 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 use crate::data::store::StoreError;
 
-/// An error on its way to a status: who is at fault is in the code.
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{MetadataValue as Fact, describe_unreachable as silence_of};
+
+/// An API error that converts to a gRPC status.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
     /// The stable code.
     pub code: ErrorCode,
-    /// One sentence for people.
+    /// A human-readable message.
     pub message: String,
     /// The request field at fault.
     pub field: Option<String>,
-    /// Facts that belong to the code.
+    /// Details that belong to the code.
     pub metadata: BTreeMap<String, String>,
 }
 
 impl ApiError {
-    /// An error without a field.
+    /// Creates an error without a field.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -37,22 +41,22 @@ impl ApiError {
         }
     }
 
-    /// A malformed field.
-    pub fn field(field: impl Into<String>, problem: impl Into<String>) -> Self {
-        Self::at(ErrorCode::InvalidField, field, problem)
+    /// Creates an `INVALID_FIELD` error.
+    pub fn field(field: impl Into<String>, message: impl Into<String>) -> Self {
+        Self::at(ErrorCode::InvalidField, field, message)
     }
 
-    /// Any code that is about one field.
-    pub fn at(code: ErrorCode, field: impl Into<String>, problem: impl Into<String>) -> Self {
-        let (field, problem) = (field.into(), problem.into());
-        let mut error = Self::new(code, format!("`{field}`: {problem}"));
+    /// Creates an error with any code about one field.
+    pub fn at(code: ErrorCode, field: impl Into<String>, message: impl Into<String>) -> Self {
+        let (field, message) = (field.into(), message.into());
+        let mut error = Self::new(code, format!("`{field}`: {message}"));
         error.field = Some(field);
         error
     }
 
-    /// Adds a fact.
+    /// Adds a metadata entry.
     #[must_use]
-    pub fn with(mut self, key: &str, value: impl Into<Fact>) -> Self {
+    pub fn with(mut self, key: &str, value: impl Into<MetadataValue>) -> Self {
         self.metadata.insert(key.to_owned(), value.into().0);
         self
     }
@@ -63,7 +67,7 @@ impl From<ApiError> for Status {
         let mut details = ErrorDetails::new();
         #[expect(
             clippy::disallowed_types,
-            reason = "tonic-types takes no other map, and encodes it for the wire at once"
+            reason = "tonic-types accepts no other map, and encodes it immediately"
         )]
         let metadata: std::collections::HashMap<_, _> = error.metadata.into_iter().collect();
         details.set_error_info(error.code.as_str(), error_domain::CANDOR, metadata);
@@ -77,52 +81,56 @@ impl From<ApiError> for Status {
     }
 }
 
-/// Why an operation was not answered. Only [`SubmitError::Unknown`] may have taken effect.
+/// The reason why a submitted operation has no outcome. Only after [`SubmitError::Unknown`] may it
+/// have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
-    /// No majority vouches for this leader's clock, and no other member's either.
+    /// No majority agrees with the clock of this leader, or of any other member.
     #[error("no majority of the members agrees with the leader's clock")]
     ClockUnsure,
-    /// The leader's clock made a large step that nobody has accepted.
-    #[error("the leader's clock made a large step: see `candor cluster status`")]
+    /// The leader's clock made a large step that no operator has accepted.
+    #[error("the leader's clock made a large step: run `candor cluster status` for details")]
     ClockStepped,
-    /// This leader does not reach enough members to commit anything; nothing happened.
-    #[error("a majority of the members is missing: {}", silence_of(silent))]
+    /// This leader cannot reach enough members to commit.
+    #[error(
+        "a majority of the members is missing: {}",
+        describe_unreachable(silent)
+    )]
     NoMajority {
-        /// Who does not answer.
+        /// The unreachable members.
         silent: Vec<u64>,
     },
-    /// Another node leads, or nobody does; nothing happened here.
-    #[error("this node does not lead")]
+    /// Another node is the leader, or there is none.
+    #[error("this node is not the leader")]
     NotLeader {
-        /// Who leads, as far as this node knows.
+        /// The leader, as far as this node knows.
         leader: Option<u64>,
     },
-    /// The queue holds as many operations or bytes as it may; nothing happened.
+    /// The queue has reached its limit of operations or bytes.
     #[error("the queue is full")]
     QueueFull,
-    /// The disk of this leader is nearly full; nothing happened.
-    #[error("the disk of the leader is nearly full: nothing is recorded until there is room")]
+    /// This leader's disk is nearly full.
+    #[error("the leader's disk is nearly full: nothing is recorded until space is freed")]
     StorageFull,
-    /// A write of this leader's disk does not end; nothing happened.
-    #[error("the disk of the leader has stalled: nothing is recorded until it writes again")]
+    /// A write to this leader's disk has stalled.
+    #[error("the leader's disk has stalled: nothing is recorded until the write completes")]
     StorageSlow,
-    /// The node is stopping; nothing happened.
+    /// The node is stopping.
     #[error("the node is stopping")]
     Stopping,
-    /// It was proposed, and whether it is committed is not known.
-    #[error("the outcome is not known")]
+    /// The operation was proposed, but it is unknown whether it was committed.
+    #[error("the outcome is unknown")]
     Unknown,
 }
 
-/// "node 2 does not answer", for one or several.
-pub fn silence_of(nodes: &[u64]) -> String {
+/// Formats "node 2 is unreachable" for any number of nodes.
+pub fn describe_unreachable(nodes: &[u64]) -> String {
     match nodes {
-        [] => "too few members answer".to_owned(),
-        [one] => format!("node {one} does not answer"),
+        [] => "too few members are reachable".to_owned(),
+        [one] => format!("node {one} is unreachable"),
         [others @ .., last] => {
             let others: Vec<String> = others.iter().map(u64::to_string).collect();
-            format!("nodes {} and {last} do not answer", others.join(", "))
+            format!("nodes {} and {last} are unreachable", others.join(", "))
         }
     }
 }
@@ -161,23 +169,23 @@ impl From<StoreError> for ApiError {
 
 impl From<ViewError> for ApiError {
     fn from(error: ViewError) -> Self {
-        tracing::error!(%error, "the state cannot be read");
+        tracing::error!(%error, "cannot read the state");
         Self::new(ErrorCode::StorageDamaged, error.to_string())
     }
 }
 
-/// The text of a fact that belongs to a code.
+/// The value of an error's metadata entry.
 #[derive(Clone, Debug)]
-pub struct Fact(String);
+pub struct MetadataValue(String);
 
-impl<T: std::fmt::Display> From<T> for Fact {
+impl<T: std::fmt::Display> From<T> for MetadataValue {
     fn from(value: T) -> Self {
         Self(value.to_string())
     }
 }
 
-/// How long a caller should wait before the same call may go through; `None`: at once, elsewhere,
-/// or never.
+/// Returns how long a caller should wait before retrying. `None` means that it can retry
+/// immediately or on another node, or that a retry is pointless.
 fn retry_after(code: ErrorCode) -> Option<Duration> {
     match code {
         ErrorCode::QueueFull | ErrorCode::RulesMismatch | ErrorCode::NotSealed => {

@@ -1,9 +1,14 @@
 //! The Candor server: a library that runs one node.
 //!
-//! A request goes down these folders, and each uses only those after it: [`api`] asks who is
-//! calling, [`cluster`] knows the other nodes, [`commit`] makes one order of all commands and
-//! applies them, [`data`] keeps what follows on disk, [`env`] is the world outside. [`node`] starts
-//! and stops them all. `ARCHITECTURE.md` beside this crate tells the whole story.
+//! A request passes through these modules in order, and each depends only on those after it:
+//!
+//! - [`api`] authenticates and validates requests.
+//! - [`cluster`] manages identity, membership and communication with the other nodes.
+//! - [`commit`] orders commands through Raft and applies them.
+//! - [`data`] stores the Raft log, the ledger and the state.
+//! - [`env`](mod@env) wraps the operating system.
+//!
+//! [`node`] starts and stops all of them. `ARCHITECTURE.md` describes the design.
 #![forbid(unsafe_code)]
 
 pub mod alone;

@@ -1,4 +1,4 @@
-//! Every metric of a node, declared once, with help and unit.
+//! Declares every metric of a node. `docs/reference/metrics.md` is generated from this file.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,14 +11,14 @@ use crate::data::store::DamageKind;
 use crate::error::ErrorCode;
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
-/// A counter whose number is kept elsewhere.
+/// A counter that mirrors a total maintained elsewhere.
 type Total = Counter<u64, AtomicU64>;
-/// Counted by so many labels.
+/// A counter with `N` labels.
 type CounterBy<const N: usize> = Family<[(&'static str, &'static str); N], Counter>;
 
 macro_rules! metrics {
     ($($(#[$doc:meta])* $field:ident: $kind:ty, $name:literal, $help:literal;)*) => {
-        /// One node's metrics. Two nodes in one process share nothing.
+        /// The metrics of one node. Nodes in the same process share nothing.
         #[derive(Debug)]
         pub struct Metrics {
             registry: Registry,
@@ -32,7 +32,7 @@ macro_rules! metrics {
                     $($field: register(&mut registry, $name, $help),)*
                     registry,
                 };
-                metrics.begin();
+                metrics.init_series();
                 metrics
             }
         }
@@ -40,54 +40,56 @@ macro_rules! metrics {
 }
 
 metrics! {
-    /// By `op` and `outcome`.
-    operations: CounterBy<2>, "operations", "Operations answered";
-    /// `method` is left out on purpose, `code` is the stable one.
-    errors: CounterBy<1>, "errors", "Calls that ended in an error, by code";
+    /// Labelled with `op` and `outcome`.
+    operations: CounterBy<2>, "operations", "Operations decided, by operation and outcome";
+    /// Labelled with the stable `code`. There is deliberately no `method` label.
+    errors: CounterBy<1>, "errors", "Requests that failed, by error code";
     entries: Gauge, "ledger_entries", "Entries applied on this node";
-    sealed: Gauge, "ledger_sealed_entries", "Entries under the newest checkpoint";
-    applied: Gauge, "raft_applied_index", "Raft log position applied on this node";
-    leading: Gauge, "raft_leading", "1 when this node leads";
+    sealed: Gauge, "ledger_sealed_entries", "Entries covered by the latest checkpoint";
+    applied: Gauge, "raft_applied_index", "Index of the last Raft log entry applied on this node";
+    leading: Gauge, "raft_leading", "1 if this node is the leader, otherwise 0";
     queued: Gauge, "queue_operations", "Operations waiting to be proposed";
-    disk_free: Gauge, "disk_free_bytes", "Bytes free on the disk of the node's folder";
+    disk_free: Gauge, "disk_free_bytes", "Free space on the disk of the data directory";
     log_write_longest: Gauge, "raft_log_write_longest_microseconds",
-        "The longest of the last eight writes of the Raft log with their syncs, that under way included";
-    syncs: Total, "disk_sync_calls", "fsync and fdatasync calls";
-    /// The same under its former name, which is no counter's.
+        "Longest duration of the last eight Raft log writes, including their syncs and any \
+             write in progress";
+    syncs: Total, "disk_sync_calls", "Calls of fsync and fdatasync";
+    /// The old name, which lacks a counter's `_total` suffix.
     syncs_gauge: Gauge, "disk_syncs", "Old name of candor_disk_sync_calls_total";
     certificate_expires: Gauge, "tls_certificate_not_after_seconds",
-        "When the certificate in use expires, since the Unix epoch; 0 without TLS";
-    /// While the former ones are in use.
+        "Expiry of the certificate in use as a Unix timestamp, or 0 without TLS";
+    /// The previous certificates stay in use meanwhile.
     certificate_refused: Gauge, "tls_certificate_refused",
-        "1 while the certificate files cannot be used as they are";
+        "1 if the certificate files on disk are invalid and were not loaded, otherwise 0";
     clock_step: Gauge, "clock_step_seconds",
-        "Size of a step of the wall clock that nobody has accepted; 0 if there is none";
+        "Size of a wall clock step that no operator has accepted, or 0 if there is none";
     ledger_time_ahead: Gauge, "ledger_time_ahead_seconds",
-        "How far ledger time is ahead of this node's clock; 0 within limits.clock_step_max_ms";
-    peers_refused: Gauge, "peers_refused", "Members that refuse this node, or that it refuses";
+        "Lead of ledger time over this node's clock, or 0 if it is within \
+             limits.clock_step_max_ms";
+    peers_refused: Gauge, "peers_refused", "Members with which the peer handshake is rejected, by either side";
     token_files_differ: Gauge, "token_files_differ",
-        "Members whose token file grants something else than this node's";
-    trail_pending: Gauge, "access_trail_pending", "Events that wait to be recorded in the access trail";
-    values_removed: Counter, "values_removed", "Expired outputs that were removed from the disk";
-    log_bytes: Gauge, "raft_log_bytes", "Bytes of the Raft log's files";
-    catch_up_done: Gauge, "catch_up_entries_done", "Entries fetched of a snapshot";
-    catch_up_needed: Gauge, "catch_up_entries_needed", "Entries the snapshot needs";
-    /// The same under its former name, which only a counter may have.
+        "Members whose token file grants different access than this node's";
+    trail_pending: Gauge, "access_trail_pending", "Events waiting to be recorded in the access trail";
+    values_removed: Counter, "values_removed", "Expired outputs deleted from disk";
+    log_bytes: Gauge, "raft_log_bytes", "Size of the Raft log on disk";
+    catch_up_done: Gauge, "catch_up_entries_done", "Entries fetched so far while catching up from a snapshot";
+    catch_up_needed: Gauge, "catch_up_entries_needed", "Total entries in the snapshot that this node is catching up from";
+    /// The old name, whose `_total` suffix is reserved for counters.
     catch_up_total: Gauge, "catch_up_entries_total", "Old name of candor_catch_up_entries_needed";
     sources_refused: Total, "catch_up_refusals",
-        "Times that a peer sent what is not the ledger's";
-    /// The same under its former name, which is no counter's.
+        "Peer responses rejected during catch-up because they failed verification";
+    /// The old name, which lacks a counter's `_total` suffix.
     sources_refused_gauge: Gauge, "catch_up_sources_refused",
         "Old name of candor_catch_up_refusals_total";
-    /// Although the ledger allows it: must stay 0.
+    /// Counts values that the ledger would allow to be served. Should stay 0.
     withheld_damaged: Counter, "values_withheld_damaged",
         "Values withheld because the local copy is damaged or missing";
-    /// By `kind`: must stay 0.
+    /// Labelled with `kind`. Should stay 0.
     damages: CounterBy<1>, "storage_damages",
-        "Damaged places found in this node's files, by what they belong to";
-    verifier_passes: Counter, "verifier_passes", "Passes of the verifier that reached their end";
-    verifier_repairs: Counter, "verifier_repairs", "Places that the verifier wrote anew";
-    verifier_size: Gauge, "verifier_entries", "Entries that the last pass of the verifier covered";
+        "Damaged locations found in this node's files, by kind of data";
+    verifier_passes: Counter, "verifier_passes", "Completed passes of the background verifier";
+    verifier_repairs: Counter, "verifier_repairs", "Damaged locations repaired by the background verifier";
+    verifier_size: Gauge, "verifier_entries", "Entries covered by the verifier's last pass";
 }
 
 fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
@@ -97,8 +99,9 @@ fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, he
 }
 
 impl Metrics {
-    /// What alerts ask for is there from the start: an increase from nothing to 1 is none to them.
-    fn begin(&self) {
+    /// Creates the series that alerts use. Prometheus does not see an increase when a series first
+    /// appears with the value 1.
+    fn init_series(&self) {
         for kind in DamageKind::ALL {
             drop(self.damages.get_or_create(&[("kind", kind.as_str())]));
         }
@@ -107,8 +110,8 @@ impl Metrics {
         }
     }
 
-    /// Notes what is counted where it happens.
-    pub fn count_up_to(&self, syncs: u64, sources_refused: u64) {
+    /// Copies totals that are counted elsewhere.
+    pub fn set_totals(&self, syncs: u64, sources_refused: u64) {
         for (counter, gauge, now) in [
             (&self.syncs, &self.syncs_gauge, syncs),
             (
@@ -122,7 +125,7 @@ impl Metrics {
         }
     }
 
-    /// The `OpenMetrics` text.
+    /// Encodes all metrics in the `OpenMetrics` text format.
     pub fn text(&self) -> String {
         let mut text = String::new();
         match encode(&mut text, &self.registry) {
@@ -136,11 +139,10 @@ impl Metrics {
 mod tests {
     use super::*;
 
-    /// What the page says before anything has happened.
     #[test]
-    fn each_metric_has_the_type_that_its_name_promises_and_alerts_find_theirs() {
+    fn metric_types_match_their_names_and_alert_series_exist_from_the_start() {
         let metrics = Metrics::default();
-        metrics.count_up_to(7, 2);
+        metrics.set_totals(7, 2);
         let text = metrics.text();
         for line in [
             "# TYPE candor_disk_sync_calls counter",
@@ -166,5 +168,47 @@ mod tests {
             ["# TYPE candor_catch_up_entries_total gauge"],
             "an alias"
         );
+    }
+
+    const INTRODUCTION: &str = "\
+# Node metrics
+
+<!-- Generated by node/src/metrics.rs. To update: UPDATE_EXPECT=1 cargo test --workspace reference -->
+
+A node serves these metrics at `/metrics` on `listen.http`, in the OpenMetrics text format. With TLS, the request
+needs the right `metrics` or `operate`. See [Monitoring](../operate/monitoring.md) for alerts.
+
+| Metric | Type | Labels | Description |
+| --- | --- | --- | --- |
+";
+
+    #[test]
+    fn the_metrics_reference_is_up_to_date() -> Result<(), std::fmt::Error> {
+        use std::fmt::Write as _;
+
+        let metrics = Metrics::default();
+        let labels = [("op", "get"), ("outcome", "hit")];
+        metrics.operations.get_or_create(&labels).inc();
+        let mut page = INTRODUCTION.to_owned();
+        // Each family has a HELP line, a TYPE line and at least one sample.
+        for family in metrics.text().split("# HELP ").skip(1) {
+            let lines: Vec<&str> = family.lines().collect();
+            let [help, kind, sample, ..] = lines[..] else {
+                panic!("a metric has no sample: {family}");
+            };
+            let help = help.split_once(' ').unwrap_or_default().1;
+            let kind = kind.rsplit(' ').next().unwrap_or_default();
+            let series = sample.split([' ', '}']).next().unwrap_or_default();
+            let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+            let labels = labels.split(',').filter_map(|label| label.split_once('='));
+            let labels: Vec<String> = labels.map(|(name, _)| format!("`{name}`")).collect();
+            writeln!(
+                page,
+                "| `{name}` | {kind} | {} | {help} |",
+                labels.join(", ")
+            )?;
+        }
+        expect_test::expect_file!["../../docs/reference/metrics.md"].assert_eq(&page);
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! One node, from an empty folder to a clean stop.
+//! The lifecycle of one node: startup, recovery, serving and shutdown.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,26 +9,26 @@ use tokio::sync::{mpsc, watch};
 
 use crate::api::grpc::{Api, NewSubjects, TokenFiles};
 use crate::api::rates::Rates;
-use crate::api::serve::{Listeners, observe, raised, serve};
+use crate::api::serve::{Listeners, observe, serve, wait_for_stop};
 use crate::api::tokens::Tokens;
 use crate::api::trail::Trail;
-use crate::cluster::duties::alone::end_alone;
+use crate::cluster::duties::alone::finish_recovery;
 use crate::cluster::duties::clock::watch_clocks;
 use crate::cluster::duties::disk::watch_storage;
-use crate::cluster::duties::guard::watch_duty;
-use crate::cluster::duties::hand_over;
+use crate::cluster::duties::guard::watch_integrity;
 use crate::cluster::duties::removal::watch_removal;
 use crate::cluster::duties::retention::Retention;
+use crate::cluster::duties::transfer_leadership;
 use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::invitation::Invitation;
 use crate::cluster::keys::{Keys, KeysError};
 use crate::cluster::members::{Cluster, OwnNode, RaftLog};
-use crate::cluster::peers::{Introductions, Peers, Route};
+use crate::cluster::peers::{HandshakeState, Peers, Route};
 use crate::cluster::redo::Redo;
-use crate::cluster::restore::NotBegun;
+use crate::cluster::restore::UnfinishedRestore;
 use crate::cluster::snapshot;
-use crate::cluster::snapshot::fetch::{Fetcher, known};
+use crate::cluster::snapshot::fetch::{Fetcher, roster_provider};
 use crate::cluster::snapshot::purge::Purger;
 use crate::cluster::snapshot::values::ValueFetcher;
 use crate::cluster::verifier::Verifier;
@@ -50,159 +50,166 @@ use crate::data::store::{Ledger, Marker, MarkerWriter, Repairer, StoreError};
 use crate::data::wal::{self, Recovered, Wal, WalError};
 use crate::env::{Disk, Env, Task};
 
-/// Load balancers and clients see "not ready" this long before connections are refused.
-const DRAIN_GRACE: Duration = Duration::from_millis(300);
-/// The last summaries of the access trail may delay a stop by this long.
-const FLUSH_WITHIN: Duration = Duration::from_secs(1);
-/// A task may take this long to end.
-const END_WITHIN: Duration = Duration::from_secs(3);
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::run_with_inspector as run_behind_glass;
 
-/// Why a node does not start, or stopped by itself.
+/// How long the node reports "not ready" before it refuses connections.
+const DRAIN_GRACE: Duration = Duration::from_millis(300);
+/// Maximum time that flushing the access trail may delay a shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time to wait for a task to finish.
+const TASK_JOIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The reason why a node failed to start or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// Another process holds the folder, or the disk failed.
-    #[error("the node's folder: {0}")]
+    /// Another process has locked the data directory, or the disk failed.
+    #[error("cannot use the data directory: {0}")]
     Folder(#[source] std::io::Error),
-    /// The folder is another node's.
+    /// The data directory belongs to another node.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The folder was made of a backup.
+    /// The data directory was restored from a backup and is not ready to start.
     #[error(transparent)]
-    NotBegun(NotBegun),
+    NotBegun(UnfinishedRestore),
     /// The keys cannot be used.
     #[error(transparent)]
     Keys(#[from] KeysError),
     /// The stored genesis cannot be used.
     #[error(transparent)]
     Genesis(#[from] GenesisRefused),
-    /// The ledger's files.
+    /// The ledger's files cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The fold of the ledger's files.
+    /// The state cannot be loaded or rebuilt.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The Raft log.
+    /// The Raft log cannot be opened.
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// Raft.
+    /// Raft failed to start.
     #[error(transparent)]
     Consensus(#[from] StartError),
-    /// What recovery found cannot be continued.
+    /// Commands cannot be applied to the recovered ledger.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// An address cannot be listened on.
+    /// Binding a listen address failed.
     #[error("`{what}` cannot listen on {address}")]
     Listen {
-        /// Which of the three.
+        /// The configuration key of the listener.
         what: &'static str,
-        /// As configured.
+        /// The configured address.
         address: std::net::SocketAddr,
-        /// The system's word.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// The certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// Consensus stopped by itself.
+    /// Consensus stopped unexpectedly.
     #[error("consensus stopped: {0}")]
     Failed(String),
-    /// A majority computes another ledger than this node.
-    #[error("a majority of the members computes another ledger than this node; it must be rebuilt")]
+    /// This node's ledger differs from the majority's.
+    #[error("this node's ledger has diverged from the majority's: replace this node")]
     Diverged,
 }
 
-/// Runs one node until `stop` resolves or it cannot go on.
+/// Runs one node until `stop` resolves or a fatal error occurs.
 ///
-/// Durable on return: the Raft log, and a marker at the last entry applied.
+/// On return, the Raft log and a marker at the last applied entry are durable.
 ///
 /// # Errors
-/// [`NodeError`]; the process should exit with a failure then.
+/// [`NodeError`]. The process should then exit with a failure status.
 pub async fn run<E: Env>(
     env: E,
     config: Config,
     tokens: Tokens,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), NodeError> {
-    run_behind_glass(env, config, tokens, stop, |_| {}).await
+    run_with_inspector(env, config, tokens, stop, |_| {}).await
 }
 
-/// The same, showing its Raft to whoever holds the protocol's invariants against it: a new
-/// [`Glass`] at each start.
-pub async fn run_behind_glass<E: Env>(
+/// Like [`run`], but calls `inspect` with a new Raft inspector at each start, so that a test can
+/// check the protocol's invariants.
+pub async fn run_with_inspector<E: Env>(
     env: E,
     config: Config,
     tokens: Tokens,
     stop: impl Future<Output = ()> + Send,
-    show: impl Fn(Glass) + Send + Sync,
+    inspect: impl Fn(Glass) + Send + Sync,
 ) -> Result<(), NodeError> {
-    // One process per folder.
+    // Only one process may use the data directory.
     let _lock = env.disk().lock("lock").map_err(NodeError::Folder)?;
-    // A port in use fails the start before it has changed anything. The ports are not held during
-    // recovery, so that clients are refused at once and try another node.
+    // Fail on a port that is in use before anything is changed. The ports are released during
+    // recovery, so that clients are refused immediately and try another node.
     drop(listen(&env, &config).await?);
     let mut stop = std::pin::pin!(stop);
     loop {
         let (env, config, tokens) = (env.clone(), config.clone(), tokens.clone());
-        // On the heap: whoever runs a node holds this for as long as it lives.
-        match Box::pin(life(env, config, tokens, stop.as_mut(), &show)).await? {
-            Ended::Stopped => return Ok(()),
-            Ended::Received => tracing::info!("starting again with the snapshot received"),
+        // Boxed, because the caller would otherwise hold this large future inline.
+        match Box::pin(run_once(env, config, tokens, stop.as_mut(), &inspect)).await? {
+            ExitReason::Stopped => return Ok(()),
+            ExitReason::SnapshotReceived => {
+                tracing::info!("restarting to install the received snapshot");
+            }
         }
     }
 }
 
-/// Why a life of the node ended in good order.
-enum Ended {
-    /// It was told to.
+/// The reason why [`run_once`] returned without an error.
+enum ExitReason {
+    /// A stop was requested.
     Stopped,
-    /// A snapshot is whole: the next start installs it.
-    Received,
+    /// A snapshot has been received completely. The next start installs it.
+    SnapshotReceived,
 }
 
-/// One start and what follows it.
+/// Starts the node once and runs it until it must stop or restart.
 ///
-/// A snapshot is installed by a new start and not under a running node: readers, state, sealer,
-/// lanes and Raft each hold a part of the ledger, and a start is where all of them take it up from
-/// the disk in one known order, which the crash tests walk through.
-async fn life<E: Env>(
+/// A snapshot is installed by a restart, not in a running node. Readers, state, sealer, lanes and
+/// Raft each hold a part of the ledger, and at startup all of them load it from disk in a fixed
+/// order that the crash tests cover.
+async fn run_once<E: Env>(
     env: E,
     config: Config,
     tokens: Tokens,
     stop: impl Future<Output = ()> + Send,
-    show: &(impl Fn(Glass) + Send + Sync),
-) -> Result<Ended, NodeError> {
+    inspect: &(impl Fn(Glass) + Send + Sync),
+) -> Result<ExitReason, NodeError> {
     let route = Route {
-        tls: secured(&config)?,
+        tls: load_tls(&config)?,
         moved: config.moved_peers(),
     };
-    let folder = recover(&env, &config).await?;
-    let redo = folder.redo.clone();
-    let (clock, clock_seen) = watch::channel(ClockView::unsure());
-    let (storage, storage_seen) = watch::channel(Storage::default());
-    let (stopping, stopping_seen) = watch::channel(false);
+    let data = recover(&env, &config).await?;
+    let redo = data.redo.clone();
+    let (clock, clock_rx) = watch::channel(ClockView::unsure());
+    let (storage, storage_rx) = watch::channel(Storage::default());
+    let (stopping, stopping_rx) = watch::channel(false);
     let readiness = Readiness {
-        clock: clock_seen,
-        storage: storage_seen,
-        stopping: stopping_seen,
+        clock: clock_rx,
+        storage: storage_rx,
+        stopping: stopping_rx,
     };
-    let mut running = join(env, (config, route), folder, readiness, show).await?;
+    let mut running = join(env, (config, route), data, readiness, inspect).await?;
     running.watch(clock, storage, redo);
     let api = running.serve(tokens).await?;
-    let ended = running.until_it_ends(stop).await;
+    let exit_reason = running.wait_for_exit(stop).await;
     if running.config.access.trail {
-        api.flush_trail(api.cluster.env.monotonic() + FLUSH_WITHIN)
+        api.flush_trail(api.cluster.env.monotonic() + FLUSH_TIMEOUT)
             .await;
     }
     drop(api);
     running.drain(&stopping).await;
-    ended
+    exit_reason
 }
 
-/// Before anything of the folder is touched: a node that nobody could reach does not start.
+/// Loads the TLS certificates. This runs before the data directory is touched, so that a node with
+/// unusable certificates does not start.
 ///
 /// # Errors
 /// [`TlsError`] names the file.
-pub(crate) fn secured(config: &Config) -> Result<Option<Arc<Tls>>, TlsError> {
+pub(crate) fn load_tls(config: &Config) -> Result<Option<Arc<Tls>>, TlsError> {
     let tls = config.tls.as_ref();
     let tls = tls.map(|tls| {
         let client_ca = tls.client_ca.as_ref().map(Into::into);
@@ -211,41 +218,41 @@ pub(crate) fn secured(config: &Config) -> Result<Option<Arc<Tls>>, TlsError> {
     Ok(tls.transpose()?.map(Arc::new))
 }
 
-/// What a start takes up from the folder.
-struct Contents<E: Env> {
+/// Everything that a start loads from the data directory.
+struct RecoveredData<E: Env> {
     identity: Identity,
     keys: Keys,
     genesis: Option<StoredGenesis>,
-    /// Cut to its marker, or grown to a snapshot that was received.
+    /// The ledger, truncated to its marker or extended to a received snapshot.
     ledger: Ledger<E::Disk>,
     marker: Marker,
     marker_writer: MarkerWriter<E::Disk>,
-    /// Folded from the ledger.
+    /// The state derived from the ledger.
     state: Fold,
-    /// The commands after the marker, and perhaps some before it.
+    /// The commands after the marker, and possibly some before it.
     log: (Wal<E::Disk>, Recovered),
     shelf: Shelf,
     invitation: Invitation,
-    /// What a restore has left to do.
+    /// The remaining steps of a restore.
     redo: Option<Redo>,
 }
 
-/// Takes up what the folder holds. After this the folder's identity is durable, and ledger, state
-/// and Raft log fit together.
-async fn recover<E: Env>(env: &E, config: &Config) -> Result<Contents<E>, NodeError> {
-    if let Some(restored) = NotBegun::find(env.disk()).map_err(NodeError::Folder)? {
+/// Loads the data directory. Afterwards the node's identity is durable, and ledger, state and Raft
+/// log are consistent with each other.
+async fn recover<E: Env>(env: &E, config: &Config) -> Result<RecoveredData<E>, NodeError> {
+    if let Some(restored) = UnfinishedRestore::find(env.disk()).map_err(NodeError::Folder)? {
         return Err(NodeError::NotBegun(restored));
     }
     Identity::check(env, config.node.id)?;
     let keys = Keys::load_with(env, NodeId(config.node.id), config.keys.in_memory.as_ref())?;
 
     let opened = Ledger::open(env.disk().clone())?;
-    let (opened, received) = snapshot::install::grow(env.disk(), opened)?;
+    let (opened, received) = snapshot::install::apply_staged(env.disk(), opened)?;
     if let Some(why) = opened.slot_lost {
-        tracing::error!(%why, "a marker slot is damaged; the other one is used");
+        tracing::error!(%why, "a marker slot is damaged; using the other one");
     }
     for problem in opened.restored {
-        tracing::error!(%problem, "a derived file was damaged and has been made anew");
+        tracing::error!(%problem, "a derived file was damaged and has been rebuilt");
     }
     let (ledger, marker) = (opened.ledger, opened.marker);
     let genesis = StoredGenesis::load(env, recorded(&ledger.reader()).as_ref())?;
@@ -256,18 +263,18 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<Contents<E>, NodeEr
 
     let (wal, mut recovered) = Wal::open(env, "raft", wal::Limits::default())?;
     if let Some(torn) = &recovered.torn {
-        tracing::info!(?torn, "the unacknowledged end of the raft log was cut off");
+        tracing::info!(?torn, "truncated the unacknowledged tail of the Raft log");
     }
     if let Some(manifest) = received {
-        let settled = snapshot::install::settle(env, &wal, &mut recovered, &manifest);
+        let settled = snapshot::install::finish(env, &wal, &mut recovered, &manifest);
         settled.await.map_err(NodeError::Folder)?;
     }
     let shelf = Shelf::load(env.disk(), marker.last_applied, marker.size);
-    Ok(Contents {
+    Ok(RecoveredData {
         shelf: shelf.map_err(NodeError::Folder)?,
         invitation: Invitation::load(env.disk()).map_err(NodeError::Folder)?,
         redo: Redo::load(env.disk()).map_err(NodeError::Folder)?,
-        // Last, so that a start that fails above is not counted.
+        // This comes last, so that a start that fails above is not counted.
         identity: Identity::start(env, config.node.id)?,
         keys,
         genesis,
@@ -279,44 +286,44 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<Contents<E>, NodeEr
     })
 }
 
-/// A node under way.
+/// A running node.
 struct Running<E: Env> {
     config: Config,
     cluster: Arc<Cluster<E>>,
     readiness: Readiness,
     repairer: Repairer<E::Disk>,
-    /// Rises when a majority computes another ledger.
+    /// Becomes true if this node's ledger differs from the majority's.
     diverged: watch::Receiver<bool>,
     tasks: Vec<Task>,
-    /// Ends after all others: it writes the last marker.
+    /// Stops after all other tasks, because it writes the last marker.
     marker_lane: Task,
 }
 
-/// Starts Raft with apply as its machine. After this the node follows or leads: commands are
-/// proposed, applied, sealed and made durable.
+/// Starts Raft with the ledger as its state machine. Afterwards the node is a follower or the
+/// leader, and commands are proposed, applied, sealed and made durable.
 async fn join<E: Env>(
     env: E,
     (config, route): (Config, Route),
-    folder: Contents<E>,
+    data: RecoveredData<E>,
     readiness: Readiness,
-    show: &(impl Fn(Glass) + Send + Sync),
+    inspect: &(impl Fn(Glass) + Send + Sync),
 ) -> Result<Running<E>, NodeError> {
-    let (wal, recovered) = folder.log;
-    let introductions = introduce(&env, folder.identity, folder.genesis.as_ref(), &wal)?;
+    let (wal, recovered) = data.log;
+    let introductions = load_handshake_state(&env, data.identity, data.genesis.as_ref(), &wal)?;
     let tls = route.tls.clone();
-    let peers = Peers::by(env.clone(), Arc::clone(&introductions), route);
-    let (genesis, _) = watch::channel(folder.genesis.map(|stored| stored.body));
-    let (reader, repairer) = (folder.ledger.reader(), folder.ledger.repairer());
+    let peers = Peers::with_route(env.clone(), Arc::clone(&introductions), route);
+    let (genesis, _) = watch::channel(data.genesis.map(|stored| stored.body));
+    let (reader, repairer) = (data.ledger.reader(), data.ledger.repairer());
     let (applied, applying) = watch::channel(Applying::default());
     let offers = Offers::default();
     let machine = LedgerMachine::new(
-        folder.ledger,
-        folder.state.clone(),
-        &folder.marker,
+        data.ledger,
+        data.state.clone(),
+        &data.marker,
         genesis.subscribe(),
         applied,
         offers.clone(),
-        folder.shelf.clone(),
+        data.shelf.clone(),
     )?;
     let consensus = Consensus::start(
         &env,
@@ -324,10 +331,10 @@ async fn join<E: Env>(
         (wal.clone(), &recovered),
         machine,
         peers.clone(),
-        Arc::new(folder.shelf.clone()),
+        Arc::new(data.shelf.clone()),
     )
     .await?;
-    show(consensus.glass(wal.clone()));
+    inspect(consensus.glass(wal.clone()));
 
     let inputs = Inputs {
         readiness: readiness.clone(),
@@ -344,53 +351,54 @@ async fn join<E: Env>(
             node: NodeId(config.node.id),
             addresses: config.advertised(),
             tls,
-            keys: folder.keys,
+            keys: data.keys,
             genesis,
             introductions,
-            invitation: folder.invitation,
+            invitation: data.invitation,
         },
         peers,
         consensus,
         log: RaftLog {
             wal,
-            shelf: folder.shelf,
+            shelf: data.shelf,
             markers,
         },
         proposer,
         ledger: Replica {
             reader,
-            state: folder.state,
+            state: data.state,
             applying,
         },
         metrics: Arc::default(),
         step_guard: step_guard(&env, &config),
-        is_restoring: folder.redo.is_some().into(),
+        is_restoring: data.redo.is_some().into(),
         env,
     });
-    // Whoever is asked first may have news: that this node was removed while it was away.
-    cluster.know_addresses();
-    let (diverged, diverged_seen) = watch::channel(false);
+    // Let the node contact its peers right away: they may report that it was removed while it was
+    // down.
+    cluster.refresh_peer_addresses();
+    let (diverged, diverged_rx) = watch::channel(false);
     tasks.extend(start_sealer(&cluster, &readiness, diverged));
-    let marker_lane = start_markers(&cluster, &readiness, offers, requests, folder.marker_writer);
+    let marker_lane = start_markers(&cluster, &readiness, offers, requests, data.marker_writer);
     Ok(Running {
         config,
         cluster,
         readiness,
         repairer,
-        diverged: diverged_seen,
+        diverged: diverged_rx,
         tasks,
         marker_lane,
     })
 }
 
-fn introduce<E: Env>(
+fn load_handshake_state<E: Env>(
     env: &E,
     identity: Identity,
     genesis: Option<&StoredGenesis>,
     wal: &Wal<E::Disk>,
-) -> Result<Arc<Introductions<E>>, IdentityError> {
+) -> Result<Arc<HandshakeState<E>>, IdentityError> {
     let digest = genesis.map(|stored| stored.digest);
-    let introductions = Introductions::new(env.clone(), identity, digest, wal.clone())?;
+    let introductions = HandshakeState::new(env.clone(), identity, digest, wal.clone())?;
     if let Some(StoredGenesis { body, digest }) = genesis {
         introductions.bind(&body.cluster_id.to_string(), &body.origin, *digest)?;
     }
@@ -423,7 +431,7 @@ fn raft_settings(config: &Config) -> Settings {
     }
 }
 
-/// `None` on a node that lacks a key.
+/// Starts the sealer. Returns `None` if the node lacks a signing key.
 fn start_sealer<E: Env>(
     cluster: &Arc<Cluster<E>>,
     readiness: &Readiness,
@@ -444,7 +452,7 @@ fn start_sealer<E: Env>(
         leadership: cluster.consensus.leadership(),
         diverged,
     };
-    let sealing = until_raised(readiness.stopping.clone(), sealer.run());
+    let sealing = run_until_stopped(readiness.stopping.clone(), sealer.run());
     Some(cluster.env.spawn("sealer", sealing))
 }
 
@@ -467,15 +475,15 @@ fn start_markers<E: Env>(
         writer,
         state: cluster.ledger.state.clone(),
         shelf: cluster.log.shelf.clone(),
-        note_peers: Box::new(move || own.note_acknowledged(&consensus.status())),
+        note_peers: Box::new(move || own.record_acknowledged(&consensus.status())),
         stopping: readiness.stopping.clone(),
     };
     cluster.env.lane("marker", move || markers.run())
 }
 
 impl<E: Env> Running<E> {
-    /// After this the log is purged, what is missing or damaged comes from peers, and a node that
-    /// is unfit to lead does not.
+    /// Starts the background tasks that purge the log, fetch missing or damaged data from peers,
+    /// and keep an unhealthy node from leading.
     fn watch(
         &mut self,
         clock: watch::Sender<ClockView>,
@@ -495,7 +503,7 @@ impl<E: Env> Running<E> {
             node: self.cluster.own.node.0,
             shelf: self.cluster.log.shelf.clone(),
             reader: self.cluster.ledger.reader.clone(),
-            roster: known(
+            roster: roster_provider(
                 self.cluster.own.genesis.subscribe(),
                 self.cluster.ledger.clone(),
             ),
@@ -519,19 +527,19 @@ impl<E: Env> Running<E> {
         let disk = watch_storage(cluster(), config.limits, storage, stopping());
         self.tasks.extend([
             env.lane("purge", move || purger.run()),
-            env.spawn("fetcher", until_raised(stopping(), fetcher.run())),
-            env.spawn("values", until_raised(stopping(), values.run())),
+            env.spawn("fetcher", run_until_stopped(stopping(), fetcher.run())),
+            env.spawn("values", run_until_stopped(stopping(), values.run())),
             env.spawn("clock", watch_clocks(cluster(), clock, stopping())),
-            env.spawn("guard", watch_duty(cluster(), stopping())),
-            env.spawn("alone", end_alone(cluster(), redo, stopping())),
+            env.spawn("guard", watch_integrity(cluster(), stopping())),
+            env.spawn("alone", finish_recovery(cluster(), redo, stopping())),
             env.spawn("removal", watch_removal(cluster(), stopping())),
-            env.spawn("verifier", until_raised(stopping(), verifier.run())),
-            env.spawn("retention", until_raised(stopping(), retention.run())),
+            env.spawn("verifier", run_until_stopped(stopping(), verifier.run())),
+            env.spawn("retention", run_until_stopped(stopping(), retention.run())),
             env.spawn("storage", disk),
         ]);
     }
 
-    /// After this peers, clients and machines that watch are answered.
+    /// Starts the peer, client and HTTP servers.
     async fn serve(&mut self, tokens: Tokens) -> Result<Arc<Api<E>>, NodeError> {
         let env = &self.cluster.env;
         let api = Arc::new(Api {
@@ -550,23 +558,23 @@ impl<E: Env> Running<E> {
         self.tasks.extend(serve(&api, listeners));
         let observer = observe(Arc::clone(&self.cluster), self.readiness.stopping.clone());
         self.tasks.push(env.spawn("observer", observer));
-        let (keeper, is_on) = (Arc::clone(&api), self.config.access.trail);
-        let trail = async move { keeper.keep_trail(is_on).await };
+        let (trail_api, is_enabled) = (Arc::clone(&api), self.config.access.trail);
+        let trail = async move { trail_api.run_trail(is_enabled).await };
         self.tasks.push(env.spawn("trail", trail));
         let node = self.cluster.own.node;
         tracing::info!(%node, client = %self.config.listen.client, "serving");
         Ok(api)
     }
 
-    /// Waits until the node is told to stop, or for something that only a start repairs.
-    async fn until_it_ends(
+    /// Waits for a stop request, or for a condition that requires a restart.
+    async fn wait_for_exit(
         &mut self,
         stop: impl Future<Output = ()> + Send,
-    ) -> Result<Ended, NodeError> {
+    ) -> Result<ExitReason, NodeError> {
         let mut health = self.cluster.consensus.health();
         tokio::select! {
-            () = stop => Ok(Ended::Stopped),
-            () = self.cluster.log.shelf.ready() => Ok(Ended::Received),
+            () = stop => Ok(ExitReason::Stopped),
+            () = self.cluster.log.shelf.ready() => Ok(ExitReason::SnapshotReceived),
             failed = health.wait_for(|health| !matches!(health, Health::Running)) => {
                 Err(NodeError::Failed(failed.map_or_else(|e| e.to_string(), |h| format!("{:?}", *h))))
             }
@@ -574,28 +582,30 @@ impl<E: Env> Running<E> {
         }
     }
 
-    /// After this another node leads, what was on its way has ended, and a marker stands at the
-    /// last entry.
+    /// Transfers leadership, waits for work in flight, and writes a marker at the last entry.
     async fn drain(self, stopping: &watch::Sender<bool>) {
         tracing::info!(node = %self.cluster.own.node, "stopping");
-        hand_over(&self.cluster).await;
+        transfer_leadership(&self.cluster).await;
         stopping.send_replace(true);
         tokio::time::sleep(DRAIN_GRACE).await;
         for task in self.tasks {
             let name = task.name();
-            if tokio::time::timeout(END_WITHIN, task.join()).await.is_err() {
+            if tokio::time::timeout(TASK_JOIN_TIMEOUT, task.join())
+                .await
+                .is_err()
+            {
                 tracing::warn!(name, "a task did not end in time");
             }
         }
         self.cluster.consensus.shutdown().await;
-        let _ = tokio::time::timeout(END_WITHIN, self.marker_lane.join()).await;
-        // The next start in this process opens it again.
+        let _ = tokio::time::timeout(TASK_JOIN_TIMEOUT, self.marker_lane.join()).await;
+        // Close the log, because the next start in this process reopens it.
         self.cluster.log.wal.close().await;
     }
 }
 
 async fn listen<E: Env>(env: &E, config: &Config) -> Result<Listeners<E::Listener>, NodeError> {
-    let on = async |what, address| {
+    let bind = async |what, address| {
         env.listen(address)
             .await
             .map_err(|source| NodeError::Listen {
@@ -605,16 +615,16 @@ async fn listen<E: Env>(env: &E, config: &Config) -> Result<Listeners<E::Listene
             })
     };
     Ok(Listeners {
-        peer: on("listen.peer", config.listen.peer).await?,
-        client: on("listen.client", config.listen.client).await?,
-        http: on("listen.http", config.listen.http).await?,
+        peer: bind("listen.peer", config.listen.peer).await?,
+        client: bind("listen.client", config.listen.client).await?,
+        http: bind("listen.http", config.listen.http).await?,
     })
 }
 
-/// Work that may be dropped at any await, and is when the node stops.
-async fn until_raised(stopping: watch::Receiver<bool>, work: impl Future<Output = ()>) {
+/// Runs `work`, which must be cancel-safe, until the node stops.
+async fn run_until_stopped(stopping: watch::Receiver<bool>, work: impl Future<Output = ()>) {
     tokio::select! {
         () = work => {}
-        () = raised(stopping) => {}
+        () = wait_for_stop(stopping) => {}
     }
 }

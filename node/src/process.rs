@@ -1,4 +1,4 @@
-//! A node as a process of its own: all of `candor node`, for every program that offers it.
+//! Runs a node as its own process. This implements `candor node` for every program that offers it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,133 +12,138 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, reload};
 
-use crate::alone::{AloneError, Survivor};
+use crate::alone::{ForceNewClusterError, Survivor};
 use crate::api::tokens::{Tokens, TokensError};
 use crate::cluster::keys::{self, KeysError, encrypted};
 use crate::config::{Config, ConfigError, KeysInMemory, KeysSection, LogFormat};
-use crate::env::ask::{ask, from_here};
+use crate::env::ask::{get, local_address};
 use crate::env::process::{
-    at_each_change, at_each_hangup, secret_bytes_of, secret_text_of, stopped, text_of, variable,
+    on_file_change, on_hangup, read_secret_bytes, read_secret_text, read_text, stopped, variable,
 };
 use crate::env::real::RealEnv;
 use crate::node::NodeError;
 
-/// The allocator of a program that runs a node, for its `#[global_allocator]`.
+/// The allocator that a program running a node should use as its `#[global_allocator]`.
 ///
-/// What a node holds comes and goes on other threads than it was made on; the C library's arenas
-/// keep half as much again of it for ever.
+/// A node often frees memory on a different thread than it was allocated on. With the C library's
+/// arenas, that permanently costs about 50% more memory.
 pub use tikv_jemallocator::Jemalloc as Allocator;
 
-/// A node that is slower than this is no use to whoever checks it.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{check_ready as ask_ready, open_survivor as survivor};
 
-/// Why a node's process does not start, or ended by itself.
+/// Timeout of a readiness check.
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a node's process failed to start or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// The node cannot go on alone.
+    /// Single-node recovery failed.
     #[error(transparent)]
-    Alone(#[from] AloneError),
-    /// The configuration is refused.
+    Alone(#[from] ForceNewClusterError),
+    /// The configuration is invalid.
     #[error("`{}`", path.display())]
     Config {
-        /// Its file.
+        /// The configuration file.
         path: PathBuf,
-        /// Which key, and what it wants.
+        /// The invalid key and its valid values.
         #[source]
         source: ConfigError,
     },
-    /// The node's folder cannot be used.
+    /// The data directory cannot be used.
     #[error("cannot open `{}`", path.display())]
     Folder {
-        /// As configured.
+        /// The configured path.
         path: PathBuf,
-        /// The system's word.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// `log.filter` is no filter.
+    /// `log.filter` is invalid.
     #[error("`log.filter`")]
     LogFilter(#[from] tracing_subscriber::filter::ParseError),
-    /// The node did not start, or could not go on.
+    /// The node failed to start, or stopped with an error.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// No runtime.
+    /// The async runtime failed to start.
     #[error("cannot start the runtime")]
     Runtime(#[source] io::Error),
-    /// A node that was asked does not answer.
-    #[error("no answer at {address}")]
+    /// The node is unreachable.
+    #[error("the node at {address} is unreachable")]
     Silent {
-        /// Where it should listen.
+        /// Its HTTP address.
         address: SocketAddr,
-        /// The system's word.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The token file is refused.
+    /// The token file is invalid.
     #[error("`{}`", path.display())]
     Tokens {
-        /// The file.
+        /// The token file.
         path: PathBuf,
-        /// Which line.
+        /// The invalid line.
         #[source]
         source: TokensError,
     },
-    /// A file that was named cannot be read.
+    /// A file named in the configuration cannot be read.
     #[error("cannot read `{}`", path.display())]
     Unreadable {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// The system's word.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// What a node reads before it starts, and again at SIGHUP.
+/// The settings that a node reads at startup and again on SIGHUP.
 pub struct Settings {
-    /// Its configuration.
+    /// The configuration.
     pub config: Config,
-    /// Who may call it.
+    /// The contents of the token file.
     pub tokens: Tokens,
-    /// Its folder, from the configuration file's.
+    /// The data directory, resolved against the configuration file's directory.
     pub folder: PathBuf,
-    /// What `keys.log` names, if it is to be copied into the folder.
+    /// The contents of `keys.log`, if they are to be copied into the data directory.
     log_keys: Option<String>,
     filter: EnvFilter,
     tokens_file: PathBuf,
 }
 
 impl Settings {
-    /// Reads a configuration file and the files that it names, and changes nothing. Relative paths
-    /// count from its folder.
+    /// Reads a configuration file and the files that it names, without changing anything. Relative
+    /// paths are resolved against the file's directory.
     ///
     /// # Errors
-    /// [`ProcessError`] for whatever would keep the node from starting with them.
+    /// [`ProcessError`] for anything that would prevent the node from starting.
     pub fn read(config_file: &Path) -> Result<Self, ProcessError> {
         let mut config = read_config(config_file)?;
-        let beside = config_file.parent().unwrap_or(Path::new("."));
-        let log_keys = read_log_keys(&mut config.keys, beside)?;
+        let base_dir = config_file.parent().unwrap_or(Path::new("."));
+        let log_keys = read_log_keys(&mut config.keys, base_dir)?;
         Ok(Self {
             log_keys,
-            ..Self::without_log_keys(config, beside)?
+            ..Self::without_log_keys(config, base_dir)?
         })
     }
 
-    /// What a running node reads again. The passphrase may be gone by then.
-    fn read_again(config_file: &Path) -> Result<Self, ProcessError> {
-        let beside = config_file.parent().unwrap_or(Path::new("."));
-        Self::without_log_keys(read_config(config_file)?, beside)
+    /// Rereads the settings for a running node. Skips the log keys, because the passphrase may no
+    /// longer be available.
+    fn reload(config_file: &Path) -> Result<Self, ProcessError> {
+        let base_dir = config_file.parent().unwrap_or(Path::new("."));
+        Self::without_log_keys(read_config(config_file)?, base_dir)
     }
 
-    fn without_log_keys(config: Config, beside: &Path) -> Result<Self, ProcessError> {
-        let tokens_file = beside.join(&config.keys.tokens);
+    fn without_log_keys(config: Config, base_dir: &Path) -> Result<Self, ProcessError> {
+        let tokens_file = base_dir.join(&config.keys.tokens);
         let tokens =
             Tokens::parse(&read(&tokens_file)?).map_err(|source| ProcessError::Tokens {
                 path: tokens_file.clone(),
                 source,
             })?;
         Ok(Self {
-            folder: beside.join(&config.node.folder),
+            folder: base_dir.join(&config.node.folder),
             log_keys: None,
             filter: EnvFilter::try_new(&config.log.filter)?,
             config,
@@ -149,22 +154,24 @@ impl Settings {
 }
 
 impl Settings {
-    /// Whether the certificate files are what other nodes and clients will accept.
+    /// Checks that other nodes and clients will accept the certificate files.
     ///
     /// # Errors
     /// [`NodeError::Tls`] names the file.
     pub fn check_certificate(&self) -> Result<(), NodeError> {
-        crate::node::secured(&self.config)?;
+        crate::node::load_tls(&self.config)?;
         Ok(())
     }
 }
 
-/// Runs the node of a configuration file, on a runtime of its own, until SIGTERM, SIGINT or, where
-/// asked, the end of standard input; a second signal ends the process at once. A
-/// changed token file is read again, and at SIGHUP `log.filter` too. Log lines go to standard error.
+/// Runs the node that a configuration file describes, on its own runtime, until SIGTERM, SIGINT or
+/// (with `exit_with_stdin`) the end of standard input. A second signal exits immediately.
+///
+/// The token file is reloaded when it changes. SIGHUP reloads it and `log.filter`. Logs go to
+/// standard error.
 ///
 /// # Errors
-/// [`ProcessError`]; the process should exit with a failure then.
+/// [`ProcessError`]. The process should then exit with a failure status.
 pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError> {
     let Settings {
         config,
@@ -175,29 +182,32 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
         tokens_file,
     } = Settings::read(config_file)?;
     let set_filter = start_log(filter, config.log.format);
-    let held = tokens.clone();
-    let current = at_each_change(&tokens_file, move |text| {
+    let active_tokens = tokens.clone();
+    let watch_tokens = on_file_change(&tokens_file, move |text| {
         let newer = text
-            .map_err(|problem| problem.to_string())
-            .and_then(|text| Tokens::parse(&text).map_err(|problem| problem.to_string()));
+            .map_err(|error| error.to_string())
+            .and_then(|text| Tokens::parse(&text).map_err(|error| error.to_string()));
         match newer {
             Ok(newer) => {
-                held.replace(&newer);
-                tracing::info!("tokens were read again");
+                active_tokens.replace(&newer);
+                tracing::info!("reloaded the token file");
             }
-            Err(problem) => tracing::error!(problem, "the former tokens still count"),
+            Err(error) => tracing::error!(
+                problem = error,
+                "cannot reload the token file; the previous tokens stay in use"
+            ),
         }
     });
-    let held = tokens.clone();
-    let read_again = at_each_hangup(move || match Settings::read_again(config_file) {
+    let active_tokens = tokens.clone();
+    let reload = on_hangup(move || match Settings::reload(config_file) {
         Ok(newer) => {
-            held.replace(&newer.tokens);
+            active_tokens.replace(&newer.tokens);
             set_filter(newer.filter);
-            tracing::info!("tokens and `log.filter` were read again");
+            tracing::info!("reloaded the token file and `log.filter`");
         }
-        Err(problem) => {
-            let why = std::error::Error::source(&problem).map(ToString::to_string);
-            tracing::error!(%problem, why, "nothing was read again: the former tokens still count");
+        Err(error) => {
+            let why = std::error::Error::source(&error).map(ToString::to_string);
+            tracing::error!(problem = %error, why, "reload failed; the previous tokens stay in use");
         }
     });
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -215,18 +225,17 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
         let running = crate::node::run(env, config, tokens, stopped(exit_with_stdin));
         tokio::select! {
             ended = running => Ok(ended?),
-            never = read_again => match never {},
-            never = current => match never {},
+            never = reload => match never {},
+            never = watch_tokens => match never {},
         }
     })
 }
 
-/// Takes up the folder of a configuration file's node, which must not run, to have it go on alone. Call it
-/// within a Tokio runtime.
+/// Opens the data directory of a stopped node for single-node recovery. Requires a Tokio runtime.
 ///
 /// # Errors
-/// [`ProcessError`]; nothing was changed that a start would not change.
-pub fn survivor(config_file: &Path) -> Result<Survivor<RealEnv>, ProcessError> {
+/// [`ProcessError`]. Nothing was changed that a normal start would not change.
+pub fn open_survivor(config_file: &Path) -> Result<Survivor<RealEnv>, ProcessError> {
     let settings = Settings::read(config_file)?;
     let env = RealEnv::open(&settings.folder).map_err(|source| ProcessError::Folder {
         path: settings.folder,
@@ -235,57 +244,58 @@ pub fn survivor(config_file: &Path) -> Result<Survivor<RealEnv>, ProcessError> {
     if let Some(keys) = settings.log_keys {
         keys::install(&env, &keys).map_err(NodeError::from)?;
     }
-    Ok(Survivor::look(env, &settings.config)?)
+    Ok(Survivor::open(env, &settings.config)?)
 }
 
-/// Asks the node of a configuration file, on this machine, for `/readyz`: why it cannot serve, or nothing
-/// when it can.
+/// Requests `/readyz` from the local node that a configuration file describes. Returns `None` if
+/// the node is ready, and otherwise the reasons why it is not.
 ///
 /// # Errors
-/// [`ProcessError::Silent`] when nothing answers, or not in time.
-pub async fn ask_ready(config_file: &Path) -> Result<Option<String>, ProcessError> {
+/// [`ProcessError::Silent`] if the node is unreachable or the request times out.
+pub async fn check_ready(config_file: &Path) -> Result<Option<String>, ProcessError> {
     let config = read_config(config_file)?;
-    // Its own certificate does not matter here: a node goes on with the former one while that is bad.
+    // Do not load the node's certificate files: while they are invalid, the node keeps serving with
+    // the previous ones.
     let tls = config.tls.as_ref().map(|tls| {
         let ca = (&tls.ca).into();
         Tls::client(TlsFiles { ca, own: None })
     });
     let tls = tls.transpose().map_err(NodeError::from)?;
-    let (hosts, address) = (config.hosts(), from_here(config.listen.http));
-    let asked = ask(
+    let (hosts, address) = (config.hosts(), local_address(config.listen.http));
+    let response = get(
         address,
         tls.as_ref().zip(hosts.first().map(String::as_str)),
         "/readyz",
     );
-    let asked = tokio::time::timeout(ANSWER_WITHIN, asked).await;
-    match asked.unwrap_or_else(|late| Err(late.into())) {
+    let response = tokio::time::timeout(READY_TIMEOUT, response).await;
+    match response.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok((true, _)) => Ok(None),
         Ok((false, reasons)) => Ok(Some(reasons)),
         Err(source) => Err(ProcessError::Silent { address, source }),
     }
 }
 
-/// Returns the text to copy into the node's folder, or puts the keys into `keys.in_memory`.
-fn read_log_keys(keys: &mut KeysSection, beside: &Path) -> Result<Option<String>, ProcessError> {
-    let Some(path) = keys.log.as_deref().map(|file| beside.join(file)) else {
+/// Returns the key text to copy into the data directory, or stores the keys in `keys.in_memory`.
+fn read_log_keys(keys: &mut KeysSection, base_dir: &Path) -> Result<Option<String>, ProcessError> {
+    let Some(path) = keys.log.as_deref().map(|file| base_dir.join(file)) else {
         return Ok(None);
     };
     let unreadable = |path: &Path| {
         let path = path.to_owned();
         move |source| ProcessError::Unreadable { path, source }
     };
-    let bytes = secret_bytes_of(&path).map_err(unreadable(&path))?;
+    let bytes = read_secret_bytes(&path).map_err(unreadable(&path))?;
     let text = match (encrypted::is_encrypted(&bytes), &keys.passphrase_file) {
-        (false, None) => secret_text_of(&path),
+        (false, None) => read_secret_text(&path),
         (false, Some(_)) => Err(io::Error::other(
-            "it is not encrypted, though `keys.passphrase_file` is set",
+            "the file is not encrypted, but `keys.passphrase_file` is set",
         )),
         (true, None) => Err(io::Error::other(
-            "it is encrypted: set `keys.passphrase_file`",
+            "the file is encrypted: set `keys.passphrase_file`",
         )),
         (true, Some(file)) => {
-            let file = beside.join(file);
-            let text = secret_text_of(&file).map_err(unreadable(&file))?;
+            let file = base_dir.join(file);
+            let text = read_secret_text(&file).map_err(unreadable(&file))?;
             let passphrase = encrypted::passphrase_in(&text).map_err(unreadable(&file))?;
             encrypted::decrypt(&bytes, passphrase)
         }
@@ -295,29 +305,29 @@ fn read_log_keys(keys: &mut KeysSection, beside: &Path) -> Result<Option<String>
         return Ok(Some(text));
     }
     let parsed = SigningKeys::parse_secret_text(&text);
-    let parsed = parsed.map_err(|problem| NodeError::from(KeysError::Given { problem }))?;
+    let parsed = parsed.map_err(|error| NodeError::from(KeysError::Given { problem: error }))?;
     keys.in_memory = Some(KeysInMemory(Arc::new(parsed)));
     Ok(None)
 }
 
 fn read_config(file: &Path) -> Result<Config, ProcessError> {
-    let mut config = Config::parse_given(&read(file)?, variable).map_err(|source| {
+    let mut config = Config::parse_with_env(&read(file)?, variable).map_err(|source| {
         let path = file.to_owned();
         ProcessError::Config { path, source }
     })?;
-    let beside = file.parent().unwrap_or(Path::new("."));
-    config.tls = config.tls.map(|tls| tls.beside(beside));
+    let base_dir = file.parent().unwrap_or(Path::new("."));
+    config.tls = config.tls.map(|tls| tls.relative_to(base_dir));
     Ok(config)
 }
 
 fn read(path: &Path) -> Result<String, ProcessError> {
-    text_of(path).map_err(|source| ProcessError::Unreadable {
+    read_text(path).map_err(|source| ProcessError::Unreadable {
         path: path.to_owned(),
         source,
     })
 }
 
-/// Starts to log, and returns what changes the filter.
+/// Starts logging and returns a function that replaces the filter.
 fn start_log(filter: EnvFilter, format: LogFormat) -> Box<dyn Fn(EnvFilter) + Send> {
     let (filter, handle) = reload::Layer::new(filter);
     let lines = tracing_subscriber::fmt::layer().with_writer(io::stderr);
@@ -326,6 +336,6 @@ fn start_log(filter: EnvFilter, format: LogFormat) -> Box<dyn Fn(EnvFilter) + Se
         LogFormat::Json => registry.with(lines.json()).init(),
         LogFormat::Text => registry.with(lines.with_ansi(false)).init(),
     }
-    // It fails when the subscriber is gone, and there is nothing to log to.
+    // Reloading fails only if the subscriber is gone, and then there is nowhere to log that.
     Box::new(move |filter| drop(handle.reload(filter)))
 }

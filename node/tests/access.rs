@@ -1,8 +1,9 @@
-//! Every call with every credential, over gRPC and HTTP under TLS: each is answered as the table says.
+//! Makes every call with every credential, over gRPC and HTTP with TLS, and checks the result
+//! against the table of rights.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "a test from outside"
+    reason = "an integration test"
 )]
 
 use std::fs;
@@ -26,7 +27,7 @@ use tonic_prost::ProstCodec;
 
 const HOST: &str = "127.0.0.1";
 
-/// An authority and what it signed, in a folder.
+/// A CA and the certificates that it issued, in a directory.
 struct Certificates<'a> {
     folder: &'a Path,
     issuer: Issuer<'static, KeyPair>,
@@ -61,7 +62,7 @@ impl<'a> Certificates<'a> {
     }
 }
 
-/// A program at a node's ports.
+/// A gRPC and HTTP client of a node.
 struct Caller {
     tls: Arc<Tls>,
     grpc: Channel,
@@ -84,11 +85,12 @@ impl Caller {
         Self { tls, grpc, http }
     }
 
-    /// How a call is refused, if it is for who asks; other errors mean that it was let in.
-    async fn refused(&self, call: &str, token: Option<&str>) -> Option<(Code, String)> {
+    /// Returns the error if a call fails authentication or authorization. Any other error means
+    /// that access was granted.
+    async fn denial(&self, call: &str, token: Option<&str>) -> Option<(Code, String)> {
         let header = token.map(|token| format!("Bearer {token}"));
         let Some(path) = call.strip_prefix("GET ") else {
-            return self.refused_grpc(call, header.as_deref()).await;
+            return self.grpc_denial(call, header.as_deref()).await;
         };
         let path = if call == ENTRY_TILES {
             "/tile/entries/000"
@@ -104,7 +106,7 @@ impl Caller {
             format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{header}\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut reply = String::new();
-        // The server may close without the alert that TLS asks for.
+        // The server may close the connection without a TLS `close_notify` alert.
         let _ = stream.read_to_string(&mut reply).await;
         let code = match reply.split(' ').nth(1).unwrap() {
             "401" => Code::Unauthenticated,
@@ -114,7 +116,7 @@ impl Caller {
         Some((code, reply))
     }
 
-    async fn refused_grpc(&self, call: &str, header: Option<&str>) -> Option<(Code, String)> {
+    async fn grpc_denial(&self, call: &str, header: Option<&str>) -> Option<(Code, String)> {
         let (service, method) = call.rsplit_once('/').unwrap();
         let words = method
             .split('_')
@@ -129,21 +131,17 @@ impl Caller {
         let mut client = tonic::client::Grpc::new(self.grpc.clone());
         client.ready().await.unwrap();
         let codec = ProstCodec::<(), ()>::default();
-        let answer = client.unary(request, path.parse().unwrap(), codec).await;
-        let status = answer.err()?;
+        let response = client.unary(request, path.parse().unwrap(), codec).await;
+        let status = response.err()?;
         assert_ne!(status.code(), Code::Unimplemented, "{path}");
         let is_refusal = [Code::Unauthenticated, Code::PermissionDenied].contains(&status.code());
         is_refusal.then(|| (status.code(), status.message().to_owned()))
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn each_call_takes_the_rights_of_the_table_and_no_expired_revoked_or_unknown_credential() {
-    let folder = tempfile::tempdir().unwrap();
-    let certificates = Certificates::new(folder.path());
-    let node = certificates.issue("node", &[HOST]);
-    let port = free_ports();
-    let at = |name: &str| folder.path().join(name).display().to_string();
+/// Returns the example configuration with the node's certificate, on three ports starting at `port`.
+fn tls_config(folder: &Path, port: u16) -> Config {
+    let at = |name: &str| folder.join(name).display().to_string();
     let text = EXAMPLE
         .replace("127.0.0.1:7401", &format!("{HOST}:{port}"))
         .replace("127.0.0.1:7402", &format!("{HOST}:{}", port + 1))
@@ -154,7 +152,16 @@ async fn each_call_takes_the_rights_of_the_table_and_no_expired_revoked_or_unkno
         at("node.key"),
         at("ca.crt")
     );
-    let config = Config::parse(&format!("{text}{tls}")).unwrap();
+    Config::parse(&format!("{text}{tls}")).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_credentials() {
+    let folder = tempfile::tempdir().unwrap();
+    let certificates = Certificates::new(folder.path());
+    let node = certificates.issue("node", &[HOST]);
+    let port = free_ports();
+    let config = tls_config(folder.path(), port);
 
     let mut lines: String = Right::ALL
         .iter()
@@ -176,58 +183,62 @@ async fn each_call_takes_the_rights_of_the_table_and_no_expired_revoked_or_unkno
         let _ = stopped.await;
     }));
 
-    let nobody = Caller::new(TlsFiles { own: None, ..node }, port);
-    while TcpStream::connect(&nobody.http).await.is_err() {
+    let anonymous = Caller::new(TlsFiles { own: None, ..node }, port);
+    while TcpStream::connect(&anonymous.http).await.is_err() {
         assert!(!running.is_finished(), "the node ended");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let (metrics, status) = (METRICS, "/candor.cluster.v1.ClusterService/get_status");
     for call in [metrics, status] {
-        assert_eq!(nobody.refused(call, Some("revoked")).await, None);
+        assert_eq!(anonymous.denial(call, Some("revoked")).await, None);
     }
     tokens.replace(&Tokens::parse(&lines).unwrap());
 
     for (call, rights) in CALLS {
         for right in Right::ALL {
-            let may = rights.is_empty() || rights.contains(&right);
-            let refused = nobody.refused(call, Some(right.as_str())).await;
-            let code = refused.as_ref().map(|(code, _)| *code);
-            let wanted = (!may).then_some(Code::PermissionDenied);
-            assert_eq!(code, wanted, "{call} with {right:?}: {refused:?}");
+            let is_allowed = rights.is_empty() || rights.contains(&right);
+            let denial = anonymous.denial(call, Some(right.as_str())).await;
+            let code = denial.as_ref().map(|(code, _)| *code);
+            let expected = (!is_allowed).then_some(Code::PermissionDenied);
+            assert_eq!(code, expected, "{call} with {right:?}: {denial:?}");
         }
-        for (token, said) in [
-            (None, "send a known token"),
-            (Some("wrong"), "not known here"),
-            (Some("revoked"), "not known here"),
+        for (token, expected_text) in [
+            (None, "missing credentials"),
+            (Some("wrong"), "unknown token"),
+            (Some("revoked"), "unknown token"),
             (Some("expired"), "expired at 2026-01-01"),
         ] {
-            match nobody.refused(call, token).await {
+            match anonymous.denial(call, token).await {
                 None => assert!(rights.is_empty(), "{call} with {token:?}"),
                 Some((code, message)) => {
                     assert_eq!(code, Code::Unauthenticated, "{call} with {token:?}");
-                    assert!(message.contains(said), "{call} with {token:?}: {message}");
+                    assert!(
+                        message.contains(expected_text),
+                        "{call} with {token:?}: {message}"
+                    );
                 }
             }
         }
     }
     for right in [Right::Audit, Right::Operate] {
         let known = Caller::new(certificates.issue(right.as_str(), &[]), port);
-        assert_eq!(known.refused(status, None).await, None);
-        let refused = known.refused(metrics, None).await.map(|(code, _)| code);
-        let wanted = (right == Right::Audit).then_some(Code::PermissionDenied);
-        assert_eq!(refused, wanted, "by the certificate of {right:?}");
+        assert_eq!(known.denial(status, None).await, None);
+        let denial = known.denial(metrics, None).await.map(|(code, _)| code);
+        let expected = (right == Right::Audit).then_some(Code::PermissionDenied);
+        assert_eq!(denial, expected, "by the certificate of {right:?}");
     }
     let stranger = Caller::new(certificates.issue("stranger", &[]), port);
-    let (_, message) = stranger.refused(status, None).await.unwrap();
+    let (_, message) = stranger.denial(status, None).await.unwrap();
     assert!(message.contains("`stranger`"), "{message}");
     drop(stop);
     running.await.unwrap().unwrap();
 }
 
-/// The first of three free ones, below 32,768, from where the system gives ports to outgoing connections.
+/// Returns the first of three consecutive free ports, below the ephemeral range that starts at
+/// 32,768.
 fn free_ports() -> u16 {
     let free = |port| std::net::TcpListener::bind((HOST, port)).is_ok();
     let start = 12_000 + u16::try_from(std::process::id() % 10_000).unwrap();
-    let found = (start..start + 9_000).find(|port| (*port..port + 3).all(free));
-    found.expect("three free ports in a row")
+    let first = (start..start + 9_000).find(|port| (*port..port + 3).all(free));
+    first.expect("three free ports in a row")
 }

@@ -1,8 +1,9 @@
-//! Which call takes which right: the one table that servers go by, and that `docs/operate/access.md` shows.
+//! The rights that each call requires. The servers enforce this table, and `docs/operate/access.md`
+//! shows it.
 
 use super::principal::Right::{self, Audit, AuditAll, Backup, Metrics, Operate, Read, Write};
 
-/// Each call with the rights of which one is enough.
+/// Each call with the rights that permit it. Any one of them is sufficient.
 pub const CALLS: [(&str, &[Right]); 44] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
@@ -95,19 +96,18 @@ pub const CALLS: [(&str, &[Right]); 44] = [
     ("GET /readyz", &[]),
 ];
 
-/// The entries of every tenant, in bundles.
+/// The route for entry bundles, which contain the entries of every tenant.
 pub const ENTRY_TILES: &str = "GET /tile/entries/";
-/// Over plain text, on loopback, anyone may read them.
+/// The metrics route. Without TLS, which means on loopback, it needs no credentials.
 pub const METRICS: &str = "GET /metrics";
 
-/// The rights of which one is enough for a call; none for a call that does not stand in the table, so that
-/// nobody may make it.
+/// Returns the rights that permit a call. An unknown call has none, so nobody may make it.
 pub fn rights_for(call: &str) -> &'static [Right] {
-    let found = CALLS.iter().find(|(name, _)| *name == call);
-    found.map_or(&[], |(_, rights)| rights)
+    let entry = CALLS.iter().find(|(name, _)| *name == call);
+    entry.map_or(&[], |(_, rights)| rights)
 }
 
-/// The table as Markdown.
+/// Renders the table as Markdown.
 pub fn table() -> String {
     let names = Right::ALL.map(Right::as_str).join("` | `");
     let head = format!(
@@ -115,16 +115,16 @@ pub fn table() -> String {
         " --- |".repeat(Right::ALL.len() + 1)
     );
     let rows = CALLS.iter().map(|(call, rights)| {
-        // No right needed: whoever reaches the port.
-        let may = |right| rights.is_empty() || rights.contains(&right);
-        let marks = Right::ALL.map(|right| if may(right) { " ✓ |" } else { " |" });
-        format!("| {} |{}\n", shown(call), marks.concat())
+        // A call without rights is open to anyone who can reach the port.
+        let is_allowed = |right| rights.is_empty() || rights.contains(&right);
+        let marks = Right::ALL.map(|right| if is_allowed(right) { " ✓ |" } else { " |" });
+        format!("| {} |{}\n", display_name(call), marks.concat())
     });
     std::iter::once(head).chain(rows).collect()
 }
 
-/// As people call it: `Cache.BatchGet`.
-fn shown(call: &str) -> String {
+/// Formats a call's name for the table, such as `Cache.BatchGet`.
+fn display_name(call: &str) -> String {
     let parts: Vec<&str> = call.split(['.', '/']).collect();
     let [_, _, _, _, service, method] = parts[..] else {
         return format!("`{call}`");
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_shows_the_table_that_servers_go_by() {
+    fn the_documentation_shows_the_enforced_table() {
         let page = include_str!("../../../docs/operate/access.md");
         assert!(
             page.contains(&table()),

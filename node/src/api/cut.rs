@@ -1,8 +1,8 @@
-//! The end of connections that others keep open.
+//! Closes connections that clients keep open during a shutdown.
 //!
-//! A server that drains waits for its calls. Some never end by themselves: a watch of the node's
-//! health, a reflection stream, a client that reads no more. Each holds the ledger and its state
-//! open, and a start in the same process would find them locked.
+//! A draining server waits for its calls, but some never finish: a health watch, a reflection
+//! stream, a client that has stopped reading. Each keeps the ledger and its state open, so a
+//! restart within the same process would find them locked.
 
 use std::io;
 use std::pin::Pin;
@@ -14,85 +14,89 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
-/// Calls may take this long to end once the node drains.
-const CALLS_END_WITHIN: Duration = Duration::from_secs(1);
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{Closable as Bound, ConnectionCloser as Cut, wait_for_stop as raised};
 
-/// Ends the connections of one listener, a moment after the node began to drain.
+/// How long calls may continue after the node starts draining.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+/// Closes the connections of one listener shortly after the node starts draining.
 #[derive(Clone)]
-pub struct Cut {
+pub struct ConnectionCloser {
     stopping: watch::Receiver<bool>,
-    now: CancellationToken,
+    close: CancellationToken,
 }
 
-impl Cut {
-    /// Nothing is cut before `stopping` has risen.
-    pub fn after(stopping: watch::Receiver<bool>) -> Self {
-        let now = CancellationToken::new();
-        Self { stopping, now }
+impl ConnectionCloser {
+    /// Creates a closer that does nothing until `stopping` is true.
+    pub fn new(stopping: watch::Receiver<bool>) -> Self {
+        let close = CancellationToken::new();
+        Self { stopping, close }
     }
 
-    /// Ends with this listener's connections.
-    pub fn bind<S>(&self, stream: S) -> Bound<S> {
-        let cut = Box::pin(self.now.clone().cancelled_owned());
-        Bound { stream, cut }
+    /// Wraps a connection so that this closer can close it.
+    pub fn wrap<S>(&self, stream: S) -> Closable<S> {
+        let closed = Box::pin(self.close.clone().cancelled_owned());
+        Closable { stream, closed }
     }
 
-    /// Waits for a server whose connections are bound to this.
-    pub async fn bound<T>(&self, served: impl Future<Output = T>) -> T {
-        let late = async {
-            raised(self.stopping.clone()).await;
-            tokio::time::sleep(CALLS_END_WITHIN).await;
-            self.now.cancel();
+    /// Runs a server, and closes its wrapped connections once the grace period is over.
+    pub async fn run<T>(&self, served: impl Future<Output = T>) -> T {
+        let close_later = async {
+            wait_for_stop(self.stopping.clone()).await;
+            tokio::time::sleep(GRACE_PERIOD).await;
+            self.close.cancel();
             std::future::pending().await
         };
         tokio::select! {
             served = served => served,
-            never = late => never,
+            never = close_later => never,
         }
     }
 }
 
-/// Resolves when the node drains.
-pub async fn raised(mut stopping: watch::Receiver<bool>) {
+/// Resolves when the node starts draining.
+pub async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
     let _ = stopping.wait_for(|stopping| *stopping).await;
 }
 
-/// A connection that can be ended from this side, whatever is on it.
-pub struct Bound<S> {
+/// A connection that the server can close regardless of its open calls.
+pub struct Closable<S> {
     stream: S,
-    cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    closed: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
-impl<S> Bound<S> {
-    /// # Errors
-    /// Once the connection was cut; until then the caller is woken when it is.
-    fn open(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        if self.cut.as_mut().poll(context).is_pending() {
+impl<S> Closable<S> {
+    /// Fails if the connection has been closed, and otherwise registers the task to be woken when
+    /// it is.
+    fn check_open(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if self.closed.as_mut().poll(context).is_pending() {
             return Ok(());
         }
-        let why = "the node is stopping";
-        Err(io::Error::new(io::ErrorKind::ConnectionAborted, why))
+        let message = "the node is stopping";
+        Err(io::Error::new(io::ErrorKind::ConnectionAborted, message))
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Bound<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Closable<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.open(context)?;
+        self.check_open(context)?;
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Bound<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Closable<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.open(context)?;
+        self.check_open(context)?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -101,7 +105,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Bound<S> {
         context: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.open(context)?;
+        self.check_open(context)?;
         Pin::new(&mut self.stream).poll_write_vectored(context, bytes)
     }
 
@@ -118,7 +122,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Bound<S> {
     }
 }
 
-impl<S: Connected> Connected for Bound<S> {
+impl<S: Connected> Connected for Closable<S> {
     type ConnectInfo = S::ConnectInfo;
 
     fn connect_info(&self) -> Self::ConnectInfo {

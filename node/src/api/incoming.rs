@@ -1,4 +1,5 @@
-//! Connections as the servers take them: secured where TLS is configured, and cut when the node drains.
+//! Accepts connections for the servers, with TLS if it is configured, and closes them when the node
+//! drains.
 
 use std::io;
 use std::sync::Arc;
@@ -7,33 +8,33 @@ use std::time::Duration;
 use candor_proto::tls::{Door, Stream as Secure, Tls};
 use futures::stream::{BoxStream, StreamExt as _};
 
-use crate::api::cut::{Bound, Cut};
+use crate::api::cut::{Closable, ConnectionCloser};
 use crate::env::Listener;
 
-/// Connections that may shake hands at once; each further one waits for a place.
+/// Maximum number of concurrent TLS handshakes. Further connections wait.
 const HANDSHAKES_MAX: usize = 1_024;
-/// Whoever takes longer holds a place that others need.
+/// Limits how long one connection can occupy a handshake slot.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// After an error of the listener itself, such as too many open files.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Delay after an accept error, such as too many open files.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A listener's connections.
-pub(crate) type Incoming<S> = BoxStream<'static, io::Result<Bound<Secure<S>>>>;
+pub(crate) type Incoming<S> = BoxStream<'static, io::Result<Closable<Secure<S>>>>;
 
-/// Every connection of a listener that is good for this door.
+/// Returns the connections of a listener that pass the TLS checks for its port.
 pub(super) fn incoming<L: Listener>(
     listener: L,
     door: Door,
     tls: Option<Arc<Tls>>,
-    cut: &Cut,
+    closer: &ConnectionCloser,
 ) -> Incoming<L::Stream> {
-    let cut = cut.clone();
+    let closer = closer.clone();
     accepted(listener)
         .map(move |(stream, from)| secure(stream, from, door, tls.clone()))
-        // Side by side: one that never ends its handshake keeps nobody waiting.
+        // Run handshakes concurrently, so that a stalled one does not block the others.
         .buffer_unordered(HANDSHAKES_MAX)
         .filter_map(|secured| async { secured })
-        .map(move |stream| Ok(cut.bind(stream)))
+        .map(move |stream| Ok(closer.wrap(stream)))
         .boxed()
 }
 
@@ -44,9 +45,9 @@ fn accepted<L: Listener>(
         loop {
             match listener.accept().await {
                 Ok(accepted) => return Some((accepted, listener)),
-                Err(problem) => {
-                    tracing::warn!(%problem, "a connection could not be accepted");
-                    tokio::time::sleep(PAUSE).await;
+                Err(error) => {
+                    tracing::warn!(problem = %error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -65,20 +66,22 @@ where
     let Some(tls) = tls else {
         return Some(Secure::Plain(stream));
     };
-    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(door, stream)).await;
-    let problem = match shaken {
+    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(door, stream)).await;
+    let problem = match handshake {
         Ok(Ok(stream)) => return Some(stream),
-        Ok(Err(problem)) if problem.kind() == io::ErrorKind::UnexpectedEof => {
-            // Load balancers ask in this way whether the port is open.
-            tracing::debug!(%from, "a connection ended before it was secured");
+        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            // Load balancers do this to check that the port is open.
+            tracing::debug!(%from, "a connection closed before the TLS handshake completed");
             return None;
         }
-        Ok(Err(problem)) => problem.to_string(),
-        Err(_) => "it took too long".to_owned(),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the TLS handshake timed out".to_owned(),
     };
     match door {
-        Door::Peers => tracing::warn!(%from, problem, "a peer's connection was refused"),
-        Door::Clients | Door::Http => tracing::info!(%from, problem, "a connection was refused"),
+        Door::Peers => tracing::warn!(%from, problem, "rejected a peer connection"),
+        Door::Clients | Door::Http => {
+            tracing::info!(%from, problem, "rejected a connection");
+        }
     }
     None
 }

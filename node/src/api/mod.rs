@@ -1,4 +1,4 @@
-//! What clients and those who watch may ask, and who is asking.
+//! The gRPC and HTTP servers, with authentication and authorization.
 
 pub mod access;
 pub mod cut;

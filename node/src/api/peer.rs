@@ -1,4 +1,4 @@
-//! What this node answers to its peers.
+//! Handles requests from peers.
 
 use std::sync::Arc;
 
@@ -10,39 +10,43 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use crate::api::grpc::Api;
-use crate::cluster::peers::{Claimed, Handle, Settled};
+use crate::cluster::peers::{ClaimedMember, PeerHandler, Settled};
 use crate::commit::consensus::RaftCall;
 use crate::commit::sealer::{CosignAnswer, answer_cosign};
 use crate::data::storage::Room;
 use crate::env::Env;
 use crate::error::ApiError;
 
-/// The face of [`Api`] towards the other nodes.
-pub struct PeerFace<E: Env>(pub Arc<Api<E>>);
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::PeerRequestHandler as PeerFace;
 
-impl<E: Env> Handle for PeerFace<E> {
+/// The adapter that serves peer requests from [`Api`].
+pub struct PeerRequestHandler<E: Env>(pub Arc<Api<E>>);
+
+impl<E: Env> PeerHandler for PeerRequestHandler<E> {
     async fn raft(&self, kind: RaftCall, from: u64, body: Bytes) -> Result<Bytes, Status> {
-        // Refused here, an entry is not on this disk, and nobody believes it is. Stored until the
-        // disk is full it would end the process, and the next start too.
+        // Reject appends, so that the leader does not count them as stored. Storing them until the
+        // disk is full would crash the process, and the next start too.
         if kind == RaftCall::Append && self.0.readiness.storage.borrow().room == Room::Exhausted {
             return Err(Status::resource_exhausted("the disk is nearly full"));
         }
         let handled = self.0.cluster.consensus.handle(kind, from, body).await;
-        handled.map_err(|problem| Status::aborted(problem.to_string()))
+        handled.map_err(|error| Status::aborted(error.to_string()))
     }
 
     fn is_removed(&self, node: u64) -> Result<bool, Status> {
         let removed = self.0.cluster.has_removed(NodeId(node));
-        removed.map_err(|problem| ApiError::from(problem).into())
+        removed.map_err(|error| ApiError::from(error).into())
     }
 
-    fn claimed(&self, node: u64) -> Claimed {
+    fn claimed(&self, node: u64) -> ClaimedMember {
         let cluster = &self.0.cluster;
         let (status, own) = (cluster.consensus.status(), cluster.own.node.0);
         let mut invited = cluster.own.invitation.members();
-        let joins_blindly = invited.is_empty() && !status.peers.contains_key(&own);
+        let is_joining_uninvited = invited.is_empty() && !status.peers.contains_key(&own);
         let mut addresses = Vec::new();
-        addresses.extend(cluster.peers.moved_to(node).map(ToOwned::to_owned));
+        addresses.extend(cluster.peers.address_override(node).map(ToOwned::to_owned));
         addresses.extend(cluster.address(node).map(|(peer, _)| peer));
         addresses.extend(
             invited
@@ -50,9 +54,9 @@ impl<E: Env> Handle for PeerFace<E> {
                 .filter(|_| !status.voters.contains(&own)),
         );
         addresses.extend(cluster.peers.reports().addresses_of(node));
-        Claimed {
+        ClaimedMember {
             addresses,
-            joins_blindly,
+            is_joining_uninvited,
         }
     }
 
@@ -72,9 +76,10 @@ impl<E: Env> Handle for PeerFace<E> {
     fn cosign(&self, size: TreeSize, root: NodeHash) -> Result<CosignAnswer, Status> {
         let cluster = &self.0.cluster;
         let key = cluster.own.keys.cosigner.as_ref();
-        let key = key.ok_or_else(|| Status::failed_precondition("no cosigner key here"))?;
+        let key =
+            key.ok_or_else(|| Status::failed_precondition("this node has no cosigner key"))?;
         answer_cosign(&cluster.env, &cluster.ledger.reader, key, size, &root)
-            .map_err(|problem| Status::data_loss(problem.to_string()))
+            .map_err(|error| Status::data_loss(error.to_string()))
     }
 
     async fn forwarded(

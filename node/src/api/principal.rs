@@ -1,6 +1,6 @@
-//! Who may do what: a caller's name, rights and limits.
+//! A caller's name, rights and quota.
 //!
-//! Tenant and actor of every entry come from here and never from a request.
+//! The tenant and actor of every entry come from the principal, never from a request.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use std::sync::Arc;
 /// Longest tenant or actor name.
 pub const NAME_LEN_MAX: usize = 128;
 
-/// What a principal may do. One right does not imply another.
+/// A permission of a principal. No right implies another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Right {
-    /// Attest, read the tenant's lifecycles with proofs, and be shown results of the past.
+    /// Attest, read the tenant's lifecycles with proofs, and make point-in-time lookups.
     Audit,
     /// Read every tenant's entries.
     AuditAll,
@@ -22,7 +22,7 @@ pub enum Right {
     Metrics,
     /// Change membership, settle, transfer leadership.
     Operate,
-    /// Look results up, and read the tenant's lifecycles.
+    /// Look up results, and read the tenant's lifecycles.
     Read,
     /// Store, supersede, revoke, reinstate.
     Write,
@@ -40,7 +40,7 @@ impl Right {
         Self::Backup,
     ];
 
-    /// As written in the token file.
+    /// Returns the name used in the token file.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Audit => "audit",
@@ -53,7 +53,7 @@ impl Right {
         }
     }
 
-    /// The inverse of [`Right::as_str`]; who holds it may be named in its place.
+    /// Parses a name from [`Right::as_str`], or a role name such as `reader`.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "auditor" => Some(Self::Audit),
@@ -65,21 +65,21 @@ impl Right {
     }
 }
 
-/// How much a principal may ask of one node.
+/// A principal's request limits on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
-    /// Calls in a second; a second's worth may come at once.
+    /// Maximum calls per second, with bursts of up to one second's worth.
     pub rate: Option<NonZeroU32>,
-    /// Bytes of one request.
+    /// Maximum size of one request.
     pub bytes: Option<u64>,
 }
 
 /// An authenticated caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
-    /// Whose results and entries it works on.
+    /// The tenant whose results and entries it accesses.
     pub tenant: String,
-    /// Its name on every entry it causes.
+    /// The name recorded in every entry that it causes.
     pub actor: String,
     rights: Vec<Right>,
     quota: Quota,
@@ -102,17 +102,17 @@ impl Principal {
         self
     }
 
-    /// The id of its token or certificate name; `None` if another node authenticated it.
+    /// Returns the ID of its token or certificate name, or `None` if another node authenticated it.
     pub fn token_id(&self) -> Option<&str> {
         self.token_id.as_deref()
     }
 
-    /// A principal that another node authenticated, and held to its quota.
+    /// Creates a principal that another node has authenticated and checked against its quota.
     pub fn forwarded(tenant: String, actor: String, rights: Vec<Right>) -> Self {
         Self::new(tenant, actor, rights, Quota::default())
     }
 
-    /// Its rights.
+    /// Returns its rights.
     pub fn rights(&self) -> impl Iterator<Item = Right> {
         self.rights.iter().copied()
     }
@@ -122,7 +122,7 @@ impl Principal {
         self.rights.contains(&right)
     }
 
-    /// What it may ask of one node.
+    /// Returns its request limits on one node.
     pub fn quota(&self) -> Quota {
         self.quota
     }

@@ -1,4 +1,4 @@
-//! How fast a principal may call this node.
+//! Per-principal rate limiting.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -9,32 +9,35 @@ use tokio::time::Instant;
 
 use crate::api::principal::Principal;
 
-/// So much of a rate may come at once.
+/// The burst size, as a duration at the full rate.
 const BURST: Duration = Duration::from_secs(1);
 
-/// When each principal that has a rate has used up what it called (GCRA).
+/// A rate limiter that uses the generic cell rate algorithm (GCRA).
 #[derive(Default)]
 pub(crate) struct Rates {
-    /// By tenant and actor: as many as there are lines in the token file.
-    used_up: Mutex<BTreeMap<(String, String), Instant>>,
+    /// The theoretical arrival time of each tenant and actor. The token file bounds its size.
+    arrival_times: Mutex<BTreeMap<(String, String), Instant>>,
 }
 
 impl Rates {
-    /// Counts a call, or says how long the principal has to wait.
+    /// Counts a call.
     ///
     /// # Errors
-    /// The wait.
+    /// The time to wait, if the principal is over its rate.
     pub(crate) fn call(
         &self,
         principal: &Principal,
         rate: NonZeroU32,
         now: Instant,
     ) -> Result<(), Duration> {
-        let each = BURST / rate.get();
+        let interval = BURST / rate.get();
         let name = (principal.tenant.clone(), principal.actor.clone());
-        let mut used_up = self.used_up.lock().unwrap_or_else(PoisonError::into_inner);
-        let until = used_up.entry(name).or_insert(now);
-        let next = (*until).max(now) + each;
+        let mut arrival_times = self
+            .arrival_times
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let until = arrival_times.entry(name).or_insert(now);
+        let next = (*until).max(now) + interval;
         let ahead = next.saturating_duration_since(now);
         if ahead > BURST {
             return Err(ahead.saturating_sub(BURST));
@@ -49,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_may_come_at_once_and_then_each_call_waits_for_its_turn() {
+    fn a_burst_of_one_second_is_allowed_and_further_calls_must_wait() {
         let named =
             |actor: &str| Principal::forwarded("acme".to_owned(), actor.to_owned(), Vec::new());
         let (rates, one, other) = (Rates::default(), named("one"), named("other"));
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let four = NonZeroU32::MIN.saturating_add(3);
-        let call = |who, ms| rates.call(who, four, at(ms));
+        let call = |principal, ms| rates.call(principal, four, at(ms));
         for _ in 0..4 {
             assert_eq!(call(&one, 0), Ok(()));
         }

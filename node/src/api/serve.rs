@@ -1,4 +1,4 @@
-//! The servers of a node: for clients, for its peers, and for machines that watch.
+//! Starts a node's client, peer and HTTP servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,19 +14,23 @@ use futures::StreamExt as _;
 use tokio::sync::watch;
 use tonic::transport::Server;
 
-use crate::api::cut::Cut;
-pub use crate::api::cut::raised;
+use crate::api::cut::ConnectionCloser;
+pub use crate::api::cut::wait_for_stop;
 use crate::api::grpc::{Api, MESSAGE_LEN_MAX as CLIENT_MESSAGE_LEN_MAX, Service};
 use crate::api::http;
 use crate::api::incoming::incoming;
-use crate::api::peer::PeerFace;
+use crate::api::peer::PeerRequestHandler;
 use crate::cluster::members::Cluster;
 use crate::cluster::peers::{MESSAGE_LEN_MAX as PEER_MESSAGE_LEN_MAX, PeerApi, WINDOW};
 use crate::commit::consensus::Leadership;
 use crate::env::{Disk, Env, Task};
 
-/// The gauges and the address books follow the node at this pace.
-const OBSERVE_EVERY: Duration = Duration::from_millis(500);
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::wait_for_stop as raised;
+
+/// How often gauges, health status and peer addresses are refreshed.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The three sockets of a node.
 pub struct Listeners<L> {
@@ -34,11 +38,11 @@ pub struct Listeners<L> {
     pub client: L,
     /// For the other nodes.
     pub peer: L,
-    /// For machines that watch.
+    /// For the HTTP endpoints.
     pub http: L,
 }
 
-/// Starts to answer on all three; ends when the node drains.
+/// Starts the three servers. Their tasks end when the node drains.
 pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Vec<Task> {
     let (env, stopping) = (&api.cluster.env, &api.readiness.stopping);
     let (health_reporter, health) = tonic_health::server::health_reporter();
@@ -67,12 +71,12 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         .add_service(ClusterServiceServer::new(Service(Arc::clone(api))));
     match reflection {
         Ok(reflection) => clients = clients.add_service(reflection),
-        Err(problem) => tracing::error!(%problem, "reflection is not available"),
+        Err(error) => tracing::error!(problem = %error, "gRPC reflection is unavailable"),
     }
     let peer_service = PeerServiceServer::new(PeerApi::new(
         env.clone(),
         Arc::clone(&api.cluster.own.introductions),
-        Arc::new(PeerFace(Arc::clone(api))),
+        Arc::new(PeerRequestHandler(Arc::clone(api))),
         api.ledger.reader.clone(),
         stopping.clone(),
     ))
@@ -82,82 +86,84 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(2 * WINDOW)
         .add_service(peer_service);
-    let client_stop = raised(stopping.clone());
-    let peer_stop = raised(stopping.clone());
-    let http_stop = raised(stopping.clone());
-    let [client_cut, peer_cut, http_cut] = [(); 3].map(|()| Cut::after(stopping.clone()));
-    let api_of_http = Arc::clone(api);
+    let client_stop = wait_for_stop(stopping.clone());
+    let peer_stop = wait_for_stop(stopping.clone());
+    let http_stop = wait_for_stop(stopping.clone());
+    let [client_closer, peer_closer, http_closer] =
+        [(); 3].map(|()| ConnectionCloser::new(stopping.clone()));
+    let http_api = Arc::clone(api);
     let tls = || api.cluster.own.tls.clone();
-    let from_clients = incoming(listeners.client, Door::Clients, tls(), &client_cut)
+    let from_clients = incoming(listeners.client, Door::Clients, tls(), &client_closer)
         .map(|stream| stream.map(Gathered::answers));
-    let from_peers = incoming(listeners.peer, Door::Peers, tls(), &peer_cut);
-    let from_http = incoming(listeners.http, Door::Http, tls(), &http_cut);
+    let from_peers = incoming(listeners.peer, Door::Peers, tls(), &peer_closer);
+    let from_http = incoming(listeners.http, Door::Http, tls(), &http_closer);
     vec![
         env.spawn("grpc", async move {
             let served = clients.serve_with_incoming_shutdown(from_clients, client_stop);
-            log_end("client", client_cut.bound(served).await);
+            log_failure("client", client_closer.run(served).await);
         }),
         env.spawn("peers", async move {
             let served = peer_server.serve_with_incoming_shutdown(from_peers, peer_stop);
-            log_end("peer", peer_cut.bound(served).await);
+            log_failure("peer", peer_closer.run(served).await);
         }),
         env.spawn("http", async move {
-            let served = http::serve(from_http, api_of_http, http_stop);
-            http_cut.bound(served).await;
+            let served = http::serve(from_http, http_api, http_stop);
+            http_closer.run(served).await;
         }),
         env.spawn("health", report_health(Arc::clone(api), health_reporter)),
     ]
 }
 
-fn log_end(what: &str, served: Result<(), tonic::transport::Error>) {
-    if let Err(problem) = served {
-        tracing::error!(%problem, "the {what} listener ended");
+fn log_failure(name: &str, served: Result<(), tonic::transport::Error>) {
+    if let Err(error) = served {
+        tracing::error!(problem = %error, "the {name} server failed");
     }
 }
 
-/// Keeps gauges and the peers' addresses current.
+/// Keeps the gauges, peer addresses and certificates up to date.
 pub async fn observe<E: Env>(cluster: Arc<Cluster<E>>, stopping: watch::Receiver<bool>) {
     let mut leadership = cluster.consensus.leadership();
     while !*stopping.borrow() {
-        cluster.know_addresses();
-        let leads = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
-        show(&cluster, leads);
-        read_certificates_again(&cluster);
+        cluster.refresh_peer_addresses();
+        let is_leader = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
+        update_gauges(&cluster, is_leader);
+        reload_certificates(&cluster);
         tokio::select! {
-            () = tokio::time::sleep(OBSERVE_EVERY) => {}
+            () = tokio::time::sleep(REFRESH_INTERVAL) => {}
             _ = leadership.changed() => {}
         }
     }
 }
 
-fn show<E: Env>(cluster: &Cluster<E>, leads: bool) {
+fn update_gauges<E: Env>(cluster: &Cluster<E>, is_leader: bool) {
     let (metrics, applying) = (&cluster.metrics, *cluster.ledger.applying.borrow());
     metrics.entries.set(applying.size.0);
     metrics.sealed.set(applying.sealed.0);
     metrics.applied.set(applying.index);
-    metrics.leading.set(u64::from(leads));
+    metrics.leading.set(u64::from(is_leader));
     let queued = u64::try_from(cluster.proposer.waiting());
     metrics.queued.set(queued.unwrap_or(u64::MAX));
-    let kept = cluster.log.wal.kept_bytes();
-    metrics.log_bytes.set(kept.unwrap_or_default());
+    let log_bytes = cluster.log.wal.kept_bytes();
+    metrics.log_bytes.set(log_bytes.unwrap_or_default());
     let progress = cluster.log.shelf.progress();
     metrics.catch_up_done.set(progress.done);
     metrics.catch_up_needed.set(progress.total);
     metrics.catch_up_total.set(progress.total);
     let syncs = cluster.env.disk().syncs();
-    metrics.count_up_to(syncs.files.saturating_add(syncs.dirs), progress.refused);
+    metrics.set_totals(syncs.files.saturating_add(syncs.dirs), progress.refused);
 }
 
-/// A look at three small files: new ones count for the connections that begin after it.
-fn read_certificates_again<E: Env>(cluster: &Cluster<E>) {
+/// Reloads the certificate files if they have changed. Only new connections use the new
+/// certificates.
+fn reload_certificates<E: Env>(cluster: &Cluster<E>) {
     let Some(tls) = &cluster.own.tls else {
         return;
     };
     match tls.refresh() {
         News::None => {}
-        News::Renewed => tracing::info!("new certificates are in use"),
-        News::Refused(problem) => {
-            tracing::error!(%problem, "new certificates are refused: the former ones stay in use");
+        News::Renewed => tracing::info!("loaded new certificates"),
+        News::Refused(error) => {
+            tracing::error!(problem = %error, "the new certificates are invalid; the previous ones stay in use");
         }
     }
     let metrics = &cluster.metrics;
@@ -174,7 +180,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
     let mut last = None;
     while !*api.readiness.stopping.borrow() {
         api.update_alarms();
-        let ready = api.trouble().is_empty();
+        let ready = api.readiness_alarms().is_empty();
         if last != Some(ready) {
             let status = if ready { Serving } else { NotServing };
             for service in [
@@ -188,6 +194,6 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
             }
             last = Some(ready);
         }
-        tokio::time::sleep(OBSERVE_EVERY).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }

@@ -1,23 +1,23 @@
-//! Finds what has changed in the token file since the access trail last heard of it.
+//! Detects the changes to the token file that the access trail has not recorded yet.
 //!
-//! The recorded state is kept in `tokens-recorded.json`, so that changes made while the node was
-//! down are found too.
+//! The last recorded state is stored in `tokens-recorded.json`, so that changes made while the node
+//! was down are detected too.
 
 use std::collections::BTreeMap;
 
 use candor_ledger::ids::NodeId;
 
-use super::tokens::Granted;
+use super::tokens::GrantSummary;
 use crate::cluster::events::Event;
 use crate::env::{Disk, MODE_SECRET};
 
 const PATH: &str = "tokens-recorded.json";
 
-/// What tokens grant, by id.
-pub(super) type Grants = BTreeMap<String, Granted>;
+/// Grants by token ID.
+pub(super) type Grants = BTreeMap<String, GrantSummary>;
 
-/// The recorded state. At a node's first start that is the present one. A damaged file counts as
-/// empty, so that every token is recorded.
+/// Loads the last recorded state. At a node's first start, that is the current state. A damaged
+/// file counts as empty, so that every token is recorded.
 pub(super) fn recorded(disk: &impl Disk, present: &Grants) -> Grants {
     match disk.read(PATH) {
         Ok(None) => {
@@ -29,15 +29,15 @@ pub(super) fn recorded(disk: &impl Disk, present: &Grants) -> Grants {
     }
 }
 
-/// After a failure the next start records the same changes again.
+/// Saves the recorded state. After a failure, the next start records the same changes again.
 pub(super) fn save(disk: &impl Disk, grants: &Grants) {
     let bytes = serde_json::to_vec(grants).map_err(std::io::Error::other);
-    if let Err(problem) = bytes.and_then(|bytes| disk.write_durable(PATH, &bytes, MODE_SECRET)) {
-        tracing::warn!(%problem, "`{PATH}` was not written");
+    if let Err(error) = bytes.and_then(|bytes| disk.write_durable(PATH, &bytes, MODE_SECRET)) {
+        tracing::warn!(problem = %error, "cannot write `{PATH}`");
     }
 }
 
-/// One event for each token that was added, changed or removed.
+/// Returns one event for each token that was added, changed or removed.
 pub(super) fn changes(node: NodeId, before: &Grants, now: &Grants) -> Vec<Event> {
     let removed = before.iter().filter(|(id, _)| !now.contains_key(*id));
     let removed = removed.map(|(id, granted)| event("token_removed", node, id, Some(granted)));
@@ -49,8 +49,8 @@ pub(super) fn changes(node: NodeId, before: &Grants, now: &Grants) -> Vec<Event>
     removed.chain(others).collect()
 }
 
-/// An event about one token.
-pub(super) fn event(name: &str, node: NodeId, id: &str, granted: Option<&Granted>) -> Event {
+/// Builds an event about one token.
+pub(super) fn event(name: &str, node: NodeId, id: &str, granted: Option<&GrantSummary>) -> Event {
     Event::new(name, node)
         .with("token_id", Some(id))
         .with("tenant", granted.map(|it| it.tenant.as_str()))

@@ -1,7 +1,7 @@
 //! Counts denied requests and bulk reads for the access trail.
 //!
-//! Anyone who reaches the port can be denied, and entries are kept for ever. So requests are summed
-//! up, and each kind and principal makes at most one entry a minute.
+//! Anyone who can reach the port can cause a denial, and entries are permanent. Requests are
+//! therefore aggregated into at most one entry per minute for each event type and principal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,12 +16,12 @@ use super::access::ENTRY_TILES;
 use super::principal::{Principal, Right};
 use crate::cluster::events::Event;
 
-const SUMMARY_EVERY: Duration = Duration::from_mins(1);
+const SUMMARY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The event for a denied request.
 pub(super) const DENIED: &str = "denied";
 
-/// The event for a call that reads the ledger in bulk; `None` for any other call.
+/// Returns the event name for a call that reads the ledger in bulk, or `None` for any other call.
 pub(super) fn bulk_read(call: &str, principal: &Principal) -> Option<&'static str> {
     match short_name(call) {
         "list_range" => Some("export"),
@@ -47,8 +47,8 @@ pub(crate) struct Trail(Mutex<BTreeMap<Key, Tally>>);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     event: &'static str,
-    /// Tenant, actor and token id; `None` for all callers that are not known.
-    who: Option<(String, String, Option<String>)>,
+    /// Tenant, actor and token ID. All unauthenticated callers share `None`.
+    caller: Option<(String, String, Option<String>)>,
 }
 
 #[derive(Debug, Default)]
@@ -57,11 +57,11 @@ struct Tally {
     calls: BTreeSet<String>,
     first: Micros,
     last: Micros,
-    summed_up: Option<Instant>,
+    last_summary: Option<Instant>,
 }
 
 impl Trail {
-    /// Counts a request; `true` if it is the first since the last summary.
+    /// Counts a request. Returns `true` if it is the first since the last summary.
     pub(super) fn count(
         &self,
         event: &'static str,
@@ -69,12 +69,12 @@ impl Trail {
         call: &str,
         now: Micros,
     ) -> bool {
-        let who = principal.map(|it| {
+        let caller = principal.map(|it| {
             let token_id = it.token_id().map(ToOwned::to_owned);
             (it.tenant.clone(), it.actor.clone(), token_id)
         });
         let mut tallies = self.lock();
-        let tally = tallies.entry(Key { event, who }).or_default();
+        let tally = tallies.entry(Key { event, caller }).or_default();
         if tally.count == 0 {
             tally.first = now;
         }
@@ -83,21 +83,21 @@ impl Trail {
         tally.count == 1
     }
 
-    /// Takes out the summaries that are due; with `all`, every one.
+    /// Removes and returns the summaries that are due, or all of them if `all` is set.
     pub(super) fn take_due(&self, node: NodeId, now: Instant, all: bool) -> Vec<Event> {
         let mut due = Vec::new();
         self.lock().retain(|key, tally| {
             let is_due = all
                 || tally
-                    .summed_up
-                    .is_none_or(|then| now >= then + SUMMARY_EVERY);
+                    .last_summary
+                    .is_none_or(|then| now >= then + SUMMARY_INTERVAL);
             if !is_due {
                 return true;
             }
             let has_requests = tally.count > 0;
             if has_requests {
                 due.push(summary(key, &std::mem::take(tally), node));
-                tally.summed_up = Some(now);
+                tally.last_summary = Some(now);
             }
             has_requests
         });
@@ -110,13 +110,13 @@ impl Trail {
 }
 
 fn summary(key: &Key, tally: &Tally, node: NodeId) -> Event {
-    let who = key.who.as_ref();
+    let caller = key.caller.as_ref();
     let calls: Vec<&str> = tally.calls.iter().map(String::as_str).collect();
     let calls: String = calls.join(",").chars().take(200).collect();
     Event::new(key.event, node)
-        .with("tenant", who.map(|(tenant, ..)| tenant.as_str()))
-        .with("actor", who.map(|(_, actor, _)| actor.as_str()))
-        .with("token_id", who.and_then(|(.., id)| id.as_deref()))
+        .with("tenant", caller.map(|(tenant, ..)| tenant.as_str()))
+        .with("actor", caller.map(|(_, actor, _)| actor.as_str()))
+        .with("token_id", caller.and_then(|(.., id)| id.as_deref()))
         .with("calls", Some(calls))
         .with("count", Some(Value::number(tally.count)))
         .with("first", Some(tally.first.to_string()))

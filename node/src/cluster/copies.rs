@@ -1,14 +1,14 @@
-//! Second copies of the small files that nobody else has: who this node is, what it remembers of its
-//! peers, and its own key.
+//! Redundant copies of the small files that no peer can restore: the node's identity, its record of
+//! its peers, and its cosigner key.
 //!
-//! These files carry no checksum, and a changed byte may leave them readable. The copy beside each has
-//! one, and is written first: whole, it is never older than the file.
+//! These files have no checksum, and may still parse after a byte has changed. The copy next to
+//! each has a checksum and is written first, so an intact copy is never older than the file.
 //!
 //! ```text
-//! <file>.copy   "CANDORCP" | u32 format = 1 | u32 length of the body | body | SHA3-256 of all before
+//! <file>.copy   "CANDORCP" | u32 format = 1 | u32 length of the body | body | SHA3-256 of the preceding bytes
 //! body          u32 length | boot id of the start that wrote it | u32 length | the file's bytes
 //! ```
-//! Integers are little-endian. An earlier release writes the file alone: the boot id tells.
+//! Integers are little-endian. Earlier releases write only the file, which the boot ID reveals.
 
 use std::io;
 
@@ -20,15 +20,15 @@ use crate::env::Disk;
 const MAGIC: [u8; 8] = *b"CANDORCP";
 const FORMAT: u32 = 1;
 
-/// What a whole copy says.
-pub(super) struct SecondCopy {
-    /// The start that wrote it.
+/// The contents of an intact copy.
+pub(super) struct RedundantCopy {
+    /// The boot ID of the start that wrote it.
     pub(super) boot_id: String,
-    /// What the file held then.
+    /// The file's contents at that time.
     pub(super) bytes: Vec<u8>,
 }
 
-/// Makes a file and its copy durable, the copy first.
+/// Durably writes the copy, then the file.
 pub(super) fn write<D: Disk>(
     disk: &D,
     path: &str,
@@ -43,24 +43,30 @@ pub(super) fn write<D: Disk>(
     disk.write_durable(path, bytes, mode)
 }
 
-/// The copy of a file; `None` when there is none, or it is damaged itself.
-pub(super) fn read<D: Disk>(disk: &D, path: &str) -> Option<SecondCopy> {
+/// Reads a file's copy. Returns `None` if it is missing or damaged.
+pub(super) fn read<D: Disk>(disk: &D, path: &str) -> Option<RedundantCopy> {
     let copy = copy_of(path);
     let bytes = disk.read(&copy).transpose()?;
-    let found = bytes.map_err(|problem| problem.to_string());
-    let found = found.and_then(|bytes| decode(&bytes).map_err(|problem| format!("{problem:?}")));
-    found
-        .inspect_err(|problem| tracing::error!(file = copy, problem, "it cannot be read"))
+    let decoded = bytes.map_err(|error| error.to_string());
+    let decoded = decoded.and_then(|bytes| decode(&bytes).map_err(|error| format!("{error:?}")));
+    decoded
+        .inspect_err(|error| {
+            tracing::error!(
+                file = copy,
+                problem = error,
+                "cannot read the redundant copy"
+            )
+        })
         .ok()
 }
 
-fn decode(bytes: &[u8]) -> Result<SecondCopy, NoBody> {
+fn decode(bytes: &[u8]) -> Result<RedundantCopy, NoBody> {
     let mut body = framed::decode(bytes, MAGIC, FORMAT)?;
     let boot_id = body.bytes_le()?;
     let boot_id = body.utf8(boot_id)?;
     let bytes = body.bytes_le()?.to_vec();
     body.finish()?;
-    Ok(SecondCopy { boot_id, bytes })
+    Ok(RedundantCopy { boot_id, bytes })
 }
 
 fn copy_of(path: &str) -> String {

@@ -1,5 +1,5 @@
-//! What a node records about its own cluster. Events are ordinary records of a reserved tenant, so
-//! every release that knows records can store, prove and audit them.
+//! Events that a node records about its cluster. They are ordinary records of a reserved tenant, so
+//! every release that supports records can store, prove and audit them.
 
 use std::collections::BTreeMap;
 
@@ -22,14 +22,14 @@ pub const TOKEN_REVOKED: &str = "token_revoked";
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What it is filed under.
+    /// The record's subject.
     pub subject: Subject,
-    /// What it says.
+    /// The record's fields.
     pub record: Object,
 }
 
 impl Event {
-    /// An event that is filed under its name.
+    /// Creates an event whose subject is its name.
     pub fn new(name: &str, node: NodeId) -> Self {
         Self {
             subject: Subject::Decision(name.to_owned()),
@@ -44,7 +44,7 @@ impl Event {
         self
     }
 
-    /// The operation that records it.
+    /// Converts the event into the operation that records it.
     pub fn into_operation(self) -> Operation {
         Operation::AddRecord(Box::new(AddRecord {
             subject: self.subject,
@@ -56,12 +56,12 @@ impl Event {
     }
 }
 
-/// A token is revoked as soon as the reserved tenant has this subject.
+/// Returns the subject whose existence in the reserved tenant marks a token as revoked.
 pub fn revocation_of(token_id: &str) -> Subject {
     Subject::Decision(format!("revoked-{token_id}"))
 }
 
-/// A new id for a request that the node makes itself.
+/// Generates an ID for a request that the node itself makes.
 pub fn request_id(env: &impl Env) -> RequestId {
     let mut random = [0; 10];
     env.fill_random(&mut random);

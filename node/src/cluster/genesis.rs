@@ -1,6 +1,7 @@
-//! The agreement that starts a cluster: one body, on every first member's disk before Raft runs.
+//! The genesis body that defines a cluster. Every initial member stores it on disk before Raft
+//! starts.
 //!
-//! The ledger's first entry repeats it. From then on the file is mended by the entry.
+//! The ledger's first entry repeats it. From then on, that entry is used to repair the file.
 
 use std::sync::Arc;
 
@@ -19,50 +20,51 @@ const PATH: &str = "genesis.json";
 /// A stored genesis body and its digest, which peers compare in the handshake.
 #[derive(Clone, Debug)]
 pub struct StoredGenesis {
-    /// The body the first leader proposes, exactly.
+    /// The exact body that the first leader proposes.
     pub body: Arc<Genesis>,
     /// SHA3-256 of the stored bytes.
     pub digest: [u8; 32],
 }
 
-/// Why a genesis body is refused; nothing was changed.
+/// The reason why a genesis body was rejected. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum GenesisRefused {
     /// The disk failed.
     #[error("`{PATH}`: {0}")]
     Disk(#[from] std::io::Error),
-    /// Another one is stored here.
-    #[error("this node has another genesis already")]
+    /// A different genesis is already stored.
+    #[error("this node already has a different genesis")]
     Exists,
-    /// The bytes are no genesis body.
-    #[error("not a genesis body: {0}")]
+    /// The bytes are not a valid genesis body.
+    #[error("invalid genesis body: {0}")]
     Malformed(String),
-    /// The stored file is not what was written, and no entry repeats it yet.
+    /// The stored file is damaged, and the ledger has no entry to repair it from.
     #[error(
-        "`{PATH}` is damaged ({0}), and the ledger has no entry yet that repeats it: delete the file, \
-         start this node and give the command `candor cluster init` or `add` again"
+        "`{PATH}` is damaged ({0}), and the ledger has no entry to repair it from: delete \
+             the file, start this node, and repeat `candor cluster init` or `candor cluster \
+             add`"
     )]
     Damaged(String),
-    /// It lays the ledger out in files of another length.
-    #[error("it puts {0} entries into a file, this program {ENTRIES_PER_FILE}")]
+    /// The genesis specifies an unsupported number of entries per file.
+    #[error("the genesis specifies {0} entries per file, but this program uses {ENTRIES_PER_FILE}")]
     Layout(u64),
-    /// It names this node with another cosigner key.
-    #[error("it names node {0} with a cosigner key that is not this node's")]
+    /// The genesis lists this node with a different cosigner key.
+    #[error("the genesis lists node {0} with a cosigner key that is not this node's")]
     NotNamed(NodeId),
     /// This node lacks the log's secret keys.
-    #[error("this node holds no log keys; install them with `candor keys install`")]
+    #[error("this node has no log keys: install them with `candor keys install`")]
     NoLogKeys,
-    /// The log keys here are others.
-    #[error("the log keys on this node are not those it names")]
+    /// This node's log keys differ from those in the genesis.
+    #[error("the log keys on this node do not match the genesis")]
     OtherLogKeys,
 }
 
 impl StoredGenesis {
-    /// Reads what `cluster init` stored; `None` before it. Once the ledger has `recorded` it, a file
-    /// that says something else is written anew.
+    /// Loads the genesis that `cluster init` stored, or returns `None` before that. If the ledger
+    /// has `recorded` it, a file that differs is rewritten.
     ///
     /// # Errors
-    /// When the file cannot be understood and the ledger has no entry yet.
+    /// If the file cannot be parsed and the ledger has no entry yet.
     pub fn load<E: Env>(
         env: &E,
         recorded: Option<&Genesis>,
@@ -70,16 +72,19 @@ impl StoredGenesis {
         let stored = env.disk().read(PATH)?;
         let recorded = recorded.map(|body| Value::Object(body.to_object()).to_bytes());
         if let Some(recorded) = recorded.filter(|recorded| stored.as_ref() != Some(recorded)) {
-            tracing::error!(file = PATH, "it is not what the ledger says: written anew");
+            tracing::error!(
+                file = PATH,
+                "the file differs from the ledger's genesis entry; rewriting it"
+            );
             env.disk().write_durable(PATH, &recorded, MODE_PUBLIC)?;
             return Self::parse(&recorded).map(Some);
         }
         let parsed = stored.map(|bytes| Self::parse(&bytes)).transpose();
-        parsed.map_err(|problem| GenesisRefused::Damaged(problem.to_string()))
+        parsed.map_err(|error| GenesisRefused::Damaged(error.to_string()))
     }
 
-    /// Checks a proposed body against this node and makes it durable. The same bytes again are
-    /// accepted; others never.
+    /// Validates a proposed body against this node and stores it durably. Repeating the call with
+    /// the same bytes succeeds. Different bytes are always rejected.
     pub fn prepare<E: Env>(
         env: &E,
         bytes: &[u8],
@@ -100,11 +105,11 @@ impl StoredGenesis {
             return Err(GenesisRefused::NoLogKeys);
         };
         let named = proposed.body.keys.key_set(&proposed.body.origin);
-        let named = named.map_err(|problem| GenesisRefused::Malformed(problem.to_string()))?;
+        let named = named.map_err(|error| GenesisRefused::Malformed(error.to_string()))?;
         if log.key_set().id() != named.id() {
             return Err(GenesisRefused::OtherLogKeys);
         }
-        // A node that joins later is not among the first members; it is named by its own entry.
+        // A node that joins later is not an initial member. Its own entry adds it.
         let own = proposed
             .body
             .members
@@ -118,13 +123,13 @@ impl StoredGenesis {
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, GenesisRefused> {
-        let malformed = |problem: String| GenesisRefused::Malformed(problem);
+        let malformed = |message: String| GenesisRefused::Malformed(message);
         let value = canonical::parse_canonical(bytes).map_err(|e| malformed(e.to_string()))?;
         let Value::Object(object) = value else {
             return Err(malformed("not an object".to_owned()));
         };
         let body = Genesis::from_object(object).map_err(|e| malformed(e.to_string()))?;
-        // Files of any other length would be another ledger than the genesis says.
+        // Writing files of another length would contradict the genesis.
         if body.params.entries_per_file != ENTRIES_PER_FILE {
             return Err(GenesisRefused::Layout(body.params.entries_per_file));
         }
@@ -135,7 +140,7 @@ impl StoredGenesis {
     }
 }
 
-/// The body in the ledger's first entry; `None` before there is one, or where it is damaged.
+/// Returns the body in the ledger's first entry, or `None` if that is missing or damaged.
 pub fn recorded<D: Disk>(ledger: &LedgerReader<D>) -> Option<Genesis> {
     let first = ledger.entry(Seq(0)).ok()?;
     match Entry::parse(&first).ok()?.body {

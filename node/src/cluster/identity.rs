@@ -1,10 +1,10 @@
-//! Who this folder is: `identity.json`, and what it remembers of its peers: `peers.json`.
+//! The identity of a data directory (`identity.json`) and its record of its peers (`peers.json`).
 //!
-//! A wiped folder has another incarnation, a clone started after its original lacks the boot id
-//! that peers remember, a folder older than its last start lacks its last log. Each is refused
-//! under the old id by [`PeerMemory::admit`] and has to come back as a new node.
+//! A wiped directory has a new incarnation. A clone that starts after its original lacks the boot
+//! ID that peers remember. A rolled-back directory lacks log entries that it acknowledged.
+//! [`KnownPeers::admit`] rejects each of these under its old ID, so it must rejoin as a new node.
 //!
-//! Nobody else can say what stands in these files, so each has a second copy (`copies.rs`).
+//! No peer can restore these files, so each has a redundant copy (`redundant_copy.rs`).
 
 mod seen;
 
@@ -14,10 +14,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::copies::{self, SecondCopy};
+use super::copies::{self, RedundantCopy};
 use crate::env::{Disk, Env};
 
-/// Boot ids a node remembers of itself: those that peers saw last, and the newest.
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::KnownPeers as PeerMemory;
+
+/// Maximum number of its own boot IDs that a node keeps: those that peers saw last, and the newest.
 pub const BOOT_IDS_MAX: usize = 64;
 /// The only identity format so far.
 pub const FORMAT: u32 = 1;
@@ -33,9 +37,9 @@ pub struct Identity {
     pub format: u32,
     /// The configured node id at the first start.
     pub node_id: u64,
-    /// 32 hex digits drawn at the first start of this folder.
+    /// 32 random hex digits, generated at the directory's first start.
     pub incarnation: String,
-    /// The 32-digit ids of starts, oldest first, the current one last.
+    /// A 32-digit ID for each start, oldest first. The last one is the current start.
     pub boot_ids: Vec<String>,
     /// Set once by genesis.
     pub cluster_id: Option<String>,
@@ -52,45 +56,49 @@ pub struct LogMark {
     pub index: u64,
 }
 
-/// Why a folder's identity is refused at start.
+/// The reason why a data directory's identity is rejected at startup.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The disk failed.
     #[error("`{path}`: {source}")]
     Disk {
-        /// Which file.
+        /// The file's path.
         path: &'static str,
-        /// The disk's word.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The folder is another node's, cluster's or format's.
-    #[error("this folder is not this node's: {what} is `{found}`, expected `{expected}`")]
+    /// The directory belongs to another node or cluster, or has another format.
+    #[error(
+        "the data directory does not belong to this node: {what} is `{found}`, expected \
+         `{expected}`"
+    )]
     Mismatch {
-        /// Which field.
+        /// The name of the field that differs.
         what: &'static str,
-        /// What the folder says.
+        /// The value in the directory.
         found: String,
-        /// What the configuration or genesis says.
+        /// The value in the configuration or genesis.
         expected: String,
     },
-    /// The file is not what this program writes, and no copy says what it was.
+    /// The file is damaged and has no intact copy.
     #[error(
-        "`{path}` is damaged ({problem}), and has no whole copy: add a new node with an empty folder, \
-         and remove this one"
+        "`{path}` is damaged ({problem}) and has no intact copy: add a new node with an \
+             empty data directory, and remove this one"
     )]
     Damaged {
-        /// Which file.
+        /// The file's path.
         path: &'static str,
-        /// The parser's word.
+        /// The parser's message.
         problem: String,
     },
 }
 
 impl Identity {
-    /// Reads the folder's identity or makes it, adds this start's boot id and makes that durable.
+    /// Loads or creates the directory's identity, adds a boot ID for this start, and stores it
+    /// durably.
     ///
     /// # Errors
-    /// [`IdentityError`]; nothing may listen then.
+    /// [`IdentityError`]. The node must not listen after an error.
     pub fn start<E: Env>(env: &E, node_id: u64) -> Result<Self, IdentityError> {
         let mut identity = match Self::load(env.disk())? {
             Some(identity) => identity,
@@ -103,7 +111,7 @@ impl Identity {
                 origin: None,
             },
         };
-        identity.must_be(node_id)?;
+        identity.check_node_id(node_id)?;
         let seen = SeenBoots::load(env.disk()).unwrap_or_else(|| {
             let assumed = SeenBoots::assume(identity.boot_ids.last());
             assumed.save(env.disk());
@@ -118,43 +126,45 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Checks that the folder is this node's without counting a start. An empty folder is claimed.
+    /// Checks that the directory belongs to this node, without counting a start. Claims an empty
+    /// directory.
     ///
     /// # Errors
     /// As [`Identity::start`].
     pub fn check<E: Env>(env: &E, node_id: u64) -> Result<(), IdentityError> {
         match Self::load(env.disk())? {
-            Some(identity) => identity.must_be(node_id),
+            Some(identity) => identity.check_node_id(node_id),
             None => Self::start(env, node_id).map(drop),
         }
     }
 
-    fn must_be(&self, node_id: u64) -> Result<(), IdentityError> {
-        same("format", &self.format, &FORMAT)?;
-        same("node id", &self.node_id, &node_id)
+    fn check_node_id(&self, node_id: u64) -> Result<(), IdentityError> {
+        check_equal("format", &self.format, &FORMAT)?;
+        check_equal("node id", &self.node_id, &node_id)
     }
 
-    /// Binds the folder to a cluster, durably; a folder already bound must name the same one.
+    /// Durably binds the directory to a cluster. If it is already bound, the cluster must be the
+    /// same.
     ///
     /// # Errors
-    /// [`IdentityError::Mismatch`] when it belongs elsewhere.
+    /// [`IdentityError::Mismatch`] if it belongs to another cluster.
     pub fn bind<E: Env>(
         &mut self,
         env: &E,
         cluster_id: &str,
         origin: &str,
     ) -> Result<(), IdentityError> {
-        for (what, held, wanted) in [
+        for (what, stored, expected) in [
             ("cluster id", &mut self.cluster_id, cluster_id),
             ("origin", &mut self.origin, origin),
         ] {
-            let held = held.get_or_insert_with(|| wanted.to_owned());
-            same(what, held, &wanted.to_owned())?;
+            let stored = stored.get_or_insert_with(|| expected.to_owned());
+            check_equal(what, stored, &expected.to_owned())?;
         }
         self.save(env)
     }
 
-    /// The current start's id.
+    /// Returns the boot ID of the current start.
     pub fn boot_id(&self) -> &str {
         self.boot_ids.last().map_or("", String::as_str)
     }
@@ -162,22 +172,23 @@ impl Identity {
     fn load<D: Disk>(disk: &D) -> Result<Option<Self>, IdentityError> {
         let file = read_json::<Self, _>(disk, IDENTITY_PATH);
         let copy = copies::read(disk, IDENTITY_PATH);
-        let Some(copy) = copy.and_then(|copy| parsed::<Self>(&copy)) else {
+        let Some(copy) = copy.and_then(|copy| parse_copy::<Self>(&copy)) else {
             return file;
         };
         match file {
             Ok(Some(file)) if file == copy || file.started_after(&copy) => Ok(Some(file)),
-            _ => Ok(Some(copied(IDENTITY_PATH, copy))),
+            _ => Ok(Some(use_copy(IDENTITY_PATH, copy))),
         }
     }
 
-    /// Whether a release that keeps no copies has started in this folder since.
+    /// Checks whether a release that writes no copies has started in this directory after `copy`
+    /// was written.
     fn started_after(&self, copy: &Self) -> bool {
         let knows = self.boot_ids.iter().any(|id| id == copy.boot_id());
         self.incarnation == copy.incarnation && knows && self.boot_id() != copy.boot_id()
     }
 
-    /// Whether a boot id is this start's or the last one's.
+    /// Checks whether a boot ID belongs to this start or the previous one.
     fn is_recent(&self, boot_id: &str) -> bool {
         self.boot_ids.iter().rev().take(2).any(|id| id == boot_id)
     }
@@ -187,71 +198,71 @@ impl Identity {
     }
 }
 
-/// What one node remembers of each other node.
+/// A node's durable record of each peer's identity and acknowledged log position.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct PeerMemory {
-    peers: BTreeMap<u64, Remembered>,
-    /// Of the start that remembers; stands in the copy.
+pub struct KnownPeers {
+    peers: BTreeMap<u64, KnownPeer>,
+    /// This node's current boot ID, which is stored in the redundant copy.
     #[serde(skip)]
     boot_id: String,
 }
 
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(deny_unknown_fields)]
-struct Remembered {
+struct KnownPeer {
     incarnation: String,
     boot_id: String,
     acknowledged: LogMark,
 }
 
-/// Why a peer is refused under its id. The remedy is the same for all: rejoin as a new node.
+/// The reason why a peer is rejected under its ID. In every case it must rejoin as a new node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerRefused {
-    /// Its folder is not the one known under this id.
-    #[error("node {node} came back with another incarnation: its folder was wiped or replaced")]
+    /// Its data directory is not the one known under this ID.
+    #[error("node {node} has a new incarnation: its data directory was wiped or replaced")]
     Incarnation {
-        /// The id it claims.
+        /// The node ID that it claims.
         node: u64,
     },
-    /// The start we accepted last is not in its history.
+    /// Its history lacks the boot ID that this node accepted last.
     #[error("node {node} does not remember the start accepted last: its folder is a copy")]
     Boot {
-        /// The id it claims.
+        /// The node ID that it claims.
         node: u64,
     },
     /// It lost log entries it had acknowledged.
     #[error(
-        "node {node} has its log up to {last:?}, but acknowledged {acknowledged:?}: \
-         its folder was rolled back"
+        "the log of node {node} ends at {last:?}, but it acknowledged {acknowledged:?}: its \
+             data directory was rolled back"
     )]
     RolledBack {
-        /// The id it claims.
+        /// The node ID that it claims.
         node: u64,
-        /// What it says it has.
+        /// The last log position that it reports.
         last: LogMark,
-        /// What it is known to have had on disk.
+        /// The last log position that it acknowledged as durable.
         acknowledged: LogMark,
     },
 }
 
-impl PeerMemory {
-    /// Reads the memory at a start; a folder without one has met nobody.
+impl KnownPeers {
+    /// Loads the record at startup. If there is none, no peers are known.
     ///
     /// # Errors
-    /// When it is damaged and has no whole copy: without it this node would believe a peer that lost
-    /// what it had acknowledged.
+    /// If the file is damaged and has no intact copy. Without it, this node would trust a peer that
+    /// has lost acknowledged entries.
     pub fn load<E: Env>(env: &E, identity: &Identity) -> Result<Self, IdentityError> {
         let file = read_json::<Self, _>(env.disk(), PEERS_PATH);
         let copy = copies::read(env.disk(), PEERS_PATH);
-        let copy = copy.and_then(|copy| Some((parsed::<Self>(&copy)?, copy.boot_id)));
+        let copy = copy.and_then(|copy| Some((parse_copy::<Self>(&copy)?, copy.boot_id)));
         let mut memory = match (file, copy) {
             (Ok(None), None) => Self::default(),
             (file, None) => file?.unwrap_or_default(),
-            // A release that keeps no copies has written the file since.
+            // A release that writes no copies has updated the file since.
             (Ok(Some(file)), Some((_, boot_id))) if !identity.is_recent(&boot_id) => file,
             (Ok(Some(file)), Some((copy, _))) if file == copy => file,
-            (_, Some((copy, _))) => copied(PEERS_PATH, copy),
+            (_, Some((copy, _))) => use_copy(PEERS_PATH, copy),
         };
         identity.boot_id().clone_into(&mut memory.boot_id);
         if !memory.peers.is_empty() {
@@ -260,7 +271,7 @@ impl PeerMemory {
         Ok(memory)
     }
 
-    /// Accepts a start of a peer and remembers it, or says why not. The caller saves.
+    /// Checks a peer's identity and records its current boot ID. The caller must save the record.
     pub fn admit(
         &mut self,
         node: u64,
@@ -275,9 +286,8 @@ impl PeerMemory {
             if !boot_ids.contains(&known.boot_id) {
                 return Err(PeerRefused::Boot { node });
             }
-            // Within one start a hello may be older than what was acknowledged beside it, in
-            // another session; a folder that was rolled back has started since, under a new boot
-            // id.
+            // Within one start, a hello may be older than an acknowledgement from a concurrent
+            // session. A rolled-back directory, however, has always restarted with a new boot ID.
             let is_new_start = boot_ids.last() != Some(&known.boot_id);
             if is_new_start && last < known.acknowledged {
                 let acknowledged = known.acknowledged;
@@ -288,7 +298,7 @@ impl PeerMemory {
                 });
             }
         }
-        let entry = self.peers.entry(node).or_insert_with(|| Remembered {
+        let entry = self.peers.entry(node).or_insert_with(|| KnownPeer {
             incarnation: incarnation.to_owned(),
             boot_id: String::new(),
             acknowledged: LogMark::default(),
@@ -297,20 +307,20 @@ impl PeerMemory {
         Ok(())
     }
 
-    /// Notes that a peer has its log on disk up to here.
+    /// Records that a peer's log is durable up to `mark`.
     pub fn acknowledged(&mut self, node: u64, mark: LogMark) {
         if let Some(known) = self.peers.get_mut(&node) {
             known.acknowledged = known.acknowledged.max(mark);
         }
     }
 
-    /// Makes the memory durable.
+    /// Stores the record durably.
     pub fn save<E: Env>(&self, env: &E) -> Result<(), IdentityError> {
         write_json(env.disk(), PEERS_PATH, &self.boot_id, self)
     }
 }
 
-fn same<T: PartialEq + ToString>(
+fn check_equal<T: PartialEq + ToString>(
     what: &'static str,
     found: &T,
     expected: &T,
@@ -342,15 +352,15 @@ fn read_json<T: for<'de> Deserialize<'de>, D: Disk>(
         .transpose()
 }
 
-/// What a copy holds; `None` for what another release wrote.
-fn parsed<T: for<'de> Deserialize<'de>>(copy: &SecondCopy) -> Option<T> {
+/// Parses a copy. Returns `None` for a format from another release.
+fn parse_copy<T: for<'de> Deserialize<'de>>(copy: &RedundantCopy) -> Option<T> {
     serde_json::from_slice(&copy.bytes).ok()
 }
 
-fn copied<T>(path: &str, copy: T) -> T {
+fn use_copy<T>(path: &str, copy: T) -> T {
     tracing::error!(
         file = path,
-        "it is not what was written last: its copy is used"
+        "the file is damaged or outdated; using its redundant copy"
     );
     copy
 }

@@ -1,6 +1,8 @@
-//! `invitation.json`: the members that the operator named to a node that is about to join them.
+//! `invitation.json`: the existing members, as the operator reported them to a node that is about
+//! to join.
 //!
-//! Until the node has the membership from the Raft log, this is all it knows about who may call.
+//! Until the node receives the membership through the Raft log, it accepts peers based on this file
+//! alone.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,22 +12,22 @@ use crate::env::{Disk, MODE_PUBLIC};
 
 const PATH: &str = "invitation.json";
 
-/// Peer addresses by node number.
+/// Peer addresses by node ID.
 #[derive(Debug, Default)]
 pub struct Invitation(RwLock<BTreeMap<u64, String>>);
 
 impl Invitation {
-    /// Reads the file. A damaged one names a single member that nobody can be, so that damage lets
-    /// no stranger in.
+    /// Loads the file. A damaged file is treated as listing one impossible member, so that damage
+    /// never admits a stranger.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// If the disk fails.
     pub fn load(disk: &impl Disk) -> io::Result<Self> {
         let Some(bytes) = disk.read(PATH)? else {
             return Ok(Self::default());
         };
-        let members = serde_json::from_slice(&bytes).unwrap_or_else(|problem| {
-            tracing::error!(%problem, "`{PATH}` is damaged: if this node does not vote yet, add it again");
+        let members = serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+            tracing::error!(problem = %error, "`{PATH}` is damaged: if this node is not a voter yet, add it again");
             BTreeMap::from([(0, String::new())])
         });
         Ok(Self(RwLock::new(members)))
@@ -34,14 +36,14 @@ impl Invitation {
     /// Replaces the members, durably.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// If the disk fails.
     pub fn replace(&self, disk: &impl Disk, members: BTreeMap<u64, String>) -> io::Result<()> {
         disk.write_durable(PATH, &serde_json::to_vec(&members)?, MODE_PUBLIC)?;
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = members;
         Ok(())
     }
 
-    /// The members; empty if none were named.
+    /// Returns the members, which are empty if the operator listed none.
     pub fn members(&self) -> BTreeMap<u64, String> {
         let members = self.0.read().unwrap_or_else(PoisonError::into_inner);
         members.clone()

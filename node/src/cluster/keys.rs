@@ -1,7 +1,7 @@
-//! The secret keys of a node: the log's, the same on every node, and the node's own for cosigning.
+//! A node's private keys: the log keys, which all nodes share, and its own cosigner key.
 //!
-//! Neither leaves this module but as an object that signs (INV-8): no type here is printed,
-//! compared or serialised.
+//! Keys leave this module only as signer objects (INV-8). No type here can be printed, compared or
+//! serialized.
 
 pub mod encrypted;
 
@@ -15,109 +15,112 @@ use super::copies;
 use crate::config::KeysInMemory;
 use crate::env::{Disk, Env, MODE_SECRET};
 
-/// Where the log's keys lie: put there by [`install`], or by `candor keys install`.
+/// The path of the log keys, written by [`install`] or by `candor keys install`.
 pub const LOG_KEY_PATH: &str = "keys/log.key";
-/// Made by the node itself once it has the log's keys, whose origin names it.
+/// The path of the cosigner key. The node generates it once it has the log keys, whose origin is
+/// part of its name.
 pub const COSIGNER_KEY_PATH: &str = "keys/cosigner.key";
 
-/// What a node signs with. Without the log's keys it can store and vote, not join a genesis.
+/// A node's signing keys. Without the log keys, a node can replicate and vote, but cannot accept a
+/// genesis.
 #[derive(Clone, Default)]
 pub struct Keys {
-    /// The log's three.
+    /// The log's three signing keys.
     pub log: Option<Arc<SigningKeys>>,
-    /// This node's own.
+    /// This node's cosigner key.
     pub cosigner: Option<Arc<CosignerKey>>,
 }
 
-/// Why keys cannot be used. No variant carries key material.
+/// The reason why keys cannot be used. No variant contains key material.
 #[derive(Debug, thiserror::Error)]
 pub enum KeysError {
     /// The disk failed.
     #[error("`{path}`: {source}")]
     Disk {
-        /// Which file.
+        /// The file's path.
         path: &'static str,
-        /// The disk's word.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// Others could read the file.
+    /// The file is accessible to other users.
     #[error("`{path}` has mode {mode:o}; it must be 600")]
     Mode {
-        /// Which file.
+        /// The file's path.
         path: &'static str,
-        /// What it has.
+        /// The file's permission bits.
         mode: u32,
     },
-    /// Not even text.
+    /// The file is not text.
     #[error("`{path}` is damaged: {problem}. {}", remedy(path))]
     NotText {
-        /// Which file.
+        /// The file's path.
         path: &'static str,
-        /// The reader's word.
+        /// The decoding error.
         problem: TextError,
     },
-    /// Not a key file.
+    /// The file is not a valid key file.
     #[error("`{path}` is damaged: {problem}. {}", remedy(path))]
     File {
-        /// Which file.
+        /// The file's path.
         path: &'static str,
-        /// The parser's word; it names lines, never their content.
+        /// The parse error. It names line numbers, never their contents.
         problem: KeyFileError,
     },
-    /// `keys.log` names no key file.
+    /// `keys.log` is not a valid key file.
     #[error("`keys.log`: {problem}")]
     Given {
-        /// The parser's word; it names lines, never their content.
+        /// The parse error. It names line numbers, never their contents.
         problem: KeyFileError,
     },
-    /// The folder holds the keys of another log.
+    /// The data directory contains the keys of another log.
     #[error(
-        "`keys.log` has keys of `{given}`, and the node's folder has others, of `{held}`: a ledger \
-         keeps its keys"
+        "`keys.log` has the keys of `{given}`, but the data directory has different keys, \
+             of `{held}`: a ledger's keys cannot be replaced"
     )]
     OtherLog {
-        /// Origin of those in the file.
+        /// The origin of the keys in `keys.log`.
         given: String,
-        /// Origin of those in the folder.
+        /// The origin of the keys in the data directory.
         held: String,
     },
-    /// The origin of the log's keys cannot name a node.
+    /// The log's origin is not valid in a cosigner name.
     #[error(transparent)]
     Origin(#[from] KeySetError),
     /// The cosigner key was made for another node or log.
     #[error(
-        "`{COSIGNER_KEY_PATH}` is `{found}`'s, yet by `{LOG_KEY_PATH}` this node is `{expected}`. {}",
+        "`{COSIGNER_KEY_PATH}` belongs to `{found}`, but according to `{LOG_KEY_PATH}` this \
+             node is `{expected}`. {}",
         remedy(LOG_KEY_PATH)
     )]
     Foreign {
-        /// Whose it is.
+        /// The name in the key.
         found: String,
-        /// Whose it should be.
+        /// This node's cosigner name.
         expected: String,
     },
 }
 
-/// What a person has to do about a key file: nothing here has what it held.
+/// Returns the operator's remedy for a key file that the node cannot restore.
 fn remedy(path: &str) -> &'static str {
     match path {
         LOG_KEY_PATH => {
-            "Delete `keys/log.key`, and put the log's keys there with `candor keys install`"
+            "Delete `keys/log.key`, and install the log keys with `candor keys install`"
         }
-        _ => "Add a new node with an empty folder, and remove this one",
+        _ => "Add a new node with an empty data directory, and remove this one",
     }
 }
 
 impl Keys {
-    /// Reads the keys of a node's folder and makes the cosigner key at the first start that has
-    /// the log's.
+    /// Loads the keys from the data directory. Generates the cosigner key at the first start that
+    /// has the log keys.
     ///
     /// # Errors
-    /// [`KeysError`]; a node must not start with keys it cannot trust to be secret.
+    /// [`KeysError`]. A node must not start with keys that may have been exposed.
     pub fn load<E: Env>(env: &E, node: NodeId) -> Result<Self, KeysError> {
         Self::load_with(env, node, None)
     }
 
-    /// As [`Keys::load`]. With `in_memory`, the log's keys are those and the folder needs none.
+    /// Like [`Keys::load`], but takes the log keys from `in_memory` if that is set.
     ///
     /// # Errors
     /// [`KeysError`]
@@ -137,7 +140,7 @@ impl Keys {
             return Ok(Self::default());
         };
         let origin = log.key_set().origin().to_owned();
-        let cosigner = own_key(env, &origin, node)?;
+        let cosigner = load_or_generate_cosigner_key(env, &origin, node)?;
         let expected = candor_ledger::checkpoint::cosigner_name(&origin, node);
         if cosigner.public().name != expected {
             let found = cosigner.public().name.clone();
@@ -150,13 +153,14 @@ impl Keys {
     }
 }
 
-/// Puts the log's keys into a node's folder that has none yet, or none that can be read.
+/// Writes the log keys into a data directory that has none, or only unreadable ones.
 ///
 /// # Errors
-/// [`KeysError`], also where the folder has others: then one of the two is a mistake.
+/// [`KeysError`], also if the directory has different keys, because one of the two sets must be
+/// wrong.
 pub fn install<E: Env>(env: &E, text: &str) -> Result<(), KeysError> {
-    let given =
-        SigningKeys::parse_secret_text(text).map_err(|problem| KeysError::Given { problem })?;
+    let given = SigningKeys::parse_secret_text(text)
+        .map_err(|error| KeysError::Given { problem: error })?;
     let held = match log_keys(env) {
         Err(KeysError::File { .. } | KeysError::NotText { .. }) => None,
         held => held?,
@@ -179,64 +183,70 @@ pub fn install<E: Env>(env: &E, text: &str) -> Result<(), KeysError> {
     Err(KeysError::OtherLog { given, held })
 }
 
-/// Makes the directory for the node's own key, and points out a plain copy of the log's keys.
+/// Creates the directory for the cosigner key, and warns about an unencrypted copy of the log keys.
 fn prepare_without_copy<E: Env>(env: &E) -> Result<(), KeysError> {
     if matches!(log_keys(env), Ok(Some(_))) {
         tracing::warn!(
-            "`{LOG_KEY_PATH}` in the node's folder is not encrypted and not used: delete it"
+            "`{LOG_KEY_PATH}` in the data directory is unencrypted and unused: delete it"
         );
     }
     let (disk, path) = (env.disk(), COSIGNER_KEY_PATH);
-    let made = disk.create_dir_all("keys").and_then(|()| disk.sync_dir(""));
-    made.map_err(|source| KeysError::Disk { path, source })
+    let created = disk.create_dir_all("keys").and_then(|()| disk.sync_dir(""));
+    created.map_err(|source| KeysError::Disk { path, source })
 }
 
 fn log_keys<E: Env>(env: &E) -> Result<Option<SigningKeys>, KeysError> {
     let Some(text) = secret_text(env, LOG_KEY_PATH)? else {
         return Ok(None);
     };
-    let keys = SigningKeys::parse_secret_text(&text).map_err(|problem| KeysError::File {
+    let keys = SigningKeys::parse_secret_text(&text).map_err(|error| KeysError::File {
         path: LOG_KEY_PATH,
-        problem,
+        problem: error,
     })?;
     Ok(Some(keys))
 }
 
-/// The node's own key, made if there is none. The ledger names it for good, and nobody else has it, so
-/// it has a second copy.
-fn own_key<E: Env>(env: &E, origin: &str, node: NodeId) -> Result<CosignerKey, KeysError> {
+/// Loads or generates the cosigner key. It has a redundant copy, because the ledger refers to it
+/// permanently and no peer has it.
+fn load_or_generate_cosigner_key<E: Env>(
+    env: &E,
+    origin: &str,
+    node: NodeId,
+) -> Result<CosignerKey, KeysError> {
     let path = COSIGNER_KEY_PATH;
     let disk = |source| KeysError::Disk { path, source };
-    let found = match secret_text(env, path) {
+    let loaded = match secret_text(env, path) {
         Ok(None) => {
             let key = CosignerKey::generate(origin, node, &mut |bytes| env.fill_random(bytes))?;
-            return keep(env, key);
+            return store_cosigner_key(env, key);
         }
-        Err(refused @ KeysError::Mode { .. }) => return Err(refused),
-        Ok(Some(text)) => CosignerKey::parse_secret_text(&text)
-            .map_err(|problem| KeysError::File { path, problem }),
+        Err(error @ KeysError::Mode { .. }) => return Err(error),
+        Ok(Some(text)) => CosignerKey::parse_secret_text(&text).map_err(|cause| KeysError::File {
+            path,
+            problem: cause,
+        }),
         Err(unreadable) => Err(unreadable),
     };
     let copy = copies::read(env.disk(), path).and_then(|copy| {
         let text = String::from_utf8(copy.bytes).ok()?;
         CosignerKey::parse_secret_text(&text).ok()
     });
-    match (found, copy) {
-        (Ok(found), Some(copy)) if found.public() == copy.public() => {
-            // It may be the key of a process that died before the name was durable, and this one is
-            // about to let it be named for good.
+    match (loaded, copy) {
+        (Ok(loaded), Some(copy)) if loaded.public() == copy.public() => {
+            // A previous process may have crashed before the file's name was durable. Sync it
+            // before the ledger can refer to this key.
             env.disk().sync_dir("keys").map_err(disk)?;
-            Ok(found)
+            Ok(loaded)
         }
         (_, Some(copy)) => {
-            tracing::error!(file = path, "it is not what was written: its copy is used");
-            keep(env, copy)
+            tracing::error!(file = path, "the file is damaged; using its redundant copy");
+            store_cosigner_key(env, copy)
         }
-        (found, None) => keep(env, found?),
+        (loaded, None) => store_cosigner_key(env, loaded?),
     }
 }
 
-fn keep<E: Env>(env: &E, key: CosignerKey) -> Result<CosignerKey, KeysError> {
+fn store_cosigner_key<E: Env>(env: &E, key: CosignerKey) -> Result<CosignerKey, KeysError> {
     let path = COSIGNER_KEY_PATH;
     let text = key.to_secret_text();
     copies::write(env.disk(), path, "", text.as_bytes(), MODE_SECRET)
@@ -256,8 +266,11 @@ fn secret_text<E: Env>(env: &E, path: &'static str) -> Result<Option<String>, Ke
         });
     }
     let bytes = env.disk().read(path).map_err(disk)?.unwrap_or_default();
-    // People copy these files, and editors change what they save.
-    let text = text::read(&bytes).map_err(|problem| KeysError::NotText { path, problem })?;
+    // Accept files that an editor has re-encoded, because operators copy them by hand.
+    let text = text::read(&bytes).map_err(|error| KeysError::NotText {
+        path,
+        problem: error,
+    })?;
     Ok(Some(text))
 }
 

@@ -1,7 +1,7 @@
-//! Membership, and the few things an operator may ask of a node.
+//! Membership changes and other operator actions.
 //!
-//! The ledger names a member before Raft gives it a vote and stops naming it after Raft took the
-//! vote away, so that the members whose cosignatures count are never fewer than the voters.
+//! The ledger adds a member before Raft gives it a vote, and removes it after Raft has taken the
+//! vote away. So the members whose cosignatures count always include all voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::cluster::genesis::StoredGenesis;
 use crate::cluster::invitation::Invitation;
 use crate::cluster::keys::{COSIGNER_KEY_PATH, Keys, LOG_KEY_PATH};
-use crate::cluster::peers::{Introductions, Peers, Settled, address_text, addresses};
+use crate::cluster::peers::{HandshakeState, Peers, Settled, address_text, addresses};
 use crate::commit::applied::Replica;
 use crate::commit::apply::LedgerMachine;
 use crate::commit::clock_step::{Reading, StepGuard};
@@ -38,18 +38,18 @@ use crate::env::{Disk, Env};
 use crate::error::{ApiError, ErrorCode};
 use crate::metrics::Metrics;
 
-/// Longest wait for a node to write its marker.
+/// Timeout for a node to write its marker.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Longest wait of a question until a new leader has applied what was acknowledged before.
-const TAKE_OVER_MAX: Duration = Duration::from_secs(1);
+/// How long a request waits for a new leader to apply the entries of earlier terms.
+const LEADER_READY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A learner may be promoted when it lacks at most this many log entries.
 const PROMOTE_LAG_MAX: u64 = 64;
 
-/// A node among the others: what operators, peers and its own watches work with.
+/// A node's view of the cluster, shared by its servers and background tasks.
 pub struct Cluster<E: Env> {
-    /// The node's seams.
+    /// The node's environment.
     pub env: E,
-    /// Who this node is.
+    /// This node's identity.
     pub own: OwnNode<E>,
     /// The other nodes.
     pub peers: Peers<E>,
@@ -57,50 +57,50 @@ pub struct Cluster<E: Env> {
     pub consensus: Consensus<LedgerMachine<E>>,
     /// The Raft log on disk.
     pub log: RaftLog<E::Disk>,
-    /// The way to the ledger.
+    /// Submits operations to the ledger.
     pub proposer: Proposer,
-    /// The ledger as applied here.
+    /// This node's replica of the ledger.
     pub ledger: Replica<E::Disk>,
-    /// Counters.
+    /// The node's metrics.
     pub metrics: Arc<Metrics>,
-    /// Notices steps of the wall clock.
+    /// Detects steps of the wall clock.
     pub step_guard: Mutex<StepGuard>,
-    /// Set until the erasures and revocations that a restore brought along are in force.
+    /// True until the erasures and revocations from a restore have been applied.
     pub is_restoring: AtomicBool,
 }
 
-/// Who this node is, and what it may sign.
+/// This node's identity and keys.
 pub struct OwnNode<E: Env> {
-    /// Its number.
+    /// The node ID.
     pub node: NodeId,
-    /// Where it is reached: by peers, by clients.
+    /// The advertised peer address and client address.
     pub addresses: (String, String),
-    /// Its certificate, and the authorities that it believes; `None` on loopback alone.
+    /// The node's certificate and trusted CAs. `None` is allowed only on loopback.
     pub tls: Option<Arc<Tls>>,
     /// Secret keys.
     pub keys: Keys,
     /// The stored genesis body.
     pub genesis: watch::Sender<Option<Arc<Genesis>>>,
-    /// Identity and what is remembered of peers.
-    pub introductions: Arc<Introductions<E>>,
-    /// The members that its operator named when it joined.
+    /// The node's identity and its record of its peers.
+    pub introductions: Arc<HandshakeState<E>>,
+    /// The members that the operator listed when this node joined.
     pub invitation: Invitation,
 }
 
-/// The Raft log on disk, and what stands for the part that is purged.
+/// The Raft log on disk, and the snapshots that replace its purged part.
 pub struct RaftLog<D: Disk> {
-    /// Its files.
+    /// The write-ahead log.
     pub wal: Wal<D>,
     /// Snapshots offered and received.
     pub shelf: Shelf,
-    /// Asks the marker lane.
+    /// Sends requests to the marker lane.
     pub markers: mpsc::Sender<MarkerRequest>,
 }
 
-/// A member as an operator sees it.
+/// A member as an operator specifies it.
 #[derive(Clone, Debug)]
 pub struct NewMember {
-    /// Its number.
+    /// The node ID.
     pub node: NodeId,
     /// `host:port` for peers.
     pub peer_address: String,
@@ -111,36 +111,35 @@ pub struct NewMember {
 }
 
 impl<E: Env> Cluster<E> {
-    /// Whether the ledger has named this node and names it no more: it was removed for ever.
+    /// Checks whether this node ID has been permanently removed from the ledger's membership.
     ///
     /// # Errors
-    /// When the state cannot be read.
+    /// If the state cannot be read.
     pub fn has_removed(&self, node: NodeId) -> Result<bool, ViewError> {
         let log = rules::log(&*self.ledger.state.read())?;
-        Ok(log.is_some_and(|log| node <= log.node_max && !names(&log, node)))
+        Ok(log.is_some_and(|log| node <= log.node_max && !is_member_of(&log, node)))
     }
 
-    /// The file of a key that is not the one which the ledger names, so that nothing is sealed under
-    /// this node. Before there is a ledger, or where its state cannot be read, nothing speaks
-    /// against its keys.
-    pub fn foreign_key(&self) -> Option<&'static str> {
+    /// Returns the path of a key that does not match the ledger, which would keep this node from
+    /// sealing. Returns `None` if there is no ledger yet or its state cannot be read.
+    pub fn mismatched_key(&self) -> Option<&'static str> {
         let log = rules::log(&*self.ledger.state.read()).ok()??;
-        let held = self.own.keys.log.as_ref().map(|keys| keys.key_set().id());
-        if held != Some(log.keyset.id) {
+        let own_keys = self.own.keys.log.as_ref().map(|keys| keys.key_set().id());
+        if own_keys != Some(log.keyset.id) {
             return Some(LOG_KEY_PATH);
         }
         let mut members = log.members.iter();
         let own = members.find(|member| member.node == self.own.node)?;
-        let held = self.own.keys.cosigner.as_ref();
-        (held.map(|key| key.public().key) != Some(own.cosigner)).then_some(COSIGNER_KEY_PATH)
+        let own_keys = self.own.keys.cosigner.as_ref();
+        (own_keys.map(|key| key.public().key) != Some(own.cosigner)).then_some(COSIGNER_KEY_PATH)
     }
 
-    /// Whether this node holds the keys that the ledger names.
-    pub fn signs(&self) -> bool {
-        self.foreign_key().is_none()
+    /// Checks whether this node's keys match the ledger.
+    pub fn has_ledger_keys(&self) -> bool {
+        self.mismatched_key().is_none()
     }
 
-    /// The step of the wall clock that nobody has accepted, in milliseconds.
+    /// Returns the size of an unaccepted wall clock step in milliseconds, if there is one.
     pub fn check_clock(&self, now: Reading) -> Option<i64> {
         let applying = *self.ledger.applying.borrow();
         let ledger_time = (applying.size.0 > 0).then_some(applying.time);
@@ -151,7 +150,7 @@ impl<E: Env> Cluster<E> {
         guard.check(now, ledger_time)
     }
 
-    /// Trusts the wall clock as it is now; returns the step that this accepts, in milliseconds.
+    /// Trusts the current wall clock. Returns the size of the accepted step in milliseconds.
     pub fn accept_clock(&self) -> Option<i64> {
         let mut guard = self
             .step_guard
@@ -160,14 +159,14 @@ impl<E: Env> Cluster<E> {
         guard.accept(Reading::now(&self.env))
     }
 
-    /// Stores the genesis body and binds the folder to the cluster, durably.
+    /// Durably stores the genesis body and binds the data directory to the cluster.
     ///
     /// # Errors
     /// `BOOTSTRAP_REFUSED`; nothing was changed.
     pub fn prepare_genesis(&self, bytes: &[u8]) -> Result<[u8; 32], ApiError> {
-        let refused = |problem: String| ApiError::new(ErrorCode::BootstrapRefused, problem);
+        let bootstrap_error = |message: String| ApiError::new(ErrorCode::BootstrapRefused, message);
         let stored = StoredGenesis::prepare(&self.env, bytes, self.own.node, &self.own.keys)
-            .map_err(|problem| refused(problem.to_string()))?;
+            .map_err(|error| bootstrap_error(error.to_string()))?;
         self.own
             .introductions
             .bind(
@@ -175,14 +174,14 @@ impl<E: Env> Cluster<E> {
                 &stored.body.origin,
                 stored.digest,
             )
-            .map_err(|problem| refused(problem.to_string()))?;
+            .map_err(|error| bootstrap_error(error.to_string()))?;
         self.own
             .genesis
             .send_replace(Some(Arc::clone(&stored.body)));
         Ok(stored.digest)
     }
 
-    /// The stored genesis body, as it is hashed; empty before there is one.
+    /// Returns the stored genesis body in its hashed form, or empty bytes if there is none.
     pub fn genesis_bytes(&self) -> Bytes {
         let genesis = self.own.genesis.borrow();
         genesis.as_ref().map_or_else(Bytes::new, |body| {
@@ -190,23 +189,25 @@ impl<E: Env> Cluster<E> {
         })
     }
 
-    /// Starts Raft among the members that genesis names.
+    /// Starts Raft with the members listed in the genesis.
     pub async fn initialize(
         &self,
         members: &[NewMember],
         digest: [u8; 32],
     ) -> Result<String, ApiError> {
-        let refused = |problem: String| ApiError::new(ErrorCode::BootstrapRefused, problem);
+        let bootstrap_error = |message: String| ApiError::new(ErrorCode::BootstrapRefused, message);
         if self.own.introductions.genesis_digest() != Some(digest) {
-            return Err(refused("this node has not stored that genesis".to_owned()));
+            return Err(bootstrap_error(
+                "this node has not stored that genesis".to_owned(),
+            ));
         }
         let genesis = self.own.genesis.borrow().clone();
-        let genesis = genesis.ok_or_else(|| refused("no genesis is stored".to_owned()))?;
+        let genesis = genesis.ok_or_else(|| bootstrap_error("no genesis is stored".to_owned()))?;
         let named: BTreeSet<NodeId> = genesis.members.iter().map(|member| member.node).collect();
-        let given: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
-        if named != given {
-            return Err(refused(format!(
-                "genesis names the members {named:?}, not {given:?}"
+        let requested: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
+        if named != requested {
+            return Err(bootstrap_error(format!(
+                "the genesis lists the members {named:?}, not {requested:?}"
             )));
         }
         let peers: BTreeMap<u64, Peer> = members
@@ -214,33 +215,33 @@ impl<E: Env> Cluster<E> {
             .map(|member| (member.node.0, peer(member)))
             .collect();
         match self.consensus.initialize(peers).await {
-            // A repeated init finds its own work done.
+            // A repeated initialization succeeds.
             Ok(()) | Err(ChangeError::AlreadyInitialized) => Ok(genesis.cluster_id.to_string()),
-            Err(problem) => Err(refused(problem.to_string())),
+            Err(error) => Err(bootstrap_error(error.to_string())),
         }
     }
 
-    /// Adds a node as a learner whose cosignature counts from its entry on.
+    /// Adds a node as a learner whose cosignatures count once the ledger has recorded it.
     ///
     /// # Errors
-    /// `MEMBERSHIP_REFUSED`, or what a submission may end with.
+    /// `MEMBERSHIP_REFUSED`, or any submission error.
     pub async fn add(&self, actor: &str, member: NewMember) -> Result<Option<Seq>, ApiError> {
         let seq = self.join(actor, &member).await?;
         let added = self
             .consensus
             .add_learner(member.node.0, peer(&member))
             .await;
-        added.map_err(|problem| self.change_refused(&problem))?;
+        added.map_err(|error| self.change_error(&error))?;
         Ok(seq)
     }
 
-    /// Has the ledger name a member, if it does not yet.
+    /// Records a new member in the ledger, unless it is already there.
     pub(super) async fn join(
         &self,
         actor: &str,
         member: &NewMember,
     ) -> Result<Option<Seq>, ApiError> {
-        self.need_leader()?;
+        self.require_leader()?;
         let joining = Member {
             node: member.node,
             cosigner: member.cosigner,
@@ -249,26 +250,25 @@ impl<E: Env> Cluster<E> {
             && joining.node <= log.node_max
             && !log.members.contains(&joining)
         {
-            let problem = format!(
-                "number {} was given out before, and is never used again: start the new node with \
-                 an empty folder and a number above {}",
+            let message = format!(
+                "node ID {} has been used before and cannot be reused: start the new node \
+                     with an empty data directory and an ID above {}",
                 joining.node, log.node_max
             );
-            return Err(ApiError::new(ErrorCode::MembershipRefused, problem));
+            return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
         self.record(actor, MemberChange::Join(joining)).await
     }
 
-    /// Has all members reach one of them at other addresses. It is the same node: a handshake refuses any
-    /// other there.
+    /// Changes a member's addresses. The handshake rejects any other node at the new address.
     ///
     /// # Errors
-    /// `MEMBERSHIP_REFUSED` for a node that is no member.
+    /// `MEMBERSHIP_REFUSED` if the node is not a member.
     pub async fn relocate(&self, member: NewMember) -> Result<(), ApiError> {
-        self.need_leader()?;
+        self.require_leader()?;
         let id = member.node.0;
         if !self.consensus.status().peers.contains_key(&id) {
-            return Err(no_node(id));
+            return Err(unknown_node_error(id));
         }
         let log = rules::log(&*self.ledger.state.read())?;
         let is_same = log.is_none_or(|log| {
@@ -276,58 +276,59 @@ impl<E: Env> Cluster<E> {
             known.is_none_or(|known| known.cosigner == member.cosigner)
         });
         if !is_same {
-            let problem =
-                format!("another node answers there under the number {id}: its keys differ");
-            return Err(ApiError::new(ErrorCode::MembershipRefused, problem));
+            let message = format!("the node at that address has ID {id} but different keys");
+            return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
         let moved = self.consensus.move_member(id, peer(&member)).await;
-        moved.map_err(|problem| self.change_refused(&problem))?;
+        moved.map_err(|error| self.change_error(&error))?;
         Ok(())
     }
 
-    /// Gives a learner that has caught up its vote.
+    /// Promotes a learner that has caught up to a voter.
     ///
     /// # Errors
     /// `MEMBERSHIP_REFUSED` while it lags.
     pub async fn promote(&self, node: u64) -> Result<BTreeSet<u64>, ApiError> {
-        self.need_leader()?;
+        self.require_leader()?;
         let status = self.consensus.status();
         let Some(peer) = status.peers.get(&node) else {
-            return Err(no_node(node));
+            return Err(unknown_node_error(node));
         };
         let matched = peer.matched.map_or(0, |at| at.index);
         let lag = status.last_log.unwrap_or(0).saturating_sub(matched);
         if lag > PROMOTE_LAG_MAX {
-            let problem = format!("node {node} still lacks {lag} log entries");
-            return Err(ApiError::new(ErrorCode::MembershipRefused, problem).with("lag", lag));
+            let message = format!(
+                "node {node} is still {lag} log entries behind: retry when it has caught up"
+            );
+            return Err(ApiError::new(ErrorCode::MembershipRefused, message).with("lag", lag));
         }
         let changed = self.consensus.promote(BTreeSet::from([node])).await;
-        changed.map_err(|problem| self.change_refused(&problem))?;
+        changed.map_err(|error| self.change_error(&error))?;
         Ok(self.consensus.status().voters)
     }
 
-    /// Takes a node's vote and then its place in the ledger, for ever.
+    /// Permanently removes a node, first from Raft and then from the ledger.
     ///
     /// # Errors
-    /// `MEMBERSHIP_REFUSED`, or what a submission may end with.
+    /// `MEMBERSHIP_REFUSED`, or any submission error.
     pub async fn remove(
         &self,
         actor: &str,
         node: u64,
     ) -> Result<(Option<Seq>, BTreeSet<u64>), ApiError> {
-        self.need_leader()?;
+        self.require_leader()?;
         if node == self.own.node.0 {
-            let problem = "this node leads; transfer leadership first";
-            return Err(ApiError::new(ErrorCode::MembershipRefused, problem));
+            let message = "this node is the leader: transfer leadership first";
+            return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
         let is_member = self.consensus.status().peers.contains_key(&node);
-        if !is_member && !self.has_named(NodeId(node))? {
-            return Err(no_node(node));
+        if !is_member && !self.was_assigned(NodeId(node))? {
+            return Err(unknown_node_error(node));
         }
         match self.consensus.remove(node).await {
-            // A repeated removal goes on with the ledger's half.
+            // A repeated removal continues with the ledger change.
             Ok(_) | Err(ChangeError::UnknownMember(_)) => {}
-            Err(problem) => return Err(self.change_refused(&problem)),
+            Err(error) => return Err(self.change_error(&error)),
         }
         let seq = self
             .record(actor, MemberChange::Leave(NodeId(node)))
@@ -335,23 +336,25 @@ impl<E: Env> Cluster<E> {
         Ok((seq, self.consensus.status().voters))
     }
 
-    /// Goes on under the newest rules that this program knows, if every member knows them.
+    /// Switches to the newest rules that this program supports, if every member supports them.
     ///
     /// # Errors
-    /// `MEMBERSHIP_REFUSED`, or what a submission may end with.
+    /// `MEMBERSHIP_REFUSED`, or any submission error.
     pub async fn upgrade_rules(&self, actor: &str) -> Result<(u32, Option<Seq>), ApiError> {
-        self.need_leader()?;
+        self.require_leader()?;
         for node in self.consensus.status().peers.into_keys() {
             let known = match node {
                 own if own == self.own.node.0 => Some(RULES_NEWEST),
                 other => self.peers.rules(other).await,
             };
-            let problem = match known {
+            let message = match known {
                 Some(known) if known >= RULES_NEWEST => continue,
-                Some(_) => format!("node {node} runs an older program: upgrade it first"),
-                None => format!("node {node} does not answer, so nobody knows what it can follow"),
+                Some(_) => format!("node {node} runs an older release: upgrade it first"),
+                None => {
+                    format!("node {node} is unreachable, so its supported rules version is unknown")
+                }
             };
-            return Err(ApiError::new(ErrorCode::MembershipRefused, problem));
+            return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
         let change = Change::Rules(RulesChange {
             rules: RULES_NEWEST,
@@ -359,43 +362,45 @@ impl<E: Env> Cluster<E> {
         Ok((RULES_NEWEST, self.change_log(actor, change).await?))
     }
 
-    /// Hands leadership to `to`, or to the voter that is furthest of those that can lead, and waits
-    /// until another leads.
+    /// Transfers leadership to `to`, or if that is 0, to the most up-to-date eligible voter. Waits
+    /// until another node leads.
     ///
     /// # Errors
-    /// `MEMBERSHIP_REFUSED` when none can; `NO_LEADER` when nobody took over before the deadline.
+    /// `MEMBERSHIP_REFUSED` if no node is eligible, or `NO_LEADER` if none took over before the
+    /// deadline.
     pub async fn transfer(&self, to: u64, deadline: Instant) -> Result<(u64, u64), ApiError> {
-        self.need_leader()?;
+        self.require_leader()?;
         let status = self.consensus.status();
         if to == self.own.node.0 {
             return Ok((to, status.term));
         }
         let to = match to {
             0 => self.successor(&status).await.ok_or_else(|| {
-                let problem = "no other voter can lead now";
-                ApiError::new(ErrorCode::MembershipRefused, problem)
+                let message = "no other voter can lead now";
+                ApiError::new(ErrorCode::MembershipRefused, message)
             })?,
             to if self.peers.can_lead(to).await == Some(false) => {
-                let problem = format!("node {to} cannot lead now: see its trouble in the status");
-                return Err(ApiError::new(ErrorCode::MembershipRefused, problem));
+                let message =
+                    format!("node {to} cannot lead now: see its alarms in `candor cluster status`");
+                return Err(ApiError::new(ErrorCode::MembershipRefused, message));
             }
             to => to,
         };
         self.consensus
             .transfer_leader(to)
             .await
-            .map_err(|problem| self.change_refused(&problem))?;
-        let taken_over = self.other_leader(self.own.node.0);
+            .map_err(|error| self.change_error(&error))?;
+        let taken_over = self.wait_for_other_leader(self.own.node.0);
         if let Ok(Some(taken_over)) = tokio::time::timeout_at(deadline, taken_over).await {
             return Ok(taken_over);
         }
         Err(ApiError::new(
             ErrorCode::NoLeader,
-            "nobody has taken over yet",
+            "no other node has taken over leadership yet",
         ))
     }
 
-    /// The voter that is furthest of those that say they can lead.
+    /// Returns the most up-to-date voter that reports being able to lead.
     async fn successor(&self, status: &Status) -> Option<u64> {
         let others = status.voters.iter().copied();
         let mut others: Vec<u64> = others.filter(|voter| *voter != self.own.node.0).collect();
@@ -409,7 +414,7 @@ impl<E: Env> Cluster<E> {
         None
     }
 
-    /// Brings every member to one log index with its marker there.
+    /// Makes every member apply the log up to the same index and write its marker there.
     ///
     /// # Errors
     /// `NOT_LEADER`; `NOT_SEALED` when the last group is not sealed before the deadline.
@@ -417,26 +422,23 @@ impl<E: Env> Cluster<E> {
         &self,
         deadline: Instant,
     ) -> Result<Vec<(u64, Result<Settled, String>)>, ApiError> {
-        self.need_leader()?;
+        self.require_leader()?;
         let mut applying = self.ledger.applying.clone();
-        let quiet =
-            applying.wait_for(|now| now.waiting_seal().is_none() && !now.unsealed_entries());
-        if !matches!(tokio::time::timeout_at(deadline, quiet).await, Ok(Ok(_))) {
-            let problem = "entries were still being written and sealed at the deadline";
-            return Err(ApiError::new(ErrorCode::NotSealed, problem));
+        let idle = applying.wait_for(|now| now.waiting_seal().is_none() && !now.unsealed_entries());
+        if !matches!(tokio::time::timeout_at(deadline, idle).await, Ok(Ok(_))) {
+            let message = "entries were still being written and sealed at the deadline";
+            return Err(ApiError::new(ErrorCode::NotSealed, message));
         }
         let index = self.boundary().await?;
         let members: BTreeSet<u64> = self.consensus.status().peers.into_keys().collect();
-        let left = deadline.saturating_duration_since(self.env.monotonic());
-        let asks = members.into_iter().map(|member| async move {
+        let remaining = deadline.saturating_duration_since(self.env.monotonic());
+        let requests = members.into_iter().map(|member| async move {
             let result = if member == self.own.node.0 {
-                self.settle(index)
-                    .await
-                    .map_err(|problem| problem.to_string())
+                self.settle(index).await.map_err(|error| error.to_string())
             } else {
                 let reply = self
                     .peers
-                    .settle(member, index, left.min(SETTLE_TIMEOUT))
+                    .settle(member, index, remaining.min(SETTLE_TIMEOUT))
                     .await;
                 reply
                     .map_err(|status| status.message().to_owned())
@@ -449,10 +451,11 @@ impl<E: Env> Cluster<E> {
             };
             (member, result)
         });
-        Ok(futures::future::join_all(asks).await)
+        Ok(futures::future::join_all(requests).await)
     }
 
-    /// An empty command: it changes nothing and makes every node offer a marker at its index.
+    /// Proposes an empty command, which changes nothing but makes every node offer a marker at its
+    /// index.
     async fn boundary(&self) -> Result<u64, ApiError> {
         let Leadership::Leader { term, .. } = *self.consensus.leadership().borrow() else {
             return Err(ApiError::new(ErrorCode::NoLeader, "leadership is changing"));
@@ -471,17 +474,17 @@ impl<E: Env> Cluster<E> {
             .consensus
             .propose(Command::Batch(batch).encode(), term)
             .await;
-        proposed.map(|done| done.at.index).map_err(|problem| {
+        proposed.map(|done| done.at.index).map_err(|error| {
             ApiError::new(
                 ErrorCode::NoLeader,
-                format!("nothing can be proposed: {problem}"),
+                format!("cannot propose a command: {error}"),
             )
         })
     }
 
     /// Applies up to an index and writes the marker there.
     pub async fn settle(&self, index: u64) -> Result<Settled, ApiError> {
-        let late = || {
+        let timed_out = || {
             ApiError::new(
                 ErrorCode::DeadlinePassed,
                 "the marker was not written in time",
@@ -492,18 +495,18 @@ impl<E: Env> Cluster<E> {
             applying
                 .wait_for(|now| now.index >= index)
                 .await
-                .map_err(|_| late())?;
+                .map_err(|_| timed_out())?;
             let (reply, written) = oneshot::channel();
             self.log
                 .markers
                 .send(MarkerRequest::At { index, reply })
                 .await
-                .map_err(|_| late())?;
-            written.await.map_err(|_| late())
+                .map_err(|_| timed_out())?;
+            written.await.map_err(|_| timed_out())
         };
         let applied_index = tokio::time::timeout(SETTLE_TIMEOUT, work)
             .await
-            .map_err(|_| late())??;
+            .map_err(|_| timed_out())??;
         Ok(Settled {
             applied_index,
             ledger_size: self.ledger.reader.size().0,
@@ -512,7 +515,7 @@ impl<E: Env> Cluster<E> {
         })
     }
 
-    /// Peer and client address of every member, from the membership.
+    /// Returns the peer address and client address of every member.
     pub fn addresses(&self) -> BTreeMap<u64, (String, String)> {
         let peers = self.consensus.status().peers;
         let split = |text: &str| {
@@ -525,21 +528,22 @@ impl<E: Env> Cluster<E> {
             .collect()
     }
 
-    /// Tells the calls to peers where each member listens, as this node knows it now.
-    pub fn know_addresses(&self) {
+    /// Passes the current membership's addresses to the peer client.
+    pub fn refresh_peer_addresses(&self) {
         let addresses = self.addresses().into_iter();
         let listening = addresses.map(|(id, (peer, _))| (id, peer));
-        self.peers.listen_at(listening.collect());
+        self.peers.set_addresses(listening.collect());
     }
 
-    /// Peer and client address of one member; `None` as long as this node has not heard of it.
+    /// Returns a member's peer address and client address, or `None` if this node does not know the
+    /// member yet.
     pub fn address(&self, node: u64) -> Option<(String, String)> {
         self.addresses().remove(&node)
     }
 
-    /// Who leads and in which term, once this node hears of another leader than `than`; `None` when
-    /// consensus ends before.
-    pub async fn other_leader(&self, than: u64) -> Option<(u64, u64)> {
+    /// Waits until a node other than `previous` leads, and returns its ID and term. Returns `None`
+    /// if consensus stops first.
+    pub async fn wait_for_other_leader(&self, previous: u64) -> Option<(u64, u64)> {
         let mut leadership = self.consensus.leadership();
         loop {
             let now = match *leadership.borrow_and_update() {
@@ -547,25 +551,25 @@ impl<E: Env> Cluster<E> {
                 Leadership::Follower { term, leader, .. } => Some((leader, term)),
                 Leadership::Leader { term, .. } => Some((self.own.node.0, term)),
             };
-            if let Some(other) = now.filter(|(leader, _)| *leader != than) {
+            if let Some(other) = now.filter(|(leader, _)| *leader != previous) {
                 return Some(other);
             }
             leadership.changed().await.ok()?;
         }
     }
 
-    /// Whether this number was ever given out.
-    fn has_named(&self, node: NodeId) -> Result<bool, ViewError> {
+    /// Checks whether this node ID has ever been assigned.
+    fn was_assigned(&self, node: NodeId) -> Result<bool, ViewError> {
         let log = rules::log(&*self.ledger.state.read())?;
         Ok(log.is_none_or(|log| node <= log.node_max))
     }
 
-    /// `None`: the ledger says so already.
+    /// Records a membership change in the ledger. Returns `None` if it was already in effect.
     async fn record(&self, actor: &str, change: MemberChange) -> Result<Option<Seq>, ApiError> {
         self.change_log(actor, Change::Member(change)).await
     }
 
-    /// As [`Cluster::record`], of any change.
+    /// Like [`Cluster::record`], for any administrative change.
     async fn change_log(&self, actor: &str, change: Change) -> Result<Option<Seq>, ApiError> {
         let admin = Admin {
             actor: actor.to_owned(),
@@ -578,25 +582,25 @@ impl<E: Env> Cluster<E> {
             .await?;
         match applied.outcome {
             Outcome::Done { seq } => Ok(seq),
-            Outcome::ChangeRefused(problem) => Err(ApiError::new(
+            Outcome::ChangeRefused(error) => Err(ApiError::new(
                 ErrorCode::MembershipRefused,
-                problem.to_string(),
+                error.to_string(),
             )),
             other => {
-                let problem = format!("the ledger answers `{}`", outcome::name(&other));
-                Err(ApiError::new(ErrorCode::MembershipRefused, problem))
+                let message = format!("unexpected outcome `{}`", outcome::name(&other));
+                Err(ApiError::new(ErrorCode::MembershipRefused, message))
             }
         }
     }
 
     /// # Errors
-    /// `NOT_LEADER` or `NO_LEADER` on a node that does not lead.
-    pub fn need_leader(&self) -> Result<(), ApiError> {
+    /// `NOT_LEADER` or `NO_LEADER` if this node is not the leader.
+    pub fn require_leader(&self) -> Result<(), ApiError> {
         let status = self.consensus.status();
         match status.leader {
             Some(leader) if leader == self.own.node.0 => Ok(()),
             Some(leader) => {
-                let error = ApiError::new(ErrorCode::NotLeader, "this node does not lead");
+                let error = ApiError::new(ErrorCode::NotLeader, "this node is not the leader");
                 let error = error.with(error_metadata::LEADER_ID, leader);
                 Err(match status.peers.get(&leader) {
                     Some(peer) => {
@@ -605,63 +609,63 @@ impl<E: Env> Cluster<E> {
                     None => error,
                 })
             }
-            None => Err(ApiError::new(
-                ErrorCode::NoLeader,
-                "no leader is known here",
-            )),
+            None => Err(ApiError::new(ErrorCode::NoLeader, "no leader is known")),
         }
     }
 
-    /// Before an answer that has to hold all that anybody was told is recorded: the leader has applied it, while
-    /// another node may lack the newest entries. Where nobody is known to lead, each node tells what it has, and its
-    /// checkpoint shows how old that is.
+    /// Ensures that a read reflects every acknowledged write. The leader has applied them all,
+    /// while another node may lack the newest entries. If no leader is known, any node serves what
+    /// it has, and its checkpoint shows how stale that is.
     ///
     /// # Errors
-    /// `NOT_LEADER`: ask the leader instead.
-    pub async fn need_newest(&self) -> Result<(), ApiError> {
-        match self.need_ready_leader().await {
+    /// `NOT_LEADER` if the read should go to the leader.
+    pub async fn require_up_to_date(&self) -> Result<(), ApiError> {
+        match self.require_ready_leader().await {
             Err(error) if error.code == ErrorCode::NotLeader => Err(error),
             _ => Ok(()),
         }
     }
 
-    /// Goes on only where this node leads and has applied all entries of earlier terms.
+    /// Succeeds only if this node is the leader and has applied all entries of earlier terms.
     ///
     /// # Errors
     /// `NOT_LEADER` or `NO_LEADER`.
-    pub(crate) async fn need_ready_leader(&self) -> Result<(), ApiError> {
-        self.need_leader()?;
-        // Whoever has just been elected first applies what its predecessor acknowledged.
+    pub(crate) async fn require_ready_leader(&self) -> Result<(), ApiError> {
+        self.require_leader()?;
+        // A newly elected leader first applies what its predecessor acknowledged.
         let mut leadership = self.consensus.leadership();
         let applied =
             leadership.wait_for(|now| !matches!(now, Leadership::Leader { since: None, .. }));
-        // A majority that is gone again never lets it.
-        if tokio::time::timeout(TAKE_OVER_MAX, applied).await.is_err() {
+        // That never finishes if the majority is lost again.
+        if tokio::time::timeout(LEADER_READY_TIMEOUT, applied)
+            .await
+            .is_err()
+        {
             return Err(ApiError::new(ErrorCode::NoLeader, "leadership is changing"));
         }
-        self.need_leader()
+        self.require_leader()
     }
 
-    fn change_refused(&self, problem: &ChangeError) -> ApiError {
-        match problem {
-            ChangeError::NotLeader { .. } => match self.need_leader() {
+    fn change_error(&self, cause: &ChangeError) -> ApiError {
+        match cause {
+            ChangeError::NotLeader { .. } => match self.require_leader() {
                 Err(error) => error,
                 Ok(()) => ApiError::new(ErrorCode::NoLeader, "leadership is changing"),
             },
-            ChangeError::NoQuorum => ApiError::new(ErrorCode::NoLeader, problem.to_string()),
-            ChangeError::Unknown => ApiError::new(ErrorCode::OutcomeUnknown, problem.to_string()),
-            ChangeError::Stopped => ApiError::new(ErrorCode::ShuttingDown, problem.to_string()),
+            ChangeError::NoQuorum => ApiError::new(ErrorCode::NoLeader, cause.to_string()),
+            ChangeError::Unknown => ApiError::new(ErrorCode::OutcomeUnknown, cause.to_string()),
+            ChangeError::Stopped => ApiError::new(ErrorCode::ShuttingDown, cause.to_string()),
             other => ApiError::new(ErrorCode::MembershipRefused, other.to_string()),
         }
     }
 }
 
-fn no_node(node: u64) -> ApiError {
-    let problem = format!("this cluster has no node {node}");
-    ApiError::new(ErrorCode::MembershipRefused, problem)
+fn unknown_node_error(node: u64) -> ApiError {
+    let message = format!("this cluster has no node {node}");
+    ApiError::new(ErrorCode::MembershipRefused, message)
 }
 
-fn names(log: &LogState, node: NodeId) -> bool {
+fn is_member_of(log: &LogState, node: NodeId) -> bool {
     log.members.iter().any(|member| member.node == node)
 }
 

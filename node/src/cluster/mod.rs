@@ -1,5 +1,4 @@
-//! This node among the others: who it is, who they are, and what one gives or takes over from
-//! another.
+//! A node as a cluster member: identity, keys, membership, peer connections, snapshots and repair.
 
 mod copies;
 pub mod duties;

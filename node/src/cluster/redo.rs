@@ -1,7 +1,7 @@
-//! `redo.json`: what a restored node must do before it serves.
+//! `redo.json`: the operations that a restored node must repeat before it serves requests.
 //!
-//! A backup does not know what was erased or revoked after it. The restore takes such entries from
-//! later sources, and the node requests each of them again.
+//! A backup lacks the erasures and revocations made after it. The restore collects those entries
+//! from later sources, and the node submits each of them again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,10 +21,10 @@ use crate::env::{Disk, Env, MODE_PUBLIC};
 use crate::error::{ApiError, ErrorCode};
 
 const PATH: &str = "redo.json";
-/// Under this name the ledger has everything that a recovery does.
+/// The actor of all entries that a recovery records.
 pub(super) const ACTOR: &str = "recovery";
 
-/// What a restore leaves for the node's first start.
+/// The work that a restore leaves for the node's first start.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Redo {
     /// How many entries the backup has.
@@ -36,7 +36,8 @@ pub struct Redo {
 }
 
 impl Redo {
-    /// Whether losing this entry would bring something back, or lift a protection.
+    /// Checks whether an entry must be repeated, because losing it would bring data back or lift a
+    /// protection.
     pub fn repeats(entry: &Entry) -> bool {
         operation_of(entry).is_some()
     }
@@ -46,7 +47,7 @@ impl Redo {
     }
 
     pub(crate) fn load(disk: &impl Disk) -> io::Result<Option<Self>> {
-        let damaged = |problem| io::Error::other(format!("`{PATH}` is damaged: {problem}"));
+        let damaged = |error| io::Error::other(format!("`{PATH}` is damaged: {error}"));
         let bytes = disk.read(PATH)?;
         let redo = bytes.map(|bytes| serde_json::from_slice(&bytes).map_err(damaged));
         redo.transpose()
@@ -56,18 +57,18 @@ impl Redo {
         disk.remove_file(PATH).and_then(|()| disk.sync_dir(""))
     }
 
-    /// Repeats the entries and records the restore. After an error it can start over: the order
-    /// is kept, so the end state is the same.
+    /// Repeats the entries and records the restore. It can be rerun after an error, because the
+    /// same order gives the same final state.
     pub(super) async fn apply<E: Env>(&self, cluster: &Cluster<E>) -> Result<(), ApiError> {
         let rules = || cluster.ledger.applying.borrow().rules;
         let mut refused = 0;
         for line in &self.entries {
             let entry = Entry::parse(line.as_bytes())
-                .map_err(|problem| ApiError::new(ErrorCode::StorageDamaged, problem.to_string()))?;
+                .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
             let Some(operation) = operation_of(&entry) else {
                 continue;
             };
-            // The lost entries had newer rules than the backup.
+            // The lost entries used newer rules than the backup.
             if operation.rules() > rules() {
                 cluster.upgrade_rules(ACTOR).await?;
             }
@@ -85,18 +86,19 @@ impl Redo {
             tracing::warn!("the restore is not recorded: version 1 of the rules has no records");
             return Ok(());
         }
-        let taken = u64::try_from(self.entries.len()).unwrap_or(u64::MAX);
+        let total = u64::try_from(self.entries.len()).unwrap_or(u64::MAX);
         let event = Event::new("restore", cluster.own.node)
             .with("backup_size", Some(Value::number(self.backup_size)))
             .with("later_size", self.later_size.map(Value::number))
-            .with("repeated", Some(Value::number(taken - refused)))
+            .with("repeated", Some(Value::number(total - refused)))
             .with("not_applicable", Some(Value::number(refused)));
         let recorded = submit(cluster, events::TENANT, event.into_operation());
         recorded.await.map(drop)
     }
 }
 
-/// `false` if the rules refuse it, for example because its result was written after the backup.
+/// Submits one operation. Returns `false` if the rules reject it, for example because its result
+/// was written after the backup.
 async fn submit<E: Env>(
     cluster: &Cluster<E>,
     tenant: &str,
@@ -113,14 +115,14 @@ async fn submit<E: Env>(
         return Ok(false);
     }
     if outcome::entry_of(&applied.outcome).is_none() {
-        let problem = format!("the ledger answers `{}`", outcome::name(&applied.outcome));
-        return Err(ApiError::new(ErrorCode::Internal, problem));
+        let message = format!("unexpected outcome `{}`", outcome::name(&applied.outcome));
+        return Err(ApiError::new(ErrorCode::Internal, message));
     }
     let is_refused = |answer: &Answer| matches!(answer, Answer::Refused { .. });
     Ok(!matches!(&applied.outcome, Outcome::Answered(it) if is_refused(&it.answer)))
 }
 
-/// The request that repeats an entry.
+/// Returns the operation that repeats an entry, if it must be repeated.
 fn operation_of(entry: &Entry) -> Option<Operation> {
     let fingerprint = match entry.subject {
         Subject::Fingerprint(fingerprint) => Some(fingerprint),

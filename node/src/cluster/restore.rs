@@ -1,7 +1,7 @@
-//! A node's folder made anew of a ledger that lies elsewhere, such as a backup.
+//! Builds a new data directory from a ledger stored elsewhere, such as in a backup.
 //!
-//! It holds ledger and outputs, and no Raft log: the node becomes the first of a cluster that begins
-//! with it (`src/alone.rs`).
+//! The directory contains the ledger and the outputs, but no Raft log. Its node becomes the first
+//! member of a new cluster (see `src/force_new_cluster.rs`).
 
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::TreeSize;
@@ -13,43 +13,47 @@ use crate::data::position::LogPos;
 use crate::data::store::{HashedValue, Ledger, MarkerWriter, StoreError};
 use crate::env::{Disk, Env, MODE_PUBLIC};
 
-/// There while a folder is being made, and for good in one that was left half made.
-const HALF_MADE: &str = "restoring";
-/// There from then on until the node was told to go on alone.
-const MADE: &str = "restored";
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::UnfinishedRestore as NotBegun;
 
-/// Where the ledger stands in a Raft log that nobody has. Later nodes cannot begin before it, so they
-/// fetch the ledger.
-const AT: LogPos = LogPos {
+/// The marker file of a restore in progress. It remains if the restore is interrupted.
+const IN_PROGRESS_FILE: &str = "restoring";
+/// The marker file of a finished restore. It remains until single-node recovery has run.
+const RESTORED_FILE: &str = "restored";
+
+/// The restored ledger's position in a Raft log that no node has. Nodes that join later cannot
+/// start before it, so they fetch the ledger as a snapshot.
+const RESTORED_POSITION: LogPos = LogPos {
     term: 1,
     leader: 0,
     index: 1,
 };
 
-/// Folder entries that may be there before.
-const WELCOME: [&str; 2] = ["keys", "lock"];
+/// The names that may already exist in the target directory.
+const ALLOWED_NAMES: [&str; 2] = ["keys", "lock"];
 
-/// Why a folder is not made; what was written of it is of no use.
+/// The reason why a restore failed. The partly written directory is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// It holds something.
-    #[error("the folder is not empty: it holds `{0}`")]
+    /// The target directory is not empty.
+    #[error("the data directory is not empty: it contains `{0}`")]
     NotEmpty(String),
-    /// The disk failed, or another process uses the folder.
-    #[error("the node's folder: {0}")]
+    /// The disk failed, or another process has locked the directory.
+    #[error("cannot use the data directory: {0}")]
     Folder(#[from] std::io::Error),
-    /// The ledger's files.
+    /// The ledger's files cannot be written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The ledger's first entry.
+    /// The ledger's first entry is not a usable genesis.
     #[error(transparent)]
     Genesis(#[from] GenesisRefused),
-    /// A note that is none.
-    #[error("a checkpoint cannot be read")]
+    /// A note is not a valid checkpoint.
+    #[error("cannot parse a checkpoint")]
     NoCheckpoint,
 }
 
-/// A folder that is being made. The caller checks what it brings.
+/// A restore in progress. The caller is responsible for verifying the data that it adds.
 pub struct Restore<E: Env> {
     env: E,
     ledger: Ledger<E::Disk>,
@@ -59,19 +63,19 @@ pub struct Restore<E: Env> {
 }
 
 impl<E: Env> Restore<E> {
-    /// Begins in an empty folder; the log's keys may lie there.
+    /// Starts a restore in a directory that is empty apart from the log keys.
     ///
     /// # Errors
-    /// [`RestoreError`]; so with all methods here.
+    /// [`RestoreError`], as for all methods of this type.
     pub fn begin(env: E) -> Result<Self, RestoreError> {
         let disk = env.disk();
         let lock = disk.lock("lock")?;
-        let found = disk.list("")?.into_iter().map(|entry| entry.name);
-        let mut strangers = found.filter(|name| !WELCOME.contains(&name.as_str()));
-        if let Some(name) = strangers.next() {
+        let names = disk.list("")?.into_iter().map(|entry| entry.name);
+        let mut unexpected = names.filter(|name| !ALLOWED_NAMES.contains(&name.as_str()));
+        if let Some(name) = unexpected.next() {
             return Err(RestoreError::NotEmpty(name));
         }
-        disk.write_durable(HALF_MADE, b"", MODE_PUBLIC)?;
+        disk.write_durable(IN_PROGRESS_FILE, b"", MODE_PUBLIC)?;
         let opened = Ledger::open(disk.clone())?;
         Ok(Self {
             ledger: opened.ledger,
@@ -88,7 +92,7 @@ impl<E: Env> Restore<E> {
         self.save()
     }
 
-    /// Keeps checkpoints, by ascending size, of entries that are there.
+    /// Stores checkpoints of entries that have already been added, in ascending order of size.
     pub fn checkpoints(&mut self, notes: &[Vec<u8>]) -> Result<(), RestoreError> {
         for note in notes {
             let text = std::str::from_utf8(note).map_err(|_| RestoreError::NoCheckpoint)?;
@@ -107,54 +111,61 @@ impl<E: Env> Restore<E> {
         Ok(())
     }
 
-    /// Makes what is there durable. Between two calls no more comes than a file of a backup holds, which
-    /// bounds the files held open.
+    /// Makes everything added so far durable. Call it at least once per backup file, which bounds
+    /// the number of open files.
     pub fn save(&mut self) -> Result<(), RestoreError> {
-        let draft = self.ledger.draft_marker(Some(AT), None, self.sealed);
+        let draft = self
+            .ledger
+            .draft_marker(Some(RESTORED_POSITION), None, self.sealed);
         self.markers.write(draft)?;
         Ok(())
     }
 
-    /// Leaves what the node must do before it serves.
+    /// Stores the operations that the node must repeat before it serves requests.
     pub fn redo(&self, redo: &Redo) -> Result<(), RestoreError> {
         Ok(redo.store(self.env.disk())?)
     }
 
-    /// The folder is whole.
+    /// Marks the restore as complete.
     pub fn finish(mut self) -> Result<(), RestoreError> {
         self.save()?;
-        // Both slots: the older one has less.
+        // Write the second marker slot too, because it still holds an earlier position.
         self.markers.again()?;
         StoredGenesis::load(&self.env, recorded(&self.ledger.reader()).as_ref())?;
-        self.env.disk().rename(HALF_MADE, MADE)?;
+        self.env.disk().rename(IN_PROGRESS_FILE, RESTORED_FILE)?;
         Ok(self.env.disk().sync_dir("")?)
     }
 }
 
-/// Why a folder cannot be started from as it is.
+/// The reason why a node cannot start from a restored directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotBegun {
-    /// The restore did not end.
-    #[error("the folder was left half made by a restore: delete it, and restore again")]
+pub enum UnfinishedRestore {
+    /// The restore did not finish.
+    #[error("the data directory holds an incomplete restore: delete it and restore again")]
     HalfMade,
-    /// It did.
-    #[error("the folder was restored, and belongs to no cluster yet: see `candor node recover`")]
+    /// The restore finished, but single-node recovery has not run.
+    #[error(
+        "the data directory was restored and belongs to no cluster yet: run `candor node \
+         recover`"
+    )]
     Restored,
 }
 
-impl NotBegun {
-    /// What a folder is, if it was restored and not begun with.
+impl UnfinishedRestore {
+    /// Detects a restored directory that is not ready to start.
     pub(crate) fn find<D: Disk>(disk: &D) -> std::io::Result<Option<Self>> {
-        if disk.stat(HALF_MADE)?.is_some() {
+        if disk.stat(IN_PROGRESS_FILE)?.is_some() {
             return Ok(Some(Self::HalfMade));
         }
-        Ok(disk.stat(MADE)?.map(|_| Self::Restored))
+        Ok(disk.stat(RESTORED_FILE)?.map(|_| Self::Restored))
     }
 
-    /// The folder is a node's from here on.
+    /// Marks a restored directory as ready to start.
     pub(crate) fn end<D: Disk>(disk: &D) -> std::io::Result<()> {
-        match disk.stat(MADE)? {
-            Some(_) => disk.remove_file(MADE).and_then(|()| disk.sync_dir("")),
+        match disk.stat(RESTORED_FILE)? {
+            Some(_) => disk
+                .remove_file(RESTORED_FILE)
+                .and_then(|()| disk.sync_dir("")),
             None => Ok(()),
         }
     }

@@ -1,11 +1,11 @@
-//! Keys that the surroundings give in place of the file: `CANDOR_NODE_ID` for `node.id`. One file then serves
-//! all nodes of a container platform.
+//! Environment variables that override keys of the configuration file: `CANDOR_NODE_ID` sets
+//! `node.id`. They let all nodes on a container platform share one file.
 
 use toml::{Table, Value};
 
 use super::EXAMPLE;
 
-/// Keys that the example shows in comments, because a node needs none of them.
+/// The optional keys, which the example shows only in comments.
 const OPTIONAL: [(&str, &str); 8] = [
     ("advertise", "client"),
     ("advertise", "peer"),
@@ -17,21 +17,29 @@ const OPTIONAL: [(&str, &str); 8] = [
     ("tls", "key"),
 ];
 
-/// One key, given.
-pub(super) struct Given {
-    /// Of the variable.
+/// The renamed keys, as section, current name and old name. Each has a matching serde alias.
+pub(super) const RENAMED: [(&str, &str, &str); 3] = [
+    ("raft", "catch_up_retention_bytes", "hold_bytes"),
+    ("sealing", "interval_when_waiting_ms", "awaited_ms"),
+    ("verifier", "repair", "heal"),
+];
+
+/// One key that an environment variable sets.
+pub(super) struct Override {
+    /// The name of the variable.
     pub(super) name: String,
     section: String,
     key: String,
     value: Value,
 }
 
-/// What `variable` says of any key; what is empty says nothing.
-pub(super) fn find(variable: impl Fn(&str) -> Option<String>) -> Vec<Given> {
+/// Looks up the variable of every key. An empty variable counts as unset, and the variable of a
+/// key's current name takes precedence over that of its old name.
+pub(super) fn find(variable: impl Fn(&str) -> Option<String>) -> Vec<Override> {
     let example: Table = EXAMPLE
         .parse()
-        .expect("invariant: a test reads the example");
-    let shown = example.into_iter().flat_map(|(section, keys)| {
+        .expect("invariant: a test parses the example");
+    let listed = example.into_iter().flat_map(|(section, keys)| {
         let keys = match keys {
             Value::Table(keys) => keys,
             _ => Table::new(),
@@ -41,42 +49,58 @@ pub(super) fn find(variable: impl Fn(&str) -> Option<String>) -> Vec<Given> {
     });
     let text = || Value::String(String::new());
     let optional = OPTIONAL.map(|(section, key)| (section.to_owned(), key.to_owned(), text()));
-    shown
+    listed
         .chain(optional)
         .filter_map(|(section, key, default)| {
-            let name = format!("CANDOR_{section}_{key}").to_uppercase();
-            let text = variable(&name).filter(|text| !text.is_empty())?;
-            let value = as_kind_of(&default, text);
-            Some(Given {
+            let look_up = |key: &str| {
+                let name = variable_name(&section, key);
+                let text = variable(&name).filter(|text| !text.is_empty())?;
+                Some((name, text))
+            };
+            let (name, text) = look_up(&key).or_else(|| look_up(old_name(&section, &key)?))?;
+            Some(Override {
                 name,
                 section,
                 key,
-                value,
+                value: parse_like(&default, text),
             })
         })
         .collect()
 }
 
-/// Puts them into a file's table.
-pub(super) fn put(given: Vec<Given>, table: &mut Table) {
-    for Given {
+/// Applies overrides to the table of a configuration file.
+pub(super) fn apply(overrides: Vec<Override>, table: &mut Table) {
+    for Override {
         section,
         key,
         value,
         ..
-    } in given
+    } in overrides
     {
+        let old_key = old_name(&section, &key);
         let section = table
             .entry(section)
             .or_insert_with(|| Value::Table(Table::new()));
         if let Value::Table(section) = section {
+            if let Some(old_key) = old_key {
+                section.remove(old_key);
+            }
             section.insert(key, value);
         }
     }
 }
 
-/// What is no number where one belongs stays text, and is refused as such.
-fn as_kind_of(default: &Value, text: String) -> Value {
+pub(super) fn variable_name(section: &str, key: &str) -> String {
+    format!("CANDOR_{section}_{key}").to_uppercase()
+}
+
+fn old_name(section: &str, key: &str) -> Option<&'static str> {
+    let mut renamed = RENAMED.into_iter();
+    renamed.find_map(|(of, current, old)| ((of, current) == (section, key)).then_some(old))
+}
+
+/// Parses text as the type of `default`. Invalid text stays a string, which deserialization rejects.
+fn parse_like(default: &Value, text: String) -> Value {
     let parsed = match default {
         Value::Integer(_) => text.trim().parse().map(Value::Integer).ok(),
         Value::Boolean(_) => text.trim().parse().map(Value::Boolean).ok(),

@@ -1,4 +1,4 @@
-//! Where a node's secrets are.
+//! The `[keys]` section: the paths of a node's secrets.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct KeysSection {
-    /// Bearer tokens, hashed; see `candor keys token`.
+    /// The file of hashed bearer tokens. See `candor keys token`.
     pub tokens: String,
-    /// The log's secret keys.
+    /// The file with the log's signing keys.
     pub log: Option<String>,
-    /// The passphrase of `log`, if that file is encrypted.
+    /// The file with the passphrase of `log`, if that is encrypted.
     pub passphrase_file: Option<String>,
-    /// Whether `log` is copied into the node's folder. An encrypted file never is.
+    /// Whether `log` is copied into the data directory. An encrypted file is never copied.
     #[serde(default = "yes")]
     pub copy: bool,
-    /// What `log` holds, once it was read and is not to be copied.
+    /// The keys read from `log`, if they are not to be copied.
     #[serde(skip)]
     pub in_memory: Option<KeysInMemory>,
 }
@@ -28,7 +28,7 @@ fn yes() -> bool {
     true
 }
 
-/// The log's keys. Only their public half is compared, and nothing is printed.
+/// The log's signing keys. Comparison uses only the public keys, and `Debug` prints nothing.
 #[derive(Clone)]
 pub struct KeysInMemory(pub Arc<SigningKeys>);
 

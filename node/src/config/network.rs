@@ -1,4 +1,4 @@
-//! Where a node listens, where others reach it, and with what it secures connections.
+//! The network sections: listen addresses, advertised addresses and TLS.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::{Config, ConfigError};
 
-/// `[listen]`: IP addresses and ports; off loopback they take `[tls]`.
+/// `[listen]`: IP addresses and ports. Any address other than loopback requires `[tls]`.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct ListenSection {
@@ -21,7 +21,8 @@ pub struct ListenSection {
     pub http: SocketAddr,
 }
 
-/// `[advertise]`: where others reach this node, `host:port`; where it listens when not said.
+/// `[advertise]`: the `host:port` at which others reach this node. Defaults to the listen
+/// addresses.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct AdvertiseSection {
@@ -31,17 +32,17 @@ pub struct AdvertiseSection {
     pub peer: Option<String>,
 }
 
-/// `[peers]`: node number to `host:port`, for members that the cluster still looks for elsewhere. When all
-/// addresses have changed at once, no leader could tell the members of the new ones.
+/// `[peers]`: maps node IDs to `host:port`, overriding the membership. If all addresses change at
+/// the same time, there is no leader to distribute the new ones.
 pub type PeersSection = BTreeMap<String, String>;
 
-/// `[tls]`: PEM files; relative paths count from the configuration file's folder.
+/// `[tls]`: PEM files. Relative paths are resolved against the configuration file's directory.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct TlsSection {
-    /// This node's certificate, for the hosts that it advertises, and those that lead to the authority.
+    /// This node's certificate chain, valid for the hosts that it advertises.
     pub certificate: String,
-    /// Its secret key.
+    /// The certificate's private key.
     pub key: String,
     /// The CAs that issue the nodes' certificates.
     pub ca: String,
@@ -50,7 +51,7 @@ pub struct TlsSection {
 }
 
 impl ListenSection {
-    /// Each address with its key.
+    /// Returns each address with its configuration key.
     pub fn addresses(&self) -> [(&'static str, SocketAddr); 3] {
         [
             ("listen.client", self.client),
@@ -62,7 +63,7 @@ impl ListenSection {
     fn check(&self) -> Result<(), ConfigError> {
         let addresses = self.addresses();
         for (at, (key, address)) in addresses.into_iter().enumerate() {
-            // Port 0 takes any free one.
+            // Port 0 picks a free port, so it never conflicts.
             let mut earlier = addresses.into_iter().take(at);
             let same = earlier.find(|(_, other)| *other == address && address.port() != 0);
             if let Some((other, _)) = same {
@@ -78,10 +79,10 @@ impl ListenSection {
 }
 
 impl TlsSection {
-    /// The same with its paths counted from this folder.
+    /// Resolves relative paths against `directory`.
     #[must_use]
-    pub fn beside(self, folder: &Path) -> Self {
-        let from = |path: String| folder.join(path).to_string_lossy().into_owned();
+    pub fn relative_to(self, directory: &Path) -> Self {
+        let from = |path: String| directory.join(path).to_string_lossy().into_owned();
         Self {
             certificate: from(self.certificate),
             key: from(self.key),
@@ -90,7 +91,7 @@ impl TlsSection {
         }
     }
 
-    /// The same for those who read them.
+    /// Returns the paths in the form that the TLS loader takes.
     pub fn files(&self) -> TlsFiles {
         TlsFiles {
             ca: (&self.ca).into(),
@@ -103,11 +104,11 @@ impl TlsSection {
 }
 
 impl Config {
-    /// `host:port` at which the other nodes, and clients, reach this one.
+    /// Returns the advertised peer address and client address, as `host:port`.
     pub fn advertised(&self) -> (String, String) {
         let (listen, advertise) = (&self.listen, &self.advertise);
-        let or = |said: &Option<String>, address: SocketAddr| {
-            said.clone().unwrap_or_else(|| address.to_string())
+        let or = |advertised: &Option<String>, address: SocketAddr| {
+            advertised.clone().unwrap_or_else(|| address.to_string())
         };
         (
             or(&advertise.peer, listen.peer),
@@ -115,14 +116,14 @@ impl Config {
         )
     }
 
-    /// Where members are that the cluster looks for elsewhere, by number.
+    /// Returns the peer address overrides by node ID.
     pub fn moved_peers(&self) -> BTreeMap<u64, String> {
         let known = self.peers.iter();
         let numbered = known.filter_map(|(node, at)| Some((node.parse().ok()?, at.clone())));
         numbered.collect()
     }
 
-    /// The hosts of both, for which the node's certificate has to be.
+    /// Returns the advertised hosts, for which the node's certificate must be valid.
     pub fn hosts(&self) -> Vec<String> {
         let (peer, client) = self.advertised();
         let hosts = BTreeSet::from([host_of(&peer).to_owned(), host_of(&client).to_owned()]);
@@ -131,26 +132,26 @@ impl Config {
 }
 
 pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
-    let refuse = |key, found: String, want| Err(ConfigError::Range { key, found, want });
+    let reject = |key, found: String, want| Err(ConfigError::Range { key, found, want });
     for (key, address) in config.listen.addresses() {
         if !address.ip().is_loopback() && config.tls.is_none() {
-            let want = "only loopback addresses go without `[tls]`";
-            return refuse(key, address.to_string(), want);
+            let want = "an address other than loopback requires `[tls]`";
+            return reject(key, address.to_string(), want);
         }
     }
     config.listen.check()?;
     let (listen, advertise) = (&config.listen, &config.advertise);
-    for (key, said, address) in [
+    for (key, advertised, address) in [
         ("advertise.client", &advertise.client, listen.client),
         ("advertise.peer", &advertise.peer, listen.peer),
     ] {
-        match said {
+        match advertised {
             None if address.ip().is_unspecified() => {
-                let want = "say where others reach this node, `host:port`";
-                return refuse(key, "missing".to_owned(), want);
+                let want = "set it to the `host:port` at which others reach this node";
+                return reject(key, "missing".to_owned(), want);
             }
-            Some(said) if !is_address(said) => {
-                return refuse(key, format!("`{said}`"), "want `host:port`");
+            Some(advertised) if !is_address(advertised) => {
+                return reject(key, format!("`{advertised}`"), "expected `host:port`");
             }
             Some(_) | None => {}
         }
@@ -158,7 +159,7 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     for (node, address) in &config.peers {
         if !matches!(node.parse::<u64>(), Ok(1..)) || !is_address(address) {
             let found = format!("`{node} = \"{address}\"`");
-            return refuse("peers", found, "want a node's number and `host:port`");
+            return reject("peers", found, "expected a node ID and `host:port`");
         }
     }
     Ok(())

@@ -1,17 +1,18 @@
-//! The seams: everything a node takes from the world outside its own memory.
+//! The environment: every interface between a node and the outside world.
 //!
-//! The node is generic over [`Env`]. [`real::RealEnv`] is the operating system; feature `sim` adds
-//! `sim::SimEnv`, a world that a test decides. Only this module names the wall clock, files, sockets, threads and
-//! the spawning of tasks; `tokio::time` may be used everywhere, because a paused runtime already
-//! replaces it. So the simulator runs the product itself, and `run_behind_glass` shows it votes and log at any moment:
-//! Raft's invariants are checked on the real code.
+//! The node is generic over [`Env`]. [`real::RealEnv`] uses the operating system, and the `sim`
+//! feature adds `sim::SimEnv`, which a test controls. Only this module may use the wall clock,
+//! files, sockets, threads and task spawning. `tokio::time` is allowed everywhere, because a paused
+//! runtime already simulates it. The simulator therefore runs the production code, and
+//! `run_with_inspector` exposes its votes and log at any moment, so Raft's invariants are checked
+//! on the real implementation.
 //!
-//! Certificates are the exception: `candor_proto::tls` reads them and their dates, for nodes and clients
-//! alike, and a simulated node has none.
+//! Certificates are the exception: `candor_proto::tls` reads them and checks their dates, for nodes
+//! and clients alike. A simulated node has none.
 
 #![expect(
     clippy::disallowed_methods,
-    reason = "the one place that names what .clippy.toml bans elsewhere"
+    reason = "this module wraps the calls that .clippy.toml bans elsewhere"
 )]
 
 pub(crate) mod ask;
@@ -36,49 +37,49 @@ use candor_ledger::time::Micros;
 
 pub use task::{Task, TaskEnd};
 
-/// What one node may use: clocks, randomness, a disk, connections and tasks.
+/// The resources available to a node: clocks, randomness, a disk, connections and tasks.
 ///
-/// A clone is another handle on the same world.
+/// Clones share the same environment.
 pub trait Env: Clone + Send + Sync + 'static {
-    /// The node's own folder.
+    /// The node's data directory.
     type Disk: Disk;
     /// A connection to a peer or client.
     type Stream: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static;
     /// A socket that accepts connections.
     type Listener: Listener<Stream = Self::Stream>;
 
-    /// The wall clock, which may be wrong and may move either way.
+    /// Reads the wall clock, which may be wrong and may jump in either direction.
     fn wall(&self) -> Micros;
 
-    /// A clock that never moves backwards and says nothing about the date.
+    /// Reads the monotonic clock.
     fn monotonic(&self) -> tokio::time::Instant {
         tokio::time::Instant::now()
     }
 
-    /// Time since the machine started, including the time it was suspended, which
-    /// [`Env::monotonic`] leaves out. `None` where the system does not tell.
+    /// Returns the time since boot, including any time suspended, which [`Env::monotonic`] omits.
+    /// Returns `None` if the system does not report it.
     fn uptime(&self) -> Option<std::time::Duration> {
         None
     }
 
-    /// Fills the buffer with bytes fit for keys and nonces.
+    /// Fills the buffer with cryptographically secure random bytes.
     fn fill_random(&self, buf: &mut [u8]);
 
-    /// The node's folder.
+    /// Returns the node's data directory.
     fn disk(&self) -> &Self::Disk;
 
-    /// Listens on an address; port 0 takes any free one.
+    /// Listens on an address. Port 0 picks a free port.
     fn listen(
         &self,
         addr: SocketAddr,
     ) -> impl Future<Output = io::Result<Self::Listener>> + Send + '_;
 
-    /// Connects to `host:port`, names resolved; small writes are sent without delay.
+    /// Resolves and connects to `host:port`, with Nagle's algorithm disabled.
     ///
-    /// No time limit of its own: the caller sets one.
+    /// The caller must apply a timeout.
     fn connect(&self, addr: &str) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
-    /// Runs a future beside its caller on the surrounding runtime.
+    /// Spawns a future on the current runtime.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -88,108 +89,114 @@ pub trait Env: Clone + Send + Sync + 'static {
         task
     }
 
-    /// Runs a future that may block its thread: the log writer's fsync, the sealer's signatures.
+    /// Runs a future on a lane, where it may block its thread, as the log writer's fsync and the
+    /// sealer's signing do.
     ///
-    /// The real world gives it an operating system thread with a current-thread runtime of its own;
-    /// a simulator keeps it a task, hence the `Send` bound on the future. `make` runs on the lane.
+    /// In production, a lane is an operating system thread with its own current-thread runtime. In
+    /// a simulator it is an ordinary task, hence the `Send` bound on the future. `make` runs on the
+    /// lane.
     fn lane<F>(&self, name: &'static str, make: impl FnOnce() -> F + Send + 'static) -> Task
     where
         F: Future<Output = ()> + Send + 'static;
 
-    /// Ends the process at once, without unwinding: for states that only a restart can repair, such
-    /// as a failed fsync.
+    /// Exits the process immediately, without unwinding. For conditions that only a restart can
+    /// fix, such as a failed fsync.
     fn exit(&self, code: i32, why: &str) -> !;
 }
 
 /// A socket that accepts connections.
 pub trait Listener: Send + 'static {
-    /// What it accepts.
+    /// The type of an accepted connection.
     type Stream: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static;
 
-    /// The next connection and its peer; cancelling loses no connection.
+    /// Accepts the next connection and returns it with its remote address. Cancel-safe.
     fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 
-    /// The address listened on, with the port that was chosen.
+    /// Returns the bound address, including the chosen port.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// One folder, with durability said per file and per name.
+/// A data directory with explicit durability for file contents and file names.
 ///
-/// Paths are relative to that folder, `/`-separated, without `.`, `..` or empty parts; the empty
-/// path is the folder itself. Calls block; they are made on lanes, at start, or where a page cache
-/// read is cheap enough. Nothing is durable before the matching `sync_data` (content and length)
-/// or `sync_dir` (names made, renamed or removed in that directory) has returned.
+/// Paths are relative to that directory and `/`-separated, without `.`, `..` or empty components.
+/// The empty path is the directory itself. Calls block, so they are made on lanes, at startup, or
+/// where a page cache read is cheap enough. Nothing is durable until the matching `sync_data`
+/// (contents and length) or `sync_dir` (names created, renamed or removed in that directory) has
+/// returned.
 pub trait Disk: Clone + Send + Sync + 'static {
     /// An open file.
     type File: DiskFile;
-    /// Holds the folder for one process until dropped.
+    /// An exclusive lock on the directory, released on drop.
     type Lock: Send + Sync + 'static;
 
     /// Opens a file.
     fn open(&self, path: &str, mode: OpenMode) -> io::Result<Self::File>;
 
-    /// Makes a directory and those above it; those that exist are left alone.
+    /// Creates a directory and any missing parents.
     fn create_dir_all(&self, path: &str) -> io::Result<()>;
 
-    /// Renames a file or directory; a file in the way is replaced in one step.
+    /// Renames a file or directory, atomically replacing an existing file.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Removes a file's name.
+    /// Unlinks a file.
     fn remove_file(&self, path: &str) -> io::Result<()>;
 
-    /// Removes a directory and all in it.
+    /// Removes a directory and its contents.
     fn remove_dir_all(&self, path: &str) -> io::Result<()>;
 
-    /// What a directory holds, by ascending name.
+    /// Lists a directory, sorted by name.
     fn list(&self, dir: &str) -> io::Result<Vec<DirEntry>>;
 
-    /// Makes durable which names the directory holds; not their content.
+    /// Makes a directory's entries durable, but not the contents of its files.
     fn sync_dir(&self, dir: &str) -> io::Result<()>;
 
-    /// What stands at a path; `None` when nothing does.
+    /// Returns a path's metadata, or `None` if it does not exist.
     fn stat(&self, path: &str) -> io::Result<Option<Stat>>;
 
-    /// A whole file; `None` when there is none.
+    /// Reads a whole file, or returns `None` if it does not exist.
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>>;
 
-    /// Replaces or makes a whole file in one durable step: temporary file, sync, rename, sync of
-    /// the directory. After a crash the path holds the old bytes or the new, never a mixture.
+    /// Atomically and durably creates or replaces a file: writes a temporary file, syncs it,
+    /// renames it, and syncs the directory. After a crash, the path holds either the old or the new
+    /// bytes.
     ///
-    /// `mode` is the Unix permission bits, `0o600` for keys; the temporary file has them from its
-    /// first byte on. Its name is the path with `.tmp` at its end; one left by a crash is overwritten.
+    /// `mode` holds the Unix permission bits, such as `0o600` for keys. The temporary file has them
+    /// from the start. Its name is the path plus `.tmp`, and one left over from a crash is
+    /// overwritten.
     fn write_durable(&self, path: &str, bytes: &[u8], mode: u32) -> io::Result<()>;
 
-    /// Takes an exclusive lock on a file, made if need be, so that two processes cannot open one
-    /// folder.
+    /// Takes an exclusive lock on a file, creating it if needed, so that two processes cannot open
+    /// the same directory.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] while another holds it. A process that dies lets go.
+    /// [`io::ErrorKind::WouldBlock`] while another process holds the lock. It is released when that
+    /// process exits.
     fn lock(&self, path: &str) -> io::Result<Self::Lock>;
 
-    /// Where a path lies in the operating system, for a library that opens files of its own;
-    /// `None` on a disk that only this program knows.
+    /// Returns the operating system path, for a library that opens its own files. Returns `None` on
+    /// a simulated disk.
     fn real_path(&self, path: &str) -> Option<PathBuf>;
 
-    /// Bytes that files may still grow by, as far as this process is let.
+    /// Returns the free space available to this process.
     fn free_bytes(&self) -> io::Result<u64>;
 
-    /// How often this folder was synced since the handle was first made.
+    /// Returns the number of syncs since the directory was opened.
     fn syncs(&self) -> SyncCounts;
 }
 
-/// An open file, read and written at positions; it may be shared between tasks.
+/// An open file with positional reads and writes. It may be shared between tasks.
 #[expect(
     clippy::len_without_is_empty,
-    reason = "a length is asked of the system and may fail"
+    reason = "reading the length is a system call that may fail"
 )]
 pub trait DiskFile: Send + Sync + 'static {
-    /// Reads at a position; fewer bytes than asked for only at the end of the file.
+    /// Reads at an offset. Returns fewer bytes than requested only at the end of the file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// Fills the buffer.
     ///
     /// # Errors
-    /// [`io::ErrorKind::UnexpectedEof`] when the file ends before.
+    /// [`io::ErrorKind::UnexpectedEof`] if the file is too short.
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         if self.read_at(buf, offset)? == buf.len() {
             Ok(())
@@ -201,14 +208,14 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Writes all bytes at a position; a gap before them reads as zeros.
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Makes content and length durable. After an error the state of the file is unknown: the
-    /// caller ends the process, and never tries again.
+    /// Makes the contents and length durable. After an error, the file's state is unknown, so the
+    /// caller must exit the process and never retry.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Gives the blocks of a range that holds only zeros back to the file system, if it takes them.
+    /// Deallocates the blocks of a range that holds only zeros, if the file system supports it.
     fn release(&self, _offset: u64, _len: u64) {}
 
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// Length in bytes.
@@ -218,17 +225,17 @@ pub trait DiskFile: Send + Sync + 'static {
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// To read and write; made if there is none.
+    /// Read and write. Creates the file if it does not exist.
     Create,
-    /// To read and write; it is an error if there is one already.
+    /// Read and write. Fails if the file already exists.
     CreateNew,
-    /// To read; there must be one.
+    /// Read only. The file must exist.
     Read,
-    /// To read and write; there must be one.
+    /// Read and write. The file must exist.
     ReadWrite,
 }
 
-/// One name in a directory.
+/// An entry in a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
     /// The last part of its path.
@@ -239,7 +246,7 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
-/// What stands at a path.
+/// The metadata of a file or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stat {
     /// Bytes; 0 for a directory.
@@ -250,7 +257,7 @@ pub struct Stat {
     pub is_dir: bool,
 }
 
-/// How often a folder was synced, by kind.
+/// The number of syncs in a data directory, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncCounts {
     /// `sync_data` of a file, those inside `write_durable` included.
@@ -259,19 +266,19 @@ pub struct SyncCounts {
     pub dirs: u64,
 }
 
-/// Lets a thread go first that waits for this core.
+/// Yields the core to another thread that is waiting for it.
 pub(crate) fn give_way() {
     std::thread::yield_now();
 }
 
-/// Runs work that computes on as many threads as there are cores, the caller's among them, and returns
-/// when all have ended. Where the system has no more threads, fewer do it.
+/// Runs CPU-bound work on one thread per core, including the caller's, and returns when all have
+/// finished. Uses fewer threads if the system cannot create more.
 pub(crate) fn on_each_core(work: impl Fn() + Sync) {
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
     std::thread::scope(|scope| {
         for _ in 1..cores {
-            let beside = std::thread::Builder::new().name("core".to_owned());
-            drop(beside.spawn_scoped(scope, &work));
+            let builder = std::thread::Builder::new().name("core".to_owned());
+            drop(builder.spawn_scoped(scope, &work));
         }
         work();
     });
@@ -283,31 +290,31 @@ pub const MODE_PUBLIC: u32 = 0o644;
 /// The permission bits of a file that holds a secret.
 pub const MODE_SECRET: u32 = 0o600;
 
-/// The parts of a path, or why it is none of this folder's.
+/// Splits a path into its components. Rejects a path that could leave the data directory.
 fn parts(path: &str) -> io::Result<Vec<&str>> {
     if path.is_empty() {
         return Ok(Vec::new());
     }
     let parts: Vec<&str> = path.split('/').collect();
-    let foreign = path.contains('\0') || path.contains('\\');
-    if foreign || parts.iter().any(|part| matches!(*part, "" | "." | "..")) {
-        let refused = format!("`{path}` is not a path inside the node's folder");
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, refused));
+    let has_invalid_char = path.contains('\0') || path.contains('\\');
+    if has_invalid_char || parts.iter().any(|part| matches!(*part, "" | "." | "..")) {
+        let message = format!("`{path}` is not a path inside the data directory");
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     }
     Ok(parts)
 }
 
-/// The directory of a path, and its last part.
+/// Splits a path into its directory and its file name.
 fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
-/// The same error with the path it is about; the kind stays. The empty path is the node's folder itself.
-fn about(path: &str, error: &io::Error) -> io::Error {
-    let what = if path.is_empty() {
-        "the node's folder".to_owned()
+/// Adds the path to an error's message and keeps its kind. The empty path means the data directory.
+fn with_path(path: &str, error: &io::Error) -> io::Error {
+    let name = if path.is_empty() {
+        "the data directory".to_owned()
     } else {
         format!("`{path}`")
     };
-    io::Error::new(error.kind(), format!("{what}: {error}"))
+    io::Error::new(error.kind(), format!("{name}: {error}"))
 }

@@ -1,4 +1,4 @@
-//! What a process is told from outside: files named on its command line, signals, standard input.
+//! The inputs of a process: files named on its command line, signals and standard input.
 
 use std::convert::Infallible;
 use std::fs;
@@ -10,46 +10,45 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-/// Exit status of a process that a second signal ended: 128 + SIGINT, as shells have it.
+/// The exit status after a second signal: 128 + SIGINT, by shell convention.
 const INTERRUPTED: i32 = 130;
-/// A file that does not change for so long is whole.
-const WRITTEN_AFTER: Duration = Duration::from_millis(100);
+/// A file that has not changed for this long is considered completely written.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
 
-/// Files that may change while the process runs are looked at this often.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often watched files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The text of a file, however an editor saved it.
-pub(crate) fn text_of(path: &Path) -> io::Result<String> {
+/// Reads a text file, tolerating the encodings and line endings that editors produce.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     candor_ledger::text::read(&fs::read(path)?).map_err(io::Error::other)
 }
 
-/// The text of a file that is secret, and must be so by its mode.
+/// Reads a secret text file, after checking that its permissions keep it private.
 ///
-/// What root hands to a service may be read by the service's group: so are the credentials of systemd
-/// and the Secrets of Kubernetes.
-pub(crate) fn secret_text_of(path: &Path) -> io::Result<String> {
-    candor_ledger::text::read(&secret_bytes_of(path)?).map_err(io::Error::other)
+/// A file owned by root may be group-readable, as systemd credentials and Kubernetes Secrets are.
+pub(crate) fn read_secret_text(path: &Path) -> io::Result<String> {
+    candor_ledger::text::read(&read_secret_bytes(path)?).map_err(io::Error::other)
 }
 
-/// As [`secret_text_of`], of a file that need not be text.
-pub(crate) fn secret_bytes_of(path: &Path) -> io::Result<Vec<u8>> {
-    let found = fs::metadata(path)?;
-    let forbidden = if found.uid() == 0 { 0o037 } else { 0o077 };
-    if found.mode() & forbidden != 0 {
-        let mode = found.mode() & 0o777;
-        let problem = format!("others may read it: its mode is {mode:o}, and must be 600");
-        return Err(io::Error::other(problem));
+/// Like [`read_secret_text`], for binary files.
+pub(crate) fn read_secret_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let metadata = fs::metadata(path)?;
+    let forbidden = if metadata.uid() == 0 { 0o037 } else { 0o077 };
+    if metadata.mode() & forbidden != 0 {
+        let mode = metadata.mode() & 0o777;
+        let message = format!("other users can access it: its mode is {mode:o}, but must be 600");
+        return Err(io::Error::other(message));
     }
     fs::read(path)
 }
 
-/// An environment variable that holds text.
+/// Reads an environment variable, if it is set and is valid UTF-8.
 pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// Resolves at SIGTERM, at SIGINT and, where followed, at the end of standard input. A signal after
-/// that ends the process at once.
+/// Resolves on SIGTERM, on SIGINT and, with `follow_stdin`, at the end of standard input. A further
+/// signal exits the process immediately.
 pub(crate) async fn stopped(follow_stdin: bool) {
     let (Ok(mut term), Ok(mut int)) = (
         signal(SignalKind::terminate()),
@@ -65,52 +64,52 @@ pub(crate) async fn stopped(follow_stdin: bool) {
         }
     };
     tokio::select! { _ = term.recv() => {}, _ = int.recv() => {}, () = stdin_ends => {} }
-    // A second signal: whoever sends it does not want to wait.
+    // A second signal means that the sender does not want to wait.
     tokio::spawn(async move {
         tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
         std::process::exit(INTERRUPTED);
     });
 }
 
-/// Calls back at each SIGHUP, which then ends nothing; never returns.
-pub(crate) async fn at_each_hangup(mut act: impl FnMut()) -> Infallible {
+/// Calls `callback` on each SIGHUP, which then no longer terminates the process. Never returns.
+pub(crate) async fn on_hangup(mut callback: impl FnMut()) -> Infallible {
     let Ok(mut hangup) = signal(SignalKind::hangup()) else {
         return std::future::pending().await;
     };
     while hangup.recv().await.is_some() {
-        act();
+        callback();
     }
     std::future::pending().await
 }
 
-/// Calls back with the text of a file each time that it has changed; never returns.
-pub(crate) async fn at_each_change(
+/// Calls `callback` with a file's text each time the file changes. Never returns.
+pub(crate) async fn on_file_change(
     path: &Path,
-    mut act: impl FnMut(io::Result<String>),
+    mut callback: impl FnMut(io::Result<String>),
 ) -> Infallible {
     let state = || {
-        let found = fs::metadata(path).ok()?;
-        Some((found.modified().ok()?, found.len(), found.ino()))
+        let metadata = fs::metadata(path).ok()?;
+        Some((metadata.modified().ok()?, metadata.len(), metadata.ino()))
     };
     let mut known = state();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now = state();
-        // A file that is gone for a moment is being replaced.
+        // A file that is briefly missing is being replaced.
         if now.is_none() || now == known {
             continue;
         }
-        // One that was changed just now may still be written, and be empty.
-        tokio::time::sleep(WRITTEN_AFTER).await;
+        // A file that has just changed may still be partly written, or empty.
+        tokio::time::sleep(SETTLE_TIME).await;
         if state() == now {
             known = now;
-            act(text_of(path));
+            callback(read_text(path));
         }
     }
 }
 
-/// Resolves when standard input ends. A thread of its own: a read of it cannot be cancelled, and
-/// must not hold up the end of the runtime.
+/// Resolves when standard input ends. It uses its own thread, because the read cannot be cancelled
+/// and must not block the runtime's shutdown.
 async fn end_of_stdin() {
     let (sender, ended) = oneshot::channel();
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! The operating system as a node's world.
+//! The production environment, backed by the operating system.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::future::Future;
@@ -17,20 +17,21 @@ use tokio::net::{TcpListener, TcpStream};
 use candor_ledger::time::Micros;
 
 use super::{
-    DirEntry, Disk, DiskFile, Env, Listener, OpenMode, Stat, SyncCounts, Task, about, parts, split,
+    DirEntry, Disk, DiskFile, Env, Listener, OpenMode, Stat, SyncCounts, Task, parts, split,
+    with_path,
 };
 
-/// The operating system, with one folder for the node's files.
+/// The operating system, with one data directory for the node's files.
 #[derive(Clone, Debug)]
 pub struct RealEnv {
     disk: RealDisk,
 }
 
 impl RealEnv {
-    /// Uses a folder, made if need be.
+    /// Opens a data directory, creating it if needed.
     ///
     /// # Errors
-    /// When it cannot be made or is not a folder.
+    /// If the path cannot be created or is not a directory.
     pub fn open(root: impl Into<PathBuf>) -> io::Result<Self> {
         Ok(Self {
             disk: RealDisk::open(root)?,
@@ -75,7 +76,7 @@ impl Env for RealEnv {
     async fn connect(&self, addr: &str) -> io::Result<TcpStream> {
         let stream = TcpStream::connect(addr)
             .await
-            .map_err(|error| about(addr, &error))?;
+            .map_err(|error| with_path(addr, &error))?;
         stream.set_nodelay(true)?;
         Ok(stream)
     }
@@ -101,7 +102,7 @@ impl Env for RealEnv {
     }
 
     fn exit(&self, code: i32, why: &str) -> ! {
-        tracing::error!(code, why, "process ends");
+        tracing::error!(code, why, "exiting the process");
         std::process::exit(code)
     }
 }
@@ -124,7 +125,7 @@ impl Listener for RealListener {
     }
 }
 
-/// A folder of the operating system.
+/// A data directory in the real file system.
 #[derive(Clone, Debug)]
 pub struct RealDisk {
     pub(crate) root: Arc<Path>,
@@ -138,15 +139,15 @@ struct Counters {
 }
 
 impl RealDisk {
-    /// Uses a folder, made if need be.
+    /// Opens a data directory, creating it if needed.
     ///
     /// # Errors
-    /// When it cannot be made or is not a folder.
+    /// If the path cannot be created or is not a directory.
     pub fn open(root: impl Into<PathBuf>) -> io::Result<Self> {
         let root = root.into();
         let counters = Arc::<Counters>::default();
-        make_folder(&root, &counters.dirs)
-            .map_err(|error| about(&root.to_string_lossy(), &error))?;
+        create_dir_durably(&root, &counters.dirs)
+            .map_err(|error| with_path(&root.to_string_lossy(), &error))?;
         Ok(Self {
             root: root.into(),
             counters,
@@ -163,7 +164,7 @@ impl RealDisk {
     fn file(&self, path: &str, options: &OpenOptions) -> io::Result<RealFile> {
         let file = options
             .open(self.at(path)?)
-            .map_err(|error| about(path, &error))?;
+            .map_err(|error| with_path(path, &error))?;
         let counters = Arc::clone(&self.counters);
         Ok(RealFile {
             file,
@@ -173,16 +174,19 @@ impl RealDisk {
     }
 }
 
-/// Makes a folder and those above it, and syncs the name of each new one: without it a power cut can
-/// lose the folder with all that was synced in it.
-fn make_folder(folder: &Path, syncs: &AtomicU64) -> io::Result<()> {
+/// Creates a directory and its parents, and syncs each new directory entry. Otherwise a power
+/// failure could lose the directory with everything that was synced inside it.
+fn create_dir_durably(directory: &Path, syncs: &AtomicU64) -> io::Result<()> {
     let is_named = |at: &&Path| !at.as_os_str().is_empty();
-    let folders = folder.ancestors().take_while(is_named);
-    let new: Vec<_> = folders.take_while(|at| !at.is_dir()).collect();
-    fs::create_dir_all(folder)?;
-    for folder in new {
-        let above = folder.parent().filter(is_named).unwrap_or(Path::new("."));
-        File::open(above)?.sync_all()?;
+    let directories = directory.ancestors().take_while(is_named);
+    let new: Vec<_> = directories.take_while(|at| !at.is_dir()).collect();
+    fs::create_dir_all(directory)?;
+    for directory in new {
+        let parent = directory
+            .parent()
+            .filter(is_named)
+            .unwrap_or(Path::new("."));
+        File::open(parent)?.sync_all()?;
         syncs.fetch_add(1, Ordering::Relaxed);
     }
     Ok(())
@@ -202,24 +206,24 @@ impl Disk for RealDisk {
     }
 
     fn create_dir_all(&self, path: &str) -> io::Result<()> {
-        fs::create_dir_all(self.at(path)?).map_err(|error| about(path, &error))
+        fs::create_dir_all(self.at(path)?).map_err(|error| with_path(path, &error))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.at(from)?, self.at(to)?).map_err(|error| about(from, &error))
+        fs::rename(self.at(from)?, self.at(to)?).map_err(|error| with_path(from, &error))
     }
 
     fn remove_file(&self, path: &str) -> io::Result<()> {
-        fs::remove_file(self.at(path)?).map_err(|error| about(path, &error))
+        fs::remove_file(self.at(path)?).map_err(|error| with_path(path, &error))
     }
 
     fn remove_dir_all(&self, path: &str) -> io::Result<()> {
-        fs::remove_dir_all(self.at(path)?).map_err(|error| about(path, &error))
+        fs::remove_dir_all(self.at(path)?).map_err(|error| with_path(path, &error))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<DirEntry>> {
-        let found = fs::read_dir(self.at(dir)?).map_err(|error| about(dir, &error))?;
-        let mut entries = found
+        let listing = fs::read_dir(self.at(dir)?).map_err(|error| with_path(dir, &error))?;
+        let mut entries = listing
             .map(|entry| dir_entry(&entry?))
             .collect::<io::Result<Vec<_>>>()?;
         entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -229,18 +233,18 @@ impl Disk for RealDisk {
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         self.counters.dirs.fetch_add(1, Ordering::Relaxed);
         let synced = File::open(self.at(dir)?).and_then(|open| open.sync_all());
-        synced.map_err(|error| about(dir, &error))
+        synced.map_err(|error| with_path(dir, &error))
     }
 
     fn stat(&self, path: &str) -> io::Result<Option<Stat>> {
-        let Some(found) = absent_is_none(fs::metadata(self.at(path)?), path)? else {
+        let Some(metadata) = absent_is_none(fs::metadata(self.at(path)?), path)? else {
             return Ok(None);
         };
-        let is_dir = found.is_dir();
-        let len = if is_dir { 0 } else { found.len() };
+        let is_dir = metadata.is_dir();
+        let len = if is_dir { 0 } else { metadata.len() };
         Ok(Some(Stat {
             len,
-            mode: found.permissions().mode() & 0o777,
+            mode: metadata.permissions().mode() & 0o777,
             is_dir,
         }))
     }
@@ -251,7 +255,7 @@ impl Disk for RealDisk {
 
     fn write_durable(&self, path: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
         let temporary = format!("{path}.tmp");
-        // Made anew each time: a file left by a crash may have wider permissions.
+        // Always recreate the file, because one left over from a crash may have wider permissions.
         absent_is_none(fs::remove_file(self.at(&temporary)?), &temporary)?;
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(mode);
@@ -267,10 +271,10 @@ impl Disk for RealDisk {
         match file.try_lock() {
             Ok(()) => Ok(RealLock { _held: file }),
             Err(TryLockError::WouldBlock) => {
-                let held = format!("`{path}`: another process uses this folder");
+                let held = format!("`{path}`: another process is using this data directory");
                 Err(io::Error::new(io::ErrorKind::WouldBlock, held))
             }
-            Err(TryLockError::Error(error)) => Err(about(path, &error)),
+            Err(TryLockError::Error(error)) => Err(with_path(path, &error)),
         }
     }
 
@@ -292,10 +296,10 @@ impl Disk for RealDisk {
     }
 }
 
-/// Holds a folder until dropped.
+/// An exclusive lock on a data directory, released on drop.
 #[derive(Debug)]
 pub struct RealLock {
-    /// The kernel lets go when the last descriptor is closed.
+    /// The kernel releases the lock when the last descriptor is closed.
     _held: File,
 }
 
@@ -325,7 +329,7 @@ impl DiskFile for RealFile {
                 Ok(0) => break,
                 Ok(more) => done += more,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(about(&self.path, &error)),
+                Err(error) => return Err(with_path(&self.path, &error)),
             }
         }
         Ok(done)
@@ -334,50 +338,50 @@ impl DiskFile for RealFile {
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.file
             .write_all_at(buf, offset)
-            .map_err(|error| about(&self.path, &error))
+            .map_err(|error| with_path(&self.path, &error))
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.counters.files.fetch_add(1, Ordering::Relaxed);
         self.file
             .sync_data()
-            .map_err(|error| about(&self.path, &error))
+            .map_err(|error| with_path(&self.path, &error))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file
             .set_len(len)
-            .map_err(|error| about(&self.path, &error))
+            .map_err(|error| with_path(&self.path, &error))
     }
 
     fn len(&self) -> io::Result<u64> {
-        let found = self
+        let metadata = self
             .file
             .metadata()
-            .map_err(|error| about(&self.path, &error))?;
-        Ok(found.len())
+            .map_err(|error| with_path(&self.path, &error))?;
+        Ok(metadata.len())
     }
 }
 
-fn dir_entry(found: &fs::DirEntry) -> io::Result<DirEntry> {
-    let about_it = found.metadata()?;
-    let is_dir = about_it.is_dir();
-    let name = found.file_name().into_string().map_err(|name| {
-        let refused = format!("file name `{}` is not UTF-8", name.to_string_lossy());
-        io::Error::new(io::ErrorKind::InvalidData, refused)
+fn dir_entry(entry: &fs::DirEntry) -> io::Result<DirEntry> {
+    let metadata = entry.metadata()?;
+    let is_dir = metadata.is_dir();
+    let name = entry.file_name().into_string().map_err(|name| {
+        let failure = format!("file name `{}` is not UTF-8", name.to_string_lossy());
+        io::Error::new(io::ErrorKind::InvalidData, failure)
     })?;
     Ok(DirEntry {
         name,
-        len: if is_dir { 0 } else { about_it.len() },
+        len: if is_dir { 0 } else { metadata.len() },
         is_dir,
     })
 }
 
-fn absent_is_none<T>(found: io::Result<T>, path: &str) -> io::Result<Option<T>> {
-    match found {
-        Ok(found) => Ok(Some(found)),
+fn absent_is_none<T>(result: io::Result<T>, path: &str) -> io::Result<Option<T>> {
+    match result {
+        Ok(result) => Ok(Some(result)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(about(path, &error)),
+        Err(error) => Err(with_path(path, &error)),
     }
 }
 
@@ -390,9 +394,9 @@ mod tests {
     use crate::env::{MODE_SECRET, TaskEnd};
 
     #[test]
-    fn a_folder_keeps_files_modes_and_names() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = RealDisk::open(folder.path().join("new/node")).unwrap();
+    fn files_modes_and_names_are_preserved() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(directory.path().join("new/node")).unwrap();
         disk.create_dir_all("a/b").unwrap();
         disk.write_durable("a/b/key", b"old", MODE_SECRET).unwrap();
         disk.write_durable("a/b/key", b"new", MODE_SECRET).unwrap();
@@ -403,7 +407,8 @@ mod tests {
             is_dir: false,
         };
         assert_eq!(disk.stat("a/b/key").unwrap(), Some(key));
-        // Two for the names in it, and two for its own and that of the folder above it.
+        // Two directory syncs for the writes, and two for creating the data directory and its
+        // parent.
         assert_eq!(disk.syncs(), SyncCounts { files: 2, dirs: 4 });
 
         assert!(disk.open("a/none", OpenMode::ReadWrite).is_err());
@@ -430,9 +435,9 @@ mod tests {
     }
 
     #[test]
-    fn no_path_leaves_the_folder() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = RealDisk::open(folder.path()).unwrap();
+    fn no_path_escapes_the_data_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(directory.path()).unwrap();
         for path in [
             "/etc/passwd",
             "../x",
@@ -442,15 +447,15 @@ mod tests {
             ".",
             "a\\b",
         ] {
-            let refused = disk.read(path).unwrap_err();
-            assert_eq!(refused.kind(), io::ErrorKind::InvalidInput, "{path}");
+            let failure = disk.read(path).unwrap_err();
+            assert_eq!(failure.kind(), io::ErrorKind::InvalidInput, "{path}");
         }
     }
 
     #[test]
-    fn a_folder_has_one_holder() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = RealDisk::open(folder.path()).unwrap();
+    fn the_directory_lock_is_exclusive() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(directory.path()).unwrap();
         let held = disk.lock("lock").unwrap();
         assert_eq!(
             disk.lock("lock").unwrap_err().kind(),
@@ -461,9 +466,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_carry_bytes_and_tasks_tell_how_they_ended() {
-        let folder = tempfile::tempdir().unwrap();
-        let env = RealEnv::open(folder.path()).unwrap();
+    async fn connections_carry_bytes_and_tasks_report_how_they_ended() {
+        let directory = tempfile::tempdir().unwrap();
+        let env = RealEnv::open(directory.path()).unwrap();
         let mut listener = env.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         let serve = env.lane("serve", move || async move {
@@ -473,9 +478,9 @@ mod tests {
         });
         let mut stream = env.connect(&addr).await.unwrap();
         assert!(stream.nodelay().unwrap());
-        let mut told = Vec::new();
-        stream.read_to_end(&mut told).await.unwrap();
-        assert_eq!(told, b"hello");
+        let mut received = Vec::new();
+        stream.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, b"hello");
         assert_eq!(serve.join().await, TaskEnd::Finished);
 
         let waiting = env.lane("waiting", std::future::pending::<()>);

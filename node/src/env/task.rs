@@ -1,11 +1,11 @@
-//! A future that runs beside its owner.
+//! A handle to a spawned future.
 
 use std::future::Future;
 
 use futures::future::{AbortHandle, Abortable};
 use tokio::sync::oneshot;
 
-/// A running task or lane; dropping it lets the task run on without an owner.
+/// A running task or lane. Dropping the handle detaches it.
 #[must_use = "every task has an owner that joins or aborts it"]
 #[derive(Debug)]
 pub struct Task {
@@ -26,7 +26,7 @@ pub enum TaskEnd {
 }
 
 impl Task {
-    /// Pairs a future with the handle of its owner; whoever calls runs the returned future.
+    /// Wraps a future and returns its handle. The caller must run the returned future.
     pub fn bind(
         name: &'static str,
         future: impl Future<Output = ()> + Send,
@@ -38,18 +38,18 @@ impl Task {
                 Ok(()) => TaskEnd::Finished,
                 Err(_) => TaskEnd::Aborted,
             };
-            // An owner that is gone does not want to know.
+            // The handle may have been dropped.
             let _ = ended.send(how);
         };
         (Self { name, abort, end }, run)
     }
 
-    /// The name it was started under.
+    /// Returns the task's name.
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Asks it to stop at its next await point; [`Task::join`] tells when it has.
+    /// Cancels the task at its next await point. [`Task::join`] waits for that.
     pub fn abort(&self) {
         self.abort.abort();
     }

@@ -1,16 +1,16 @@
-//! What tests of all folders ask of a disk.
+//! Disk helpers shared by the tests of all modules.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::collections::BTreeMap;
 
 use super::Disk;
 
-/// Every file below a folder with its bytes.
+/// Returns the path and contents of every file below a directory.
 pub(crate) fn dump<D: Disk>(disk: &D, dir: &str) -> BTreeMap<String, Vec<u8>> {
     let mut files = BTreeMap::new();
-    for found in disk.list(dir).unwrap() {
-        let path = format!("{dir}/{}", found.name);
-        if found.is_dir {
+    for entry in disk.list(dir).unwrap() {
+        let path = format!("{dir}/{}", entry.name);
+        if entry.is_dir {
             files.extend(dump(disk, &path));
         } else {
             let bytes = disk.read(&path).unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! A node that lags is asked about what another node has shown.
+//! Requests to a lagging node for data that another node has already returned.
 
 use candor_ledger::entry::Params;
 use candor_ledger::rules::RULES_V2;
@@ -11,22 +11,29 @@ use candor_proto::record_v1::record_service_client::RecordServiceClient;
 use tonic::{Response, Status};
 
 use crate::nodes::{
-    TestNode, answers, founded_under, got, leader_of, put, refusal_of, retried, set, set_request,
-    settle, timed, until,
+    TestNode, authorized, error_code, get_retried, leader_of, put, retried, set, set_request,
+    settle, start_cluster_with_rules, until, wait_until_up,
 };
-use crate::shifted::Ahead;
+use crate::shifted::ClockOffset;
 
 const DECISION: &str = "loan-1";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lags_gives_the_leaders_later_pages_and_proofs() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded_under(RULES_V2, dir.path(), &Ahead::default(), Params::DEFAULT).await;
+    let mut nodes = start_cluster_with_rules(
+        RULES_V2,
+        dir.path(),
+        &ClockOffset::default(),
+        Params::DEFAULT,
+    )
+    .await;
     put(&nodes[0], 0).await;
-    // Or a busy machine could start an election, in which the stalled node cannot take part.
+    // Otherwise a busy machine could trigger an election, in which the stalled node cannot take
+    // part.
     let leader = leader_of(&nodes).await;
     for follower in [leader + 1, leader + 2] {
-        nodes[follower % 3].be_patient().await;
+        nodes[follower % 3].lengthen_election_timeout().await;
     }
     settle(&nodes, 30).await;
     let leader = leader_of(&nodes).await;
@@ -45,10 +52,13 @@ async fn a_node_that_lags_gives_the_leaders_later_pages_and_proofs() {
         page_size: 1,
         ..ListLifecycleRequest::default()
     };
-    got(leader, &request.subject).await;
-    let first = behind.audit().list_lifecycle(timed(request.clone())).await;
+    get_retried(leader, &request.subject).await;
+    let first = behind
+        .audit()
+        .list_lifecycle(authorized(request.clone()))
+        .await;
     request.page_token = first.unwrap().into_inner().next_page_token;
-    let second = behind.audit().list_lifecycle(timed(request)).await;
+    let second = behind.audit().list_lifecycle(authorized(request)).await;
     let second = second.unwrap().into_inner();
     assert_eq!(second.entries[0].index, older);
 
@@ -57,7 +67,7 @@ async fn a_node_that_lags_gives_the_leaders_later_pages_and_proofs() {
         old_size: 1,
         new_size: size,
     };
-    let link = behind.audit().get_consistency(timed(link)).await;
+    let link = behind.audit().get_consistency(authorized(link)).await;
     assert!(!link.unwrap().into_inner().path.is_empty());
     let range = ListRangeRequest {
         start: older,
@@ -65,11 +75,11 @@ async fn a_node_that_lags_gives_the_leaders_later_pages_and_proofs() {
         size,
         page_size: 0,
     };
-    let range = behind.audit().list_range(timed(range)).await;
+    let range = behind.audit().list_range(authorized(range)).await;
     assert_eq!(range.unwrap().into_inner().items.len(), 1);
     assert!(behind.status().await.ledger_size <= older, "it still lags");
 
-    behind.syncs.at_once();
+    behind.syncs.reset();
     for node in &mut nodes {
         node.stop().await;
     }
@@ -78,7 +88,13 @@ async fn a_node_that_lags_gives_the_leaders_later_pages_and_proofs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lags_and_has_no_leader_gives_no_page_with_gaps() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded_under(RULES_V2, dir.path(), &Ahead::default(), Params::DEFAULT).await;
+    let mut nodes = start_cluster_with_rules(
+        RULES_V2,
+        dir.path(),
+        &ClockOffset::default(),
+        Params::DEFAULT,
+    )
+    .await;
     let oldest = write(&nodes[0], 0).await;
     write(&nodes[0], 1).await;
     let old_token = first_token(&nodes[0]).await;
@@ -92,21 +108,25 @@ async fn a_node_that_lags_and_has_no_leader_gives_no_page_with_gaps() {
         node.stop().await;
     }
     behind.start();
-    answers(&behind).await;
+    wait_until_up(&behind).await;
     until(&behind, |status| status.leader_id.is_none()).await;
 
-    // As if the first page had been asked for before the new entries were sealed.
+    // Simulate a first page that was requested before the new entries were sealed.
     let unsealed = format!("{}.{newest}", old_token.split_once('.').unwrap().0);
     for token in [unsealed, new_token] {
         let refused = find(&behind, &token).await.unwrap_err();
-        assert_eq!(refusal_of(&refused), "NO_LEADER");
+        assert_eq!(error_code(&refused), "NO_LEADER");
     }
     let entry = GetEntryRequest {
         seq: newest,
         known_size: 0,
     };
-    let refused = behind.audit().get_entry(timed(entry)).await.unwrap_err();
-    assert_eq!(refusal_of(&refused), "NO_LEADER");
+    let refused = behind
+        .audit()
+        .get_entry(authorized(entry))
+        .await
+        .unwrap_err();
+    assert_eq!(error_code(&refused), "NO_LEADER");
     assert_eq!(find(&behind, &old_token).await.unwrap().0, [oldest]);
     behind.stop().await;
 }
@@ -126,9 +146,9 @@ async fn first_token(node: &TestNode) -> String {
     retried(async || find(node, "").await.map(|(_, token)| Response::new(token))).await
 }
 
-/// A page of one of the decision's entries, and the token of the next page.
+/// Returns a page with one of the decision's entries, and the next page's token.
 async fn find(node: &TestNode, token: &str) -> Result<(Vec<u64>, String), Status> {
-    let request = timed(FindRequest {
+    let request = authorized(FindRequest {
         decision: DECISION.to_owned(),
         page_size: 1,
         page_token: token.to_owned(),

@@ -1,5 +1,5 @@
-//! Three whole nodes in one process, on real disks and sockets: founding, set and get, sealing,
-//! loss of a leader, restart, settling.
+//! Three complete nodes in one process, with real disks and sockets: initialization, set and get,
+//! sealing, leader loss, restart and settling.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -28,21 +28,22 @@ use candor_proto::audit_v1::{
 use candor_proto::cache_v1::{SetRequest, get_result, set_result};
 use candor_proto::cluster_v1::{GetStatusResponse, TransferLeadershipRequest};
 use nodes::{
-    answers, assert_same_folders, due, files, fill, founded, founded_with, get, got, kept_of,
-    leader_of, put, refusal, seals_of, set, set_item, set_request, settle, stored, timed, until,
-    whole_ledger, write_secret,
+    assert_same_ledger_files, authorized, expected_checkpoints, files, fill, get, get_retried,
+    leader_of, ledger_entries, put, seals_of, set, set_error, set_item, set_request, settle,
+    start_cluster, start_cluster_with, stored, stored_checkpoints, until, wait_until_up,
+    write_secret,
 };
-use shifted::Ahead;
+use shifted::ClockOffset;
 use tonic_types::StatusExt as _;
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::too_many_lines, reason = "one story, told in order")]
-async fn a_cluster_is_founded_caches_seals_and_survives_its_leader() {
+#[expect(clippy::too_many_lines, reason = "one end-to-end scenario")]
+async fn a_cluster_initializes_caches_seals_and_survives_the_loss_of_its_leader() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded(dir.path(), &Ahead::default()).await;
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
 
     let mut served = Vec::new();
-    // A set through every node answers with a sealed entry; a get finds it on every other node.
+    // A set through any node returns a sealed entry, and a get finds it on every node.
     for (at, node) in nodes.iter().enumerate() {
         let output = format!("output {at}");
         let item = set_item(at, output.as_bytes());
@@ -51,8 +52,8 @@ async fn a_cluster_is_founded_caches_seals_and_survives_its_leader() {
             item: Some(item),
             ..SetRequest::default()
         };
-        let reply = set(node, &request).await;
-        let result = reply.result.unwrap();
+        let response = set(node, &request).await;
+        let result = response.result.unwrap();
         assert!(
             matches!(result.outcome, Some(set_result::Outcome::Written(_))),
             "{result:?}"
@@ -60,12 +61,12 @@ async fn a_cluster_is_founded_caches_seals_and_survives_its_leader() {
         let proof = result.recorded.unwrap().proof.unwrap();
         assert!(proof.size > proof.index, "a set waits until it is sealed");
         for other in &nodes {
-            let got = got(other, &fingerprint).await.result.unwrap();
-            let Some(get_result::Outcome::Hit(hit)) = got.outcome else {
+            let get_retried = get_retried(other, &fingerprint).await.result.unwrap();
+            let Some(get_result::Outcome::Hit(hit)) = get_retried.outcome else {
                 panic!("a sealed result is served by every node");
             };
             assert_eq!(hit.value, output.as_bytes());
-            let read = Entry::parse(&got.recorded.unwrap().proof.unwrap().entry).unwrap();
+            let read = Entry::parse(&get_retried.recorded.unwrap().proof.unwrap().entry).unwrap();
             served.push(read.request_id);
             let entry = Entry::parse(&hit.write.unwrap().entry).unwrap();
             assert_eq!(
@@ -75,7 +76,7 @@ async fn a_cluster_is_founded_caches_seals_and_survives_its_leader() {
         }
     }
 
-    // The leader leaves; the others go on; it comes back and all settle on the same bytes.
+    // The leader stops and the others continue. After it returns, all nodes have the same bytes.
     let leader = leader_of(&nodes).await;
     nodes[leader].stop().await;
     let survivor = &nodes[(leader + 1) % 3];
@@ -84,14 +85,14 @@ async fn a_cluster_is_founded_caches_seals_and_survives_its_leader() {
         item: Some(item),
         ..SetRequest::default()
     };
-    let reply = set(survivor, &request).await;
+    let response = set(survivor, &request).await;
     assert!(matches!(
-        reply.result.unwrap().outcome,
+        response.result.unwrap().outcome,
         Some(set_result::Outcome::Written(_))
     ));
     nodes[leader].start();
     settle(&nodes, 30).await;
-    // Nothing is going on now: the marker may stand before it is asked for, and is told all the same.
+    // Settling also succeeds on an idle cluster, where the marker may already be written.
     settle(&nodes, 1).await;
 
     // INV-3, INV-4, INV-8: three nodes computed the same entries, tree and checkpoints from the
@@ -104,9 +105,9 @@ async fn a_cluster_is_founded_caches_seals_and_survives_its_leader() {
     assert_eq!(folders[0], folders[1]);
     assert_eq!(folders[1], folders[2]);
 
-    // INV-2, INV-6: the chain holds over every entry, and every value that was disclosed has its
-    // own one.
-    let entries = whole_ledger(&folders[0]);
+    // INV-2, INV-6: the hash chain covers every entry, and every served value has its own read
+    // entry.
+    let entries = ledger_entries(&folders[0]);
     let mut prev = ChainHash::EMPTY;
     let mut disclosed = BTreeSet::new();
     for (seq, line) in entries.iter().enumerate() {
@@ -131,24 +132,28 @@ async fn a_cluster_is_founded_caches_seals_and_survives_its_leader() {
         "and each its own entry"
     );
 
-    // INV-9: what cannot be recorded is not served. One node of three has the value, and no quorum.
+    // INV-9: a read that cannot be recorded is not served. The remaining node has the value, but no
+    // quorum.
     let fingerprint = set_item(0, b"output 0").fingerprint;
     let (last, others) = nodes.split_first_mut().unwrap();
     for node in others {
         node.stop().await;
     }
-    let mut request = timed(get(&fingerprint));
+    let mut request = authorized(get(&fingerprint));
     request.set_timeout(Duration::from_secs(5));
-    let alone = last.cache().get(request).await;
-    assert!(alone.is_err(), "served without a quorum: {alone:?}");
+    let without_quorum = last.cache().get(request).await;
+    assert!(
+        without_quorum.is_err(),
+        "served without a quorum: {without_quorum:?}"
+    );
     last.stop().await;
 }
 
-/// Who was told that something is recorded may send the next client to any node.
+/// After a write is acknowledged, a client may read it from any node.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_lags_shows_what_others_were_told_is_recorded() {
+async fn a_lagging_node_returns_acknowledged_writes() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded(dir.path(), &Ahead::default()).await;
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
     put(&nodes[0], 0).await;
     let leader = leader_of(&nodes).await;
     let behind = (leader + 1) % 3;
@@ -157,25 +162,25 @@ async fn a_node_that_lags_shows_what_others_were_told_is_recorded() {
     put(&nodes[leader], 2).await;
     let request = set_request(1);
     let subject = request.item.clone().unwrap().fingerprint;
-    let told = set(&nodes[leader], &request).await.result.unwrap().recorded;
-    let seq = told.unwrap().seq;
+    let recorded = set(&nodes[leader], &request).await.result.unwrap().recorded;
+    let seq = recorded.unwrap().seq;
 
     let mut audit = nodes[behind].audit();
     let lifecycle = ListLifecycleRequest {
         subject,
         ..ListLifecycleRequest::default()
     };
-    let listed = audit.list_lifecycle(timed(lifecycle)).await.unwrap();
+    let listed = audit.list_lifecycle(authorized(lifecycle)).await.unwrap();
     let entry = GetEntryRequest { seq, known_size: 0 };
-    let got = audit.get_entry(timed(entry)).await.unwrap();
+    let get_retried = audit.get_entry(authorized(entry)).await.unwrap();
     assert_eq!(listed.into_inner().entries[0].index, seq);
-    assert_eq!(got.into_inner().proof.unwrap().index, seq);
+    assert_eq!(get_retried.into_inner().proof.unwrap().index, seq);
     assert!(
         nodes[behind].status().await.ledger_size <= seq,
-        "it has not got it yet"
+        "the node still lags"
     );
 
-    nodes[behind].syncs.at_once();
+    nodes[behind].syncs.reset();
     for node in &mut nodes {
         node.stop().await;
     }
@@ -183,38 +188,46 @@ async fn a_node_that_lags_shows_what_others_were_told_is_recorded() {
 
 /// INV-3: what a node keeps is a function of the Raft log, restarts or not.
 #[tokio::test(flavor = "multi_thread")]
-async fn old_checkpoints_thin_out_the_same_on_every_node() {
+async fn old_checkpoints_are_pruned_identically_on_every_node() {
     let dir = tempfile::tempdir().unwrap();
-    let ahead = Ahead::default();
-    let mut nodes = founded(dir.path(), &ahead).await;
+    let offset = ClockOffset::default();
+    let mut nodes = start_cluster(dir.path(), &offset).await;
     for number in 0..8 {
-        ahead.advance(Duration::from_secs(17));
+        offset.advance(Duration::from_secs(17));
         put(&nodes[0], number).await;
     }
     let away = (leader_of(&nodes).await + 1) % 3;
     nodes[away].stop().await;
-    // The first ones come of age one by one.
-    ahead.advance(Duration::from_mins(58));
+    // The first checkpoints become old enough to prune, one by one.
+    offset.advance(Duration::from_mins(58));
     for number in 8..16 {
-        ahead.advance(Duration::from_secs(17));
+        offset.advance(Duration::from_secs(17));
         put(&nodes[(away + 1) % 3], number).await;
     }
     nodes[away].start();
     settle(&nodes, 30).await;
-    let kept = kept_of(&nodes[0]);
+    let kept = stored_checkpoints(&nodes[0]);
     let seals = seals_of(&nodes[0]);
-    assert_eq!(kept, due(&seals), "of {} seals", seals.len());
+    assert_eq!(
+        kept,
+        expected_checkpoints(&seals),
+        "of {} seals",
+        seals.len()
+    );
     assert!(kept.len() + 3 < seals.len(), "{} kept", kept.len());
 
-    // After another restart too, and then nothing is of age any more.
+    // The same holds after another restart, when nothing more is due for pruning.
     nodes[away].stop().await;
     nodes[away].start();
     put(&nodes[away], 16).await;
     settle(&nodes, 30).await;
-    assert_same_folders(&nodes);
-    assert_eq!(kept_of(&nodes[0]), due(&seals_of(&nodes[0])));
+    assert_same_ledger_files(&nodes);
+    assert_eq!(
+        stored_checkpoints(&nodes[0]),
+        expected_checkpoints(&seals_of(&nodes[0]))
+    );
 
-    // What rested on a checkpoint that is gone rests on a later one.
+    // A proof against a pruned checkpoint uses a later one instead.
     let gone = seals.iter().find(|seal| !kept.contains(seal)).unwrap().0;
     let mut audit = nodes[0].audit();
     let of_size = |size| GetCheckpointRequest {
@@ -222,7 +235,7 @@ async fn old_checkpoints_thin_out_the_same_on_every_node() {
         ..GetCheckpointRequest::default()
     };
     let refused = audit
-        .get_checkpoint(timed(of_size(gone)))
+        .get_checkpoint(authorized(of_size(gone)))
         .await
         .unwrap_err();
     let reason = refused
@@ -237,7 +250,7 @@ async fn old_checkpoints_thin_out_the_same_on_every_node() {
         known_size: gone,
     };
     let receipt = audit
-        .get_receipt(timed(receipt))
+        .get_receipt(authorized(receipt))
         .await
         .unwrap()
         .into_inner();
@@ -251,14 +264,14 @@ async fn old_checkpoints_thin_out_the_same_on_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_ledger_is_sealed_as_often_as_it_asks_for_itself() {
+async fn an_idle_ledger_is_sealed_at_its_own_silence_limit() {
     let dir = tempfile::tempdir().unwrap();
     let params = Params {
         max_silence_ms: 1_000,
         ..Params::DEFAULT
     };
     // The nodes' own setting is a minute.
-    let mut nodes = founded_with(dir.path(), &Ahead::default(), params).await;
+    let mut nodes = start_cluster_with(dir.path(), &ClockOffset::default(), params).await;
     until(&nodes[0], |status| status.sealed_size > 0).await;
     let first = nodes[0].status().await.sealed_size;
     until(&nodes[0], |status| status.sealed_size >= first + 4).await;
@@ -271,11 +284,12 @@ async fn an_idle_ledger_is_sealed_as_often_as_it_asks_for_itself() {
     }
 }
 
-/// Nothing would be sealed under a leader that cannot sign: it follows until it has the log's keys again.
+/// A leader that cannot sign would seal nothing, so the node stays a follower until it has the log
+/// keys again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_other_keys_than_the_logs_does_not_lead() {
+async fn a_node_with_the_wrong_log_keys_does_not_lead() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded(dir.path(), &Ahead::default()).await;
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
     put(&nodes[0], 0).await;
 
     let odd = leader_of(&nodes).await;
@@ -287,18 +301,18 @@ async fn a_node_with_other_keys_than_the_logs_does_not_lead() {
     std::fs::remove_file(&key).unwrap();
     write_secret(&key, &other.to_secret_text());
     nodes[odd].start();
-    answers(&nodes[odd]).await;
+    wait_until_up(&nodes[odd]).await;
     let other_keys = |status: &GetStatusResponse| status.trouble.concat().contains("the log keys");
     until(&nodes[odd], other_keys).await;
 
-    // Also when it is asked to.
+    // It does not lead even after a transfer to it is requested.
     for number in 1..4 {
         let leader = leader_of(&nodes).await;
         let to = u64::try_from(odd).unwrap() + 1;
-        let mut request = timed(TransferLeadershipRequest { to });
+        let mut request = authorized(TransferLeadershipRequest { to });
         request.set_timeout(Duration::from_secs(3));
         let handed = nodes[leader].cluster().transfer_leadership(request).await;
-        let now = handed.map(|reply| reply.into_inner().leader_id);
+        let now = handed.map(|response| response.into_inner().leader_id);
         assert!(now.as_ref().is_ok_and(|now| *now != to) || now.is_err());
         put(&nodes[odd], number).await;
     }
@@ -307,7 +321,7 @@ async fn a_node_with_other_keys_than_the_logs_does_not_lead() {
     std::fs::remove_file(&key).unwrap();
     write_secret(&key, &own);
     nodes[odd].start();
-    answers(&nodes[odd]).await;
+    wait_until_up(&nodes[odd]).await;
     until(&nodes[odd], |status| status.trouble.is_empty()).await;
     settle(&nodes, 30).await;
     for node in &mut nodes {
@@ -315,47 +329,48 @@ async fn a_node_with_other_keys_than_the_logs_does_not_lead() {
     }
 }
 
-/// INV-1, INV-9: what has no room is refused before it is begun, and comes back by itself.
+/// INV-1, INV-9: a write that would not fit is rejected up front, and the node recovers when space
+/// is freed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_is_nearly_full_refuses_in_time_and_comes_back_by_itself() {
+async fn a_nearly_full_disk_rejects_writes_until_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded(dir.path(), &Ahead::default()).await;
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
     put(&nodes[0], 0).await;
 
-    // The leader's disk: the others have room, so one of them leads, and requests go on.
+    // Only the leader's disk is full, so another node takes over and requests continue.
     let full = leader_of(&nodes).await;
     nodes[full].free.set(300 << 20);
-    let trouble = |status: &GetStatusResponse| status.trouble.concat().contains("nearly full");
+    let is_full = |status: &GetStatusResponse| status.trouble.concat().contains("nearly full");
     until(&nodes[full], |status| {
-        trouble(status) && status.leader_id != Some(status.node_id)
+        is_full(status) && status.leader_id != Some(status.node_id)
     })
     .await;
     put(&nodes[full], 1).await;
-    assert!(
-        stored(&nodes[full]).await > 0,
-        "it stores what others decide"
-    );
+    assert!(stored(&nodes[full]).await > 0, "the node still replicates");
 
-    // Too little to store anything for others either: two of three go on without it.
+    // With too little space to replicate, the other two nodes continue without it.
     nodes[full].free.set(100 << 20);
     until(&nodes[full], |status| {
-        status.trouble.concat().contains("stores nothing")
+        status
+            .trouble
+            .concat()
+            .contains("neither records nor replicates")
     })
     .await;
     let behind = stored(&nodes[full]).await;
     put(&nodes[(full + 1) % 3], 2).await;
     assert_eq!(stored(&nodes[full]).await, behind);
 
-    // All of them: a typed refusal, and not one entry.
+    // With all disks full, requests fail with a specific code and add no entry.
     for node in &nodes {
         node.free.set(300 << 20);
     }
     for node in &nodes {
-        until(node, trouble).await;
+        until(node, is_full).await;
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     let size = nodes[full].status().await.ledger_size;
-    let refused = refusal(&nodes[full], 3).await;
+    let refused = set_error(&nodes[full], 3).await;
     assert_eq!(refused, ("STORAGE_FULL".to_owned(), true));
     assert_eq!(nodes[full].status().await.ledger_size, size);
 
@@ -364,36 +379,37 @@ async fn a_disk_that_is_nearly_full_refuses_in_time_and_comes_back_by_itself() {
     }
     put(&nodes[full], 3).await;
     settle(&nodes, 30).await;
-    assert_same_folders(&nodes);
+    assert_same_ledger_files(&nodes);
     for node in &mut nodes {
         node.stop().await;
     }
 }
 
-/// INV-1: what a stalled disk holds up is refused by type or waits; what is acknowledged is there.
+/// INV-1: on a stalled disk, requests wait or fail with a specific code, and acknowledged writes
+/// are kept.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_disk_hands_over_and_one_that_stalls_refuses_in_time() {
+async fn a_slow_disk_transfers_leadership_and_a_stalled_one_rejects_writes() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded(dir.path(), &Ahead::default()).await;
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
     put(&nodes[0], 0).await;
 
-    // The leader's disk: another one leads, and requests go on.
+    // Only the leader's disk is slow, so another node takes over and requests continue.
     let slow = leader_of(&nodes).await;
     nodes[slow].syncs.take(Duration::from_millis(600));
     put(&nodes[slow], 1).await;
     until(&nodes[slow], |status| {
-        let trouble = status.trouble.concat();
-        trouble.contains("the disk is slow") && status.leader_id != Some(status.node_id)
+        let alarms = status.trouble.concat();
+        alarms.contains("the disk is slow") && status.leader_id != Some(status.node_id)
     })
     .await;
     put(&nodes[slow], 2).await;
-    nodes[slow].syncs.at_once();
+    nodes[slow].syncs.reset();
     for number in 10..20 {
         put(&nodes[slow], number).await;
     }
     until(&nodes[slow], |status| status.trouble.is_empty()).await;
 
-    // All of them stall: what was proposed waits, what comes then is refused by its type.
+    // All disks stall. Proposed requests wait, and new ones fail with a specific code.
     for node in &nodes {
         node.syncs.stall();
     }
@@ -404,27 +420,27 @@ async fn a_slow_disk_hands_over_and_one_that_stalls_refuses_in_time() {
     };
     let waiting = tokio::spawn({
         let (mut cache, proposed) = (nodes[leader].cache(), proposed.clone());
-        async move { cache.set(timed(proposed)).await.is_ok() }
+        async move { cache.set(authorized(proposed)).await.is_ok() }
     });
     until(&nodes[leader], |status| {
-        status.trouble.concat().contains("does not end")
+        status.trouble.concat().contains("has stalled")
     })
     .await;
-    let refused = refusal(&nodes[leader], 4).await;
+    let refused = set_error(&nodes[leader], 4).await;
     assert_eq!(refused, ("STORAGE_SLOW".to_owned(), true));
     assert!(!waiting.is_finished(), "its outcome is not known yet");
 
     for node in &nodes {
-        node.syncs.at_once();
+        node.syncs.reset();
     }
-    // The same request again: once in the ledger, whatever became of the first try.
+    // A retry of the request is recorded exactly once, whatever happened to the first attempt.
     waiting.await.unwrap();
     set(&nodes[leader], &proposed).await;
     put(&nodes[leader], 5).await;
     settle(&nodes, 30).await;
-    assert_same_folders(&nodes);
+    assert_same_ledger_files(&nodes);
     let id = proposed.item.unwrap().request_id;
-    let lines = whole_ledger(&files(&nodes[leader].folder.join("ledger")));
+    let lines = ledger_entries(&files(&nodes[leader].folder.join("ledger")));
     let named = lines
         .iter()
         .filter(|line| String::from_utf8_lossy(line).contains(&id));

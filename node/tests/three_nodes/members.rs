@@ -1,4 +1,4 @@
-//! Members that are removed, dead or watched.
+//! Members that are removed, down, or have an open health watch.
 
 use std::time::Duration;
 
@@ -12,55 +12,56 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::nodes::{
-    answers, founded, leader_of, put, refusal_of, set, set_item, set_request, stored, timed, until,
+    authorized, error_code, leader_of, put, set, set_item, set_request, start_cluster, stored,
+    until, wait_until_up,
 };
-use crate::shifted::Ahead;
+use crate::shifted::ClockOffset;
 
-/// Its old state is no answer to anything.
+/// A removed node's stale state must never be served.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_node_says_so_and_serves_nothing() {
+async fn a_removed_node_reports_its_removal_and_serves_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded(dir.path(), &Ahead::default()).await;
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
     put(&nodes[0], 0).await;
     let leader = leader_of(&nodes).await;
     let gone = (leader + 1) % 3;
     let id = u64::try_from(gone).unwrap() + 1;
     let remove = async |node_id| {
-        let request = timed(RemoveNodeRequest { node_id });
+        let request = authorized(RemoveNodeRequest { node_id });
         nodes[leader].cluster().remove_node(request).await
     };
 
     let never = remove(9).await.unwrap_err();
-    assert_eq!(refusal_of(&never), "MEMBERSHIP_REFUSED", "{never:?}");
+    assert_eq!(error_code(&never), "MEMBERSHIP_REFUSED", "{never:?}");
     assert!(never.message().contains("no node 9"), "{never:?}");
     assert!(remove(id).await.unwrap().into_inner().seq > 0);
     let again = remove(id).await.unwrap().into_inner();
     assert_eq!((again.seq, again.voters.len()), (0, 2));
 
     until(&nodes[gone], is_removed).await;
-    // What `auditlog`, `checkpoint`, `export` and `receipt` ask for.
+    // The calls behind `auditlog`, `checkpoint`, `export` and `receipt`.
     let (mut audit, subject) = (nodes[gone].audit(), "ledger".to_owned());
-    let lifecycle = timed(ListLifecycleRequest {
+    let lifecycle = authorized(ListLifecycleRequest {
         subject,
         ..ListLifecycleRequest::default()
     });
-    let range = timed(ListRangeRequest {
+    let range = authorized(ListRangeRequest {
         size: 1,
         ..ListRangeRequest::default()
     });
-    let receipt = timed(GetReceiptRequest {
+    let receipt = authorized(GetReceiptRequest {
         entry: Some(Wanted::Seq(0)),
         ..GetReceiptRequest::default()
     });
-    let checkpoint = timed(GetCheckpointRequest::default());
-    for answer in [
+    let checkpoint = authorized(GetCheckpointRequest::default());
+    for result in [
         audit.list_lifecycle(lifecycle).await.map(drop),
         audit.get_checkpoint(checkpoint).await.map(drop),
         audit.list_range(range).await.map(drop),
         audit.get_receipt(receipt).await.map(drop),
     ] {
-        let refused = answer.unwrap_err();
-        assert_eq!(refusal_of(&refused), "NO_LEADER", "{refused:?}");
+        let refused = result.unwrap_err();
+        assert_eq!(error_code(&refused), "NO_LEADER", "{refused:?}");
         assert!(refused.message().contains("was removed"), "{refused:?}");
     }
     for path in ["/readyz", "/checkpoint"] {
@@ -69,16 +70,19 @@ async fn a_removed_node_says_so_and_serves_nothing() {
         assert!(page.contains("was removed"), "{path}: {page}");
     }
 
-    // It learns it anew after a start, and its number does not come back.
+    // After a restart, the node learns of its removal again, and its ID cannot be reused.
     nodes[gone].stop().await;
     nodes[gone].start();
-    answers(&nodes[gone]).await;
+    wait_until_up(&nodes[gone]).await;
     until(&nodes[gone], is_removed).await;
     let member = nodes[gone].identity().await.node;
-    let request = timed(AddNodeRequest { node: member });
+    let request = authorized(AddNodeRequest { node: member });
     let refused = nodes[leader].cluster().add_node(request).await.unwrap_err();
-    assert_eq!(refusal_of(&refused), "MEMBERSHIP_REFUSED");
-    assert!(refused.message().contains("empty folder"), "{refused:?}");
+    assert_eq!(error_code(&refused), "MEMBERSHIP_REFUSED");
+    assert!(
+        refused.message().contains("empty data directory"),
+        "{refused:?}"
+    );
     for node in &mut nodes {
         node.stop().await;
     }
@@ -89,14 +93,14 @@ fn is_removed(status: &GetStatusResponse) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_do_not_answer_are_named_and_a_lost_majority_is_no_matter_of_clocks() {
+async fn unreachable_members_are_reported_and_a_lost_majority_is_not_blamed_on_clocks() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded(dir.path(), &Ahead::default()).await;
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
     put(&nodes[0], 0).await;
     let leader = leader_of(&nodes).await;
     let (follower, dead) = ((leader + 1) % 3, (leader + 2) % 3);
     nodes[dead].stop().await;
-    let silent = format!("node {} does not answer", dead + 1);
+    let silent = format!("node {} is unreachable", dead + 1);
     for at in [leader, follower] {
         until(&nodes[at], |status| status.trouble.contains(&silent)).await;
     }
@@ -108,22 +112,22 @@ async fn members_that_do_not_answer_are_named_and_a_lost_majority_is_no_matter_o
         status.trouble.concat().contains("a majority")
     })
     .await;
-    let refused = nodes[leader].cache().set(timed(set_request(1))).await;
+    let refused = nodes[leader].cache().set(authorized(set_request(1))).await;
     let refused = refused.unwrap_err();
-    assert_eq!(refusal_of(&refused), "NO_LEADER", "{refused:?}");
+    assert_eq!(error_code(&refused), "NO_LEADER", "{refused:?}");
     let (message, first, second) = (refused.message(), follower.min(dead), follower.max(dead));
-    let named = format!("nodes {} and {} do not answer", first + 1, second + 1);
+    let named = format!("nodes {} and {} are unreachable", first + 1, second + 1);
     assert!(message.contains(&named), "{message}");
-    let trouble = nodes[leader].status().await.trouble.concat();
-    assert!(!trouble.contains("clock"), "{trouble}");
+    let alarms = nodes[leader].status().await.trouble.concat();
+    assert!(!alarms.contains("clock"), "{alarms}");
     nodes[leader].stop().await;
 }
 
-/// A load balancer that watches would keep the ledger open under the next start otherwise.
+/// Otherwise a load balancer's health watch would keep the ledger open during the next start.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_watches_the_health_of_a_node_does_not_hold_up_its_end() {
+async fn a_health_watch_does_not_delay_shutdown() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded(dir.path(), &Ahead::default()).await;
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
     put(&nodes[0], 0).await;
     let watched = (leader_of(&nodes).await + 1) % 3;
     let mut health = HealthClient::new(nodes[watched].channel());
@@ -137,21 +141,21 @@ async fn who_watches_the_health_of_a_node_does_not_hold_up_its_end() {
     assert!(took < Duration::from_secs(3), "{took:?}");
     while let Ok(Some(_)) = watch.message().await {}
     for node in &mut nodes {
-        if node.runs() {
+        if node.is_running() {
             node.stop().await;
         }
     }
 }
 
-/// A node starts again with the snapshot that it received. Were the watched service still there, the state would be
-/// locked, and the whole ledger folded again.
+/// A node restarts in-process to install a snapshot. If the watched service were still alive, the
+/// state would be locked and would have to be rebuilt from the whole ledger.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_installed_under_the_eyes_of_who_watches_the_health() {
+async fn a_snapshot_is_installed_despite_an_open_health_watch() {
     let dir = tempfile::tempdir().unwrap();
-    let mut nodes = founded(dir.path(), &Ahead::default()).await;
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
     for node in &mut nodes {
         node.purge_early().await;
-        answers(node).await;
+        wait_until_up(node).await;
     }
     put(&nodes[0], 0).await;
     let leader = leader_of(&nodes).await;
@@ -182,11 +186,11 @@ async fn a_snapshot_is_installed_under_the_eyes_of_who_watches_the_health() {
         }
     });
     nodes[away].start();
-    answers(&nodes[away]).await;
+    wait_until_up(&nodes[away]).await;
     let log = nodes[away].log.clone();
-    let received = "starting again with the snapshot received";
+    let received = "restarting to install the received snapshot";
     until(&nodes[leader], |_| log.text().contains(received)).await;
-    answers(&nodes[away]).await;
+    wait_until_up(&nodes[away]).await;
     put(&nodes[leader], 0).await;
     let size = nodes[leader].status().await.ledger_size;
     until(&nodes[away], |status| status.ledger_size >= size).await;

@@ -1,4 +1,4 @@
-//! Three nodes in this process, and what is asked of them.
+//! The harness: three in-process nodes and helpers for calling them.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::shifted::{Ahead, Free, ShiftedEnv, Syncs};
+use crate::shifted::{ClockOffset, FreeSpace, ShiftedEnv, SyncLatency};
 use candor_ledger::canonical::Value;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
@@ -58,16 +58,16 @@ impl std::io::Write for Log {
 pub(crate) struct TestNode {
     config: Config,
     pub(crate) folder: PathBuf,
-    ahead: Ahead,
-    pub(crate) free: Free,
-    pub(crate) syncs: Syncs,
-    /// What it says while it starts and ends.
+    offset: ClockOffset,
+    pub(crate) free: FreeSpace,
+    pub(crate) syncs: SyncLatency,
+    /// The node's log output during startup and shutdown.
     pub(crate) log: Log,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
 impl TestNode {
-    pub(crate) fn new(id: u64, dir: &Path, log_key: &str, ahead: &Ahead) -> Self {
+    pub(crate) fn new(id: u64, dir: &Path, log_key: &str, offset: &ClockOffset) -> Self {
         let folder = dir.join(format!("node-{id}"));
         let keys = folder.join("keys");
         std::fs::create_dir_all(&keys).unwrap();
@@ -82,9 +82,9 @@ impl TestNode {
         Self {
             config: Config::parse(&text).unwrap(),
             folder,
-            ahead: ahead.clone(),
-            free: Free::default(),
-            syncs: Syncs::default(),
+            offset: offset.clone(),
+            free: FreeSpace::default(),
+            syncs: SyncLatency::default(),
             log: Log::default(),
             running: None,
         }
@@ -93,11 +93,11 @@ impl TestNode {
     pub(crate) fn start(&mut self) {
         let (stop, stopped) = oneshot::channel();
         let (config, folder) = (self.config.clone(), self.folder.clone());
-        let (ahead, free, syncs) = (self.ahead.clone(), self.free.clone(), self.syncs.clone());
+        let (offset, free, syncs) = (self.offset.clone(), self.free.clone(), self.syncs.clone());
         let log = self.log.clone();
         let log = tracing_subscriber::fmt().with_writer(move || log.clone());
         let running = async move {
-            let env = ShiftedEnv::open(&folder, &ahead, &free, &syncs).unwrap();
+            let env = ShiftedEnv::open(&folder, &offset, &free, &syncs).unwrap();
             let rights = [
                 Right::Read,
                 Right::Write,
@@ -117,15 +117,15 @@ impl TestNode {
         self.running = Some((stop, running));
     }
 
-    /// Stops it, and starts it with its Raft log purged as early as it may be.
+    /// Restarts the node with the smallest allowed `raft.purge_bytes`.
     pub(crate) async fn purge_early(&mut self) {
         self.stop().await;
         self.config.raft.purge_bytes = 1 << 16;
         self.start();
     }
 
-    /// Stops it, and starts it so that it believes in a silent leader for minutes.
-    pub(crate) async fn be_patient(&mut self) {
+    /// Restarts the node with an election timeout of more than a minute.
+    pub(crate) async fn lengthen_election_timeout(&mut self) {
         self.stop().await;
         self.config.raft.election_min_ms = 30_000;
         self.config.raft.election_max_ms = 60_000;
@@ -148,30 +148,33 @@ impl TestNode {
     }
 
     pub(crate) async fn status(&self) -> GetStatusResponse {
-        let status = self.cluster().get_status(timed(GetStatusRequest {})).await;
+        let status = self
+            .cluster()
+            .get_status(authorized(GetStatusRequest {}))
+            .await;
         status.unwrap().into_inner()
     }
 
     pub(crate) async fn identity(&self) -> GetIdentityResponse {
         let mut client = self.cluster();
-        let identity = client.get_identity(timed(GetIdentityRequest {})).await;
+        let identity = client.get_identity(authorized(GetIdentityRequest {})).await;
         identity.unwrap().into_inner()
     }
 
-    pub(crate) fn runs(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
-    /// The whole HTTP answer to a GET.
+    /// Returns the complete HTTP response to a GET.
     pub(crate) async fn page(&self, path: &str) -> String {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let address = self.config.listen.http;
         let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     pub(crate) fn audit(&self) -> AuditServiceClient<Channel> {
@@ -183,19 +186,19 @@ impl TestNode {
     }
 }
 
-/// A running node would go on writing to a directory that the test is about to delete.
+/// A running node would keep writing to a directory that the test is about to delete.
 impl Drop for TestNode {
     fn drop(&mut self) {
         assert!(
-            !self.runs() || std::thread::panicking(),
+            !self.is_running() || std::thread::panicking(),
             "the test must stop its nodes"
         );
     }
 }
 
-/// The stable code of a refusal.
-pub(crate) fn refusal_of(refused: &Status) -> String {
-    let details = refused.get_error_details();
+/// Returns the stable error code of a status.
+pub(crate) fn error_code(status: &Status) -> String {
+    let details = status.get_error_details();
     details
         .error_info()
         .map_or_else(String::new, |info| info.reason.clone())
@@ -208,17 +211,17 @@ pub(crate) fn set_request(number: usize) -> SetRequest {
     }
 }
 
-/// Why a set is refused, and whether the refusal says when to come again.
-pub(crate) async fn refusal(node: &TestNode, number: usize) -> (String, bool) {
+/// Returns the error code of a rejected set, and whether the error has a retry delay.
+pub(crate) async fn set_error(node: &TestNode, number: usize) -> (String, bool) {
     loop {
         let request = SetRequest {
             item: Some(set_item(number, b"output")),
             ..SetRequest::default()
         };
-        let refused = node.cache().set(timed(request)).await.unwrap_err();
-        let details = refused.get_error_details();
+        let status = node.cache().set(authorized(request)).await.unwrap_err();
+        let details = status.get_error_details();
         let reason = details.error_info().cloned().unwrap().reason;
-        // Leadership goes round once.
+        // Leadership rotates through the nodes once.
         if reason != "NO_LEADER" && reason != "NOT_LEADER" {
             return (reason, details.retry_info().is_some());
         }
@@ -226,7 +229,7 @@ pub(crate) async fn refusal(node: &TestNode, number: usize) -> (String, bool) {
     }
 }
 
-pub(crate) fn assert_same_folders(nodes: &[TestNode]) {
+pub(crate) fn assert_same_ledger_files(nodes: &[TestNode]) {
     let folders: Vec<_> = nodes
         .iter()
         .map(|node| files(&node.folder.join("ledger")))
@@ -239,25 +242,32 @@ pub(crate) async fn stored(node: &TestNode) -> u64 {
     node.status().await.last_log_index
 }
 
-/// A node that was just started listens once it has opened its ledger.
-pub(crate) async fn answers(node: &TestNode) {
-    let ask = || async { node.cluster().get_status(timed(GetStatusRequest {})).await };
-    retried(ask).await;
+/// Waits until a freshly started node responds, which it does after opening its ledger.
+pub(crate) async fn wait_until_up(node: &TestNode) {
+    let request_status = || async {
+        node.cluster()
+            .get_status(authorized(GetStatusRequest {}))
+            .await
+    };
+    retried(request_status).await;
 }
 
-pub(crate) async fn until(node: &TestNode, what: impl Fn(&GetStatusResponse) -> bool) {
+pub(crate) async fn until(node: &TestNode, condition: impl Fn(&GetStatusResponse) -> bool) {
     for _ in 0..600 {
-        if what(&node.status().await) {
+        if condition(&node.status().await) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    panic!("it never came: {:?}", node.status().await.trouble);
+    panic!(
+        "the condition was never met: {:?}",
+        node.status().await.trouble
+    );
 }
 
 /// Size and time of every seal.
 pub(crate) fn seals_of(node: &TestNode) -> Vec<(u64, Micros)> {
-    let entries = whole_ledger(&files(&node.folder.join("ledger")));
+    let entries = ledger_entries(&files(&node.folder.join("ledger")));
     let entries = entries.iter().map(|line| Entry::parse(line).unwrap());
     entries
         .filter(|entry| entry.op() == Op::LedgerSeal)
@@ -265,8 +275,8 @@ pub(crate) fn seals_of(node: &TestNode) -> Vec<(u64, Micros)> {
         .collect()
 }
 
-/// Size and time of every checkpoint in the folder.
-pub(crate) fn kept_of(node: &TestNode) -> Vec<(u64, Micros)> {
+/// Returns the size and time of every checkpoint on disk.
+pub(crate) fn stored_checkpoints(node: &TestNode) -> Vec<(u64, Micros)> {
     let notes = files(&node.folder.join("ledger/checkpoints"));
     let parsed = notes.iter().map(|(_, bytes)| {
         let signed = Note::parse(bytes).unwrap();
@@ -275,8 +285,9 @@ pub(crate) fn kept_of(node: &TestNode) -> Vec<(u64, Micros)> {
     parsed.map(|kept| (kept.size.0, kept.sealed)).collect()
 }
 
-/// What the parameters leave of these: the young ones, and of older ones the last of each minute.
-pub(crate) fn due(seals: &[(u64, Micros)]) -> Vec<(u64, Micros)> {
+/// Returns the seals that pruning should keep: all recent ones, and the last of each minute among
+/// older ones.
+pub(crate) fn expected_checkpoints(seals: &[(u64, Micros)]) -> Vec<(u64, Micros)> {
     let newest = seals.last().unwrap().1;
     let minute = |time: Micros| time.0 / 60_000_000;
     let stays = |at: &usize| {
@@ -299,39 +310,43 @@ pub(crate) async fn put(node: &TestNode, number: usize) {
     set(node, &request).await;
 }
 
-pub(crate) async fn founded(dir: &Path, ahead: &Ahead) -> Vec<TestNode> {
-    founded_with(dir, ahead, Params::DEFAULT).await
+pub(crate) async fn start_cluster(dir: &Path, offset: &ClockOffset) -> Vec<TestNode> {
+    start_cluster_with(dir, offset, Params::DEFAULT).await
 }
 
-pub(crate) async fn founded_with(dir: &Path, ahead: &Ahead, params: Params) -> Vec<TestNode> {
-    founded_under(RULES_V1, dir, ahead, params).await
+pub(crate) async fn start_cluster_with(
+    dir: &Path,
+    offset: &ClockOffset,
+    params: Params,
+) -> Vec<TestNode> {
+    start_cluster_with_rules(RULES_V1, dir, offset, params).await
 }
 
-pub(crate) async fn founded_under(
+pub(crate) async fn start_cluster_with_rules(
     rules: u32,
     dir: &Path,
-    ahead: &Ahead,
+    offset: &ClockOffset,
     params: Params,
 ) -> Vec<TestNode> {
     let keys = SigningKeys::generate("test.example/ledger", &mut fill).unwrap();
     let mut nodes: Vec<TestNode> = (1..=3)
-        .map(|id| TestNode::new(id, dir, &keys.to_secret_text(), ahead))
+        .map(|id| TestNode::new(id, dir, &keys.to_secret_text(), offset))
         .collect();
     for node in &mut nodes {
         node.start();
     }
-    found(&nodes, keys.key_set(), rules, params).await;
+    initialize(&nodes, keys.key_set(), rules, params).await;
     nodes
 }
 
-pub(crate) fn whole_ledger(files: &[(String, Vec<u8>)]) -> Vec<Vec<u8>> {
+pub(crate) fn ledger_entries(files: &[(String, Vec<u8>)]) -> Vec<Vec<u8>> {
     files
         .iter()
         .filter(|(name, _)| {
             name.starts_with("entries/")
                 && Path::new(name)
                     .extension()
-                    .is_some_and(|found| found == "jsonl")
+                    .is_some_and(|extension| extension == "jsonl")
         })
         .flat_map(|(_, bytes)| bytes.split(|byte| *byte == b'\n').map(<[u8]>::to_vec))
         .filter(|line| !line.is_empty())
@@ -341,25 +356,25 @@ pub(crate) fn whole_ledger(files: &[(String, Vec<u8>)]) -> Vec<Vec<u8>> {
 pub(crate) async fn set(node: &TestNode, request: &SetRequest) -> wire::SetResponse {
     retried(|| {
         let (mut client, request) = (node.cache(), request.clone());
-        async move { client.set(timed(request)).await }
+        async move { client.set(authorized(request)).await }
     })
     .await
 }
 
-pub(crate) async fn got(node: &TestNode, fingerprint: &str) -> wire::GetResponse {
+pub(crate) async fn get_retried(node: &TestNode, fingerprint: &str) -> wire::GetResponse {
     retried(|| {
         let (mut client, request) = (node.cache(), get(fingerprint));
-        async move { client.get(timed(request)).await }
+        async move { client.get(authorized(request)).await }
     })
     .await
 }
 
-async fn found(nodes: &[TestNode], keys: &KeySet, rules: u32, params: Params) {
+async fn initialize(nodes: &[TestNode], keys: &KeySet, rules: u32, params: Params) {
     let mut members = Vec::new();
     for node in nodes {
         let identity = retried(|| {
             let mut client = node.cluster();
-            async move { client.get_identity(timed(GetIdentityRequest {})).await }
+            async move { client.get_identity(authorized(GetIdentityRequest {})).await }
         })
         .await;
         assert!(identity.has_log_keys);
@@ -383,7 +398,7 @@ async fn found(nodes: &[TestNode], keys: &KeySet, rules: u32, params: Params) {
         };
         genesis_digest = node
             .cluster()
-            .prepare_genesis(timed(request))
+            .prepare_genesis(authorized(request))
             .await
             .unwrap()
             .into_inner()
@@ -393,7 +408,11 @@ async fn found(nodes: &[TestNode], keys: &KeySet, rules: u32, params: Params) {
         members,
         genesis_digest,
     };
-    nodes[0].cluster().initialize(timed(request)).await.unwrap();
+    nodes[0]
+        .cluster()
+        .initialize(authorized(request))
+        .await
+        .unwrap();
 }
 
 fn member(node: &Node) -> Member {
@@ -406,7 +425,10 @@ fn member(node: &Node) -> Member {
 pub(crate) async fn leader_of(nodes: &[TestNode]) -> usize {
     loop {
         for node in nodes {
-            let status = node.cluster().get_status(timed(GetStatusRequest {})).await;
+            let status = node
+                .cluster()
+                .get_status(authorized(GetStatusRequest {}))
+                .await;
             if let Ok(Some(leader)) = status.map(|status| status.into_inner().leader_id) {
                 return usize::try_from(leader).unwrap() - 1;
             }
@@ -420,12 +442,12 @@ pub(crate) async fn settle(nodes: &[TestNode], tries: usize) {
         // Long enough for the marker lane to have nothing left to do.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let leader = leader_of(nodes).await;
-        if let Ok(reply) = nodes[leader]
+        if let Ok(response) = nodes[leader]
             .cluster()
-            .settle(timed(SettleRequest {}))
+            .settle(authorized(SettleRequest {}))
             .await
         {
-            let settled = reply.into_inner().nodes;
+            let settled = response.into_inner().nodes;
             let first = settled[0].clone();
             let same = |node: &candor_proto::cluster_v1::SettledNode| {
                 node.trouble.is_empty()
@@ -440,22 +462,22 @@ pub(crate) async fn settle(nodes: &[TestNode], tries: usize) {
     panic!("the nodes did not settle");
 }
 
-/// Elections and starts take their time on a loaded machine; every other error is final.
+/// Retries a call for 30 seconds, because elections and starts are slow on a loaded machine.
 pub(crate) async fn retried<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
     call: impl Fn() -> F,
 ) -> T {
     let mut last = None;
     for _ in 0..120 {
         match call().await {
-            Ok(reply) => return reply.into_inner(),
+            Ok(response) => return response.into_inner(),
             Err(status) => last = Some(status),
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
-    panic!("no answer: {last:?}");
+    panic!("no response: {last:?}");
 }
 
-pub(crate) fn timed<M>(message: M) -> Request<M> {
+pub(crate) fn authorized<M>(message: M) -> Request<M> {
     let mut request = Request::new(message);
     request.set_timeout(Duration::from_secs(20));
     request
@@ -515,7 +537,7 @@ fn new_request_id() -> String {
 }
 
 pub(crate) fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
-    let mut found = Vec::new();
+    let mut contents = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(next) = folders.pop() {
         for entry in std::fs::read_dir(&next).unwrap() {
@@ -524,19 +546,19 @@ pub(crate) fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
                 folders.push(path);
             } else {
                 let name = path.strip_prefix(folder).unwrap().display().to_string();
-                found.push((name, std::fs::read(&path).unwrap()));
+                contents.push((name, std::fs::read(&path).unwrap()));
             }
         }
     }
-    found.sort();
-    found
+    contents.sort();
+    contents
 }
 
-/// A port that no outgoing connection gets, as the system gives those from 32,768 on: one that was
-/// free a moment ago may be taken by a connection of these very nodes otherwise.
+/// Returns a free port below the ephemeral range that starts at 32,768. An ephemeral port could be
+/// taken by one of the nodes' own outgoing connections.
 fn free_port() -> u16 {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
-    // Runs that start together have neighbouring ids, and each takes up to 200 ports.
+    // Concurrent runs have neighbouring process IDs, and each uses up to 200 ports.
     let first = 25_000 + 200 * u16::try_from(std::process::id() % 31).unwrap();
     loop {
         let port = first + TAKEN.fetch_add(1, Ordering::Relaxed);

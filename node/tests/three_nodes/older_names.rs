@@ -1,13 +1,30 @@
-//! Every name that a program may import, as the crate's modules once had them. One that is lost breaks
-//! programs: this file then fails to compile. Add new names; never take one away.
-#![expect(deprecated, unused_imports, reason = "that they exist is the test")]
+//! Imports every name that the crate has ever exported, under its old path. If one is lost, which
+//! would break other programs, this file fails to compile. Add names, but never remove one.
+#![expect(deprecated, unused_imports, reason = "the imports are the test")]
 
+use candor_node::alone::AloneError as _;
+use candor_node::alone::Survivor;
+use candor_node::api::cut::Cut as ConnectionCut;
+use candor_node::api::cut::{Bound as _, Cut as _, raised as _};
+use candor_node::api::peer::PeerFace as _;
+use candor_node::api::serve::raised as _;
+use candor_node::api::tokens::Shown as _;
 use candor_node::apply::{
     Applied, Applier, ApplyError, Applying, BatchApplied, ItemApplied, cosigners, log_keys,
 };
 use candor_node::clock::{ASK_EVERY, ClockVerdict, ClockView, Clocks};
+use candor_node::cluster::duties::alone::end_alone as _;
+use candor_node::cluster::duties::guard::watch_duty as _;
+use candor_node::cluster::duties::hand_over as _;
+use candor_node::cluster::identity::PeerMemory as _;
+use candor_node::cluster::peers::{ASK_MAX as _, Handle as _, Introductions as _};
+use candor_node::cluster::restore::NotBegun as _;
+use candor_node::cluster::snapshot::fetch::{Known as _, known as _};
+use candor_node::cluster::snapshot::install::{grow as _, settle as _};
+use candor_node::cluster::snapshot::roster::NotVouched as _;
 use candor_node::cluster::{Cluster, MarkerRequest, NewMember};
 use candor_node::command::{Batch, BatchItem, Command, CommandError};
+use candor_node::config::TlsSection;
 use candor_node::config::{
     Config, ConfigError, EXAMPLE, KeysSection, LimitsSection, ListenSection, LogFormat, LogSection,
     NodeSection, RaftSection, SealingSection, StateEngine, StateSection, VerifierSection,
@@ -25,6 +42,7 @@ use candor_node::env::{
     DirEntry, Disk, DiskFile, Env, Listener, MODE_PUBLIC, MODE_SECRET, OpenMode, Stat, SyncCounts,
     Task, TaskEnd,
 };
+use candor_node::error::{Fact as _, silence_of as _};
 use candor_node::fold::Fold;
 use candor_node::genesis::{GenesisRefused, StoredGenesis};
 use candor_node::grpc::call::{AUTHORIZATION, Call, FORWARDED, TIMEOUT};
@@ -37,6 +55,7 @@ use candor_node::identity::{
 use candor_node::keys::{COSIGNER_KEY_PATH, Keys, KeysError, LOG_KEY_PATH};
 use candor_node::markers::{Markers, Offers};
 use candor_node::metrics::Metrics;
+use candor_node::node::run_behind_glass as _;
 use candor_node::node::{NodeError, run, run_behind_glass};
 use candor_node::outcome::{entry_of, is_replay, made_by, name};
 use candor_node::peers::{
@@ -48,6 +67,7 @@ use candor_node::principal::{
     NAME_LEN_MAX, Principal, Right, TOKENS_MAX, Tokens, TokensError, new_token, token_line,
 };
 use candor_node::process::{Allocator, ProcessError, run as process_run};
+use candor_node::process::{ask_ready as _, survivor as _};
 use candor_node::proposer::{Inputs, Propose, Proposer, SubmitError, proposer};
 use candor_node::records::{model_gave_way, next_work, request_entry};
 use candor_node::sealer::{
@@ -80,8 +100,39 @@ use candor_node::wal::{
 };
 
 #[test]
-fn methods_keep_their_older_names() {
+fn methods_keep_their_old_names() {
     let _ = LedgerReader::<RealDisk>::first_checkpoint_covering;
     let _ = (MarkerDraft::size, Wal::<RealDisk>::syncs);
     let _ = (RealDisk::root, State::memory_bytes);
+    let _ = Survivor::<RealEnv>::look;
+    let _ = Survivor::<RealEnv>::go_on_alone;
+    let _ = ConnectionCut::after;
+    let _ = Api::<RealEnv>::trouble;
+    let _ = Api::<RealEnv>::need_membership;
+    let _ = Api::<RealEnv>::note_refusal;
+    let _ = Tokens::admit;
+    let _ = Cluster::<RealEnv>::foreign_key;
+    let _ = Cluster::<RealEnv>::signs;
+    let _ = Cluster::<RealEnv>::know_addresses;
+    let _ = Cluster::<RealEnv>::other_leader;
+    let _ = Cluster::<RealEnv>::need_leader;
+    let _ = Cluster::<RealEnv>::need_newest;
+    let _ = Peers::<RealEnv>::by;
+    let _ = Peers::<RealEnv>::listen_at;
+    let _ = Peers::<RealEnv>::moved_to;
+    let _ = Peers::<RealEnv>::gather;
+    let _ = Introductions::<RealEnv>::learn_removed;
+    let _ = Introductions::<RealEnv>::note_acknowledged;
+    let _ = Incoming::<RealDisk>::tried;
+    let _ = Incoming::<RealDisk>::of_the_log;
+    let _ = Roster::of_genesis;
+    let _ = Roster::folded;
+    let _ = Roster::read;
+    let _ = Roster::signed;
+    let _ = Roster::vouched;
+    let _ = TlsSection::beside;
+    let _ = Metrics::count_up_to;
+    let _ = ConnectionCut::bind::<()>;
+    let _ = async |cut: ConnectionCut| cut.bound(async {}).await;
+    assert!(Config::parse_given(EXAMPLE, |_| None).is_ok());
 }

@@ -1,5 +1,5 @@
-//! The real world with a wall clock that can be put forward, the same for all nodes of a test, and a
-//! disk that says how much is free and how long a sync takes.
+//! The real environment with injected faults: a wall clock offset shared by all nodes of a test,
+//! and a disk with adjustable free space and sync latency.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,62 +15,62 @@ use candor_node::env::{DirEntry, Disk, DiskFile, Env, OpenMode, Stat, SyncCounts
 
 /// How far the clocks of a test's nodes are ahead of this machine's.
 #[derive(Clone, Default)]
-pub(crate) struct Ahead {
+pub(crate) struct ClockOffset {
     passed: Arc<AtomicU64>,
     stepped: Arc<AtomicU64>,
 }
 
-impl Ahead {
+impl ClockOffset {
     pub(crate) fn advance(&self, by: Duration) {
         let by = u64::try_from(by.as_micros()).unwrap();
         self.passed.fetch_add(by, Ordering::SeqCst);
     }
 
     /// Sets the wall clocks this far ahead of the true time, as a bad time server does.
-    pub(crate) fn set_wrong(&self, by: Duration) {
+    pub(crate) fn step(&self, by: Duration) {
         let by = u64::try_from(by.as_micros()).unwrap();
         self.stepped.store(by, Ordering::SeqCst);
     }
 }
 
-/// Bytes that a node's disk says are free.
+/// The free space that a node's disk reports.
 #[derive(Clone)]
-pub(crate) struct Free(Arc<AtomicU64>);
+pub(crate) struct FreeSpace(Arc<AtomicU64>);
 
-impl Default for Free {
+impl Default for FreeSpace {
     fn default() -> Self {
         Self(Arc::new(AtomicU64::new(u64::MAX)))
     }
 }
 
-impl Free {
+impl FreeSpace {
     pub(crate) fn set(&self, bytes: u64) {
         self.0.store(bytes, Ordering::SeqCst);
     }
 }
 
-/// How a node's disk syncs files.
+/// The sync latency of a node's disk.
 #[derive(Clone, Default)]
-pub(crate) struct Syncs(Arc<(Mutex<Sync>, Condvar)>);
+pub(crate) struct SyncLatency(Arc<(Mutex<Sync>, Condvar)>);
 
 #[derive(Clone, Copy, Default)]
 enum Sync {
     #[default]
-    AtOnce,
+    Immediate,
     After(Duration),
     Never,
 }
 
-impl Syncs {
-    pub(crate) fn at_once(&self) {
-        self.set(Sync::AtOnce);
+impl SyncLatency {
+    pub(crate) fn reset(&self) {
+        self.set(Sync::Immediate);
     }
 
     pub(crate) fn take(&self, time: Duration) {
         self.set(Sync::After(time));
     }
 
-    /// No sync ends before something else is said.
+    /// Blocks all syncs until another latency is set.
     pub(crate) fn stall(&self) {
         self.set(Sync::Never);
     }
@@ -90,34 +90,34 @@ impl Syncs {
     }
 }
 
-/// [`RealEnv`] but for its wall clock, its free space and its syncs.
+/// [`RealEnv`] with an adjustable wall clock, free space and sync latency.
 #[derive(Clone)]
 pub(crate) struct ShiftedEnv {
     real: RealEnv,
     disk: ShiftedDisk,
-    ahead: Ahead,
+    offset: ClockOffset,
 }
 
-/// [`RealDisk`] but for its free space and its syncs.
+/// [`RealDisk`] with adjustable free space and sync latency.
 #[derive(Clone)]
 pub(crate) struct ShiftedDisk {
     real: RealDisk,
-    free: Free,
-    syncs: Syncs,
+    free: FreeSpace,
+    syncs: SyncLatency,
 }
 
-/// [`RealFile`] but for its syncs.
+/// [`RealFile`] with adjustable sync latency.
 pub(crate) struct ShiftedFile {
     real: RealFile,
-    syncs: Syncs,
+    syncs: SyncLatency,
 }
 
 impl ShiftedEnv {
     pub(crate) fn open(
         folder: &Path,
-        ahead: &Ahead,
-        free: &Free,
-        syncs: &Syncs,
+        offset: &ClockOffset,
+        free: &FreeSpace,
+        syncs: &SyncLatency,
     ) -> io::Result<Self> {
         let real = RealEnv::open(folder)?;
         let disk = ShiftedDisk {
@@ -125,8 +125,8 @@ impl ShiftedEnv {
             free: free.clone(),
             syncs: syncs.clone(),
         };
-        let ahead = ahead.clone();
-        Ok(Self { real, disk, ahead })
+        let offset = offset.clone();
+        Ok(Self { real, disk, offset })
     }
 }
 
@@ -136,13 +136,14 @@ impl Env for ShiftedEnv {
     type Listener = <RealEnv as Env>::Listener;
 
     fn wall(&self) -> Micros {
-        let Ahead { passed, stepped } = &self.ahead;
+        let ClockOffset { passed, stepped } = &self.offset;
         Micros(self.real.wall().0 + passed.load(Ordering::SeqCst) + stepped.load(Ordering::SeqCst))
     }
 
-    /// As if the machines had been suspended, which is no step of the clock.
+    /// Advances with the clock, as after a suspend, so that the change does not count as a clock
+    /// step.
     fn uptime(&self) -> Option<Duration> {
-        Some(self.real.uptime()? + Duration::from_micros(self.ahead.passed.load(Ordering::SeqCst)))
+        Some(self.real.uptime()? + Duration::from_micros(self.offset.passed.load(Ordering::SeqCst)))
     }
 
     fn fill_random(&self, buf: &mut [u8]) {

@@ -1,10 +1,10 @@
-//! How many new subjects a principal may bring into the state.
+//! Limits how many new subjects a principal may create.
 //!
-//! Every lookup of a fingerprint never seen makes a subject, for ever: without a limit one client
-//! could fill the disks of all nodes with guesses. The limit is the leader's, by the hour and from
-//! its configuration, not a rule of the ledger: a rule would have to count for each principal what
-//! it ever made, and would end a service that has reached the number for good. Nothing that is
-//! refused here leaves an entry, or an answer.
+//! Every lookup of an unknown fingerprint creates a permanent subject, so without a limit one
+//! client could fill the disks of all nodes with guesses. The leader enforces an hourly limit from
+//! its configuration. It is not a ledger rule, because a rule would have to count everything that a
+//! principal ever created, and would permanently block a service that reached the limit. A rejected
+//! request leaves no entry and gets no result.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -16,44 +16,45 @@ use crate::api::principal::Principal;
 
 const HOUR: Duration = Duration::from_hours(1);
 
-/// What each principal has made in its hour. Another leader starts anew, so a change of leaders
-/// allows a principal its share once more.
+/// The number of subjects that each principal has created in its current hour. A new leader starts
+/// from zero, so a leader change resets the quota.
 #[derive(Default)]
 pub(crate) struct NewSubjects {
-    /// By tenant and actor: as many as there are tokens.
-    hours: Mutex<BTreeMap<(String, String), Hour>>,
+    /// Keyed by tenant and actor, so the number of tokens bounds its size.
+    windows: Mutex<BTreeMap<(String, String), Window>>,
 }
 
-struct Hour {
-    began: Instant,
-    made: u64,
+struct Window {
+    start: Instant,
+    created: u64,
 }
 
 impl NewSubjects {
-    /// How long the principal has to wait before it may make one more; `None`: not at all.
+    /// Returns how long the principal must wait before creating another subject, or `None` if it
+    /// need not wait.
     pub(crate) fn wait(&self, principal: &Principal, max: u64, now: Instant) -> Option<Duration> {
-        let hours = self.hours.lock().unwrap_or_else(PoisonError::into_inner);
-        let hour = hours.get(&name(principal))?;
-        let left = HOUR.checked_sub(now.saturating_duration_since(hour.began))?;
-        (hour.made >= max && !left.is_zero()).then_some(left)
+        let windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let window = windows.get(&key(principal))?;
+        let remaining = HOUR.checked_sub(now.saturating_duration_since(window.start))?;
+        (window.created >= max && !remaining.is_zero()).then_some(remaining)
     }
 
-    /// The principal has made one.
+    /// Counts one new subject.
     pub(crate) fn count(&self, principal: &Principal, now: Instant) {
-        let mut hours = self.hours.lock().unwrap_or_else(PoisonError::into_inner);
-        let anew = Hour {
-            began: now,
-            made: 0,
+        let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let empty = Window {
+            start: now,
+            created: 0,
         };
-        let hour = hours.entry(name(principal)).or_insert(anew);
-        if now.saturating_duration_since(hour.began) >= HOUR {
-            (hour.began, hour.made) = (now, 0);
+        let window = windows.entry(key(principal)).or_insert(empty);
+        if now.saturating_duration_since(window.start) >= HOUR {
+            (window.start, window.created) = (now, 0);
         }
-        hour.made = hour.made.saturating_add(1);
+        window.created = window.created.saturating_add(1);
     }
 }
 
-fn name(principal: &Principal) -> (String, String) {
+fn key(principal: &Principal) -> (String, String) {
     (principal.tenant.clone(), principal.actor.clone())
 }
 
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_principal_that_made_its_share_waits_for_its_hour_to_end_and_no_other_does() {
+    fn only_a_principal_at_its_limit_waits_for_the_hour_to_end() {
         let named =
             |actor: &str| Principal::forwarded("acme".to_owned(), actor.to_owned(), Vec::new());
         let (subjects, one, other) = (NewSubjects::default(), named("one"), named("other"));

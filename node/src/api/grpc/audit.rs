@@ -1,8 +1,5 @@
-//! `candor.audit.v1`: entries, lifecycles, checkpoints and the proofs that tie them together.
-#![allow(
-    clippy::unused_async,
-    reason = "every method has the one shape that `methods!` awaits"
-)]
+//! `candor.audit.v1`: entries, lifecycles, checkpoints and their proofs.
+#![allow(clippy::unused_async, reason = "`methods!` awaits every handler")]
 
 use bytes::Bytes;
 use candor_ledger::entry::{Entry, Subject};
@@ -21,7 +18,7 @@ use candor_proto::audit_v1::{
 use candor_proto::error_metadata;
 use tonic::{Request, Response, Status};
 
-use super::cache::{Asked, refused};
+use super::cache::{ProofOptions, refused};
 use super::call::Call;
 use super::pages::{page_size, page_token};
 use super::proofs::hashes;
@@ -31,13 +28,13 @@ use crate::data::records;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
-/// Entries of one page of a lifecycle.
+/// Maximum number of entries in a page of a lifecycle.
 const LIFECYCLE_PAGE_MAX: u32 = 1_000;
 const LIFECYCLE_PAGE_DEFAULT: u32 = 100;
-/// Entries of one page of the whole ledger.
+/// Maximum number of entries in a page of the ledger.
 const ENTRIES_PAGE_MAX: u32 = 10_000;
 const ENTRIES_PAGE_DEFAULT: u32 = 1_000;
-/// A page ends at this many bytes of entries, paths not counted: 32 hashes each at most double it.
+/// Maximum size of the entries in a page. Their proofs, of up to 32 hashes each, at most double it.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 const CANDIDATES_MAX: usize = 16;
 
@@ -45,13 +42,20 @@ impl<E: Env> Api<E> {
     pub(super) async fn attest(
         &self,
         call: &Call,
-        m: AttestRequest,
+        request: AttestRequest,
     ) -> Result<AttestResponse, ApiError> {
-        let operation = convert::attest(&m)?;
-        self.check_attested_root(m.size, &m.root).await?;
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
-        let (recorded, answer, checkpoint) =
-            self.change(call, &m.request_id, operation, &asked).await?;
+        let operation = convert::attest(&request)?;
+        self.check_attested_root(request.size, &request.root)
+            .await?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
+        let (recorded, answer, checkpoint) = self
+            .change(call, &request.request_id, operation, &options)
+            .await?;
         let refused = match answer {
             Answer::Attested => None,
             other => Some(refused(other)?),
@@ -63,19 +67,20 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// An attestation names a root that this ledger really had; the fold cannot know roots.
+    /// Checks that an attestation names a root that this ledger really had. The rules cannot check
+    /// this, because the state holds no roots.
     async fn check_attested_root(&self, size: u64, root: &[u8]) -> Result<(), ApiError> {
         let sealed = self.sealed_size(TreeSize(size)).await?;
         if TreeSize(size) > sealed || size == 0 {
             return Err(ApiError::field(
                 "size",
-                format!("want 1 to {sealed}, the sealed size"),
+                format!("expected 1 to {sealed}, the sealed size"),
             ));
         }
         if self.ledger.reader.root_at(TreeSize(size))?.0[..] != *root {
             return Err(ApiError::field(
                 "root",
-                "it is not this ledger's root at that size",
+                "does not match this ledger's root at that size",
             ));
         }
         Ok(())
@@ -84,12 +89,12 @@ impl<E: Env> Api<E> {
     pub(super) async fn get_entry(
         &self,
         call: &Call,
-        m: GetEntryRequest,
+        request: GetEntryRequest,
     ) -> Result<GetEntryResponse, ApiError> {
-        let seq = Seq(m.seq);
-        self.need_entry(seq).await?;
+        let seq = Seq(request.seq);
+        self.require_entry(seq).await?;
         let line = self.readable(call, seq)?;
-        let known = TreeSize(m.known_size);
+        let known = TreeSize(request.known_size);
         let anchor = self
             .anchor(known, &[seq], None)?
             .filter(|anchor| anchor.size.covers(seq));
@@ -106,26 +111,26 @@ impl<E: Env> Api<E> {
     pub(super) async fn get_receipt(
         &self,
         call: &Call,
-        m: GetReceiptRequest,
+        request: GetReceiptRequest,
     ) -> Result<GetReceiptResponse, ApiError> {
-        let seq = match m.entry {
+        let seq = match request.entry {
             Some(get_receipt_request::Entry::Seq(seq)) => Seq(seq),
             Some(get_receipt_request::Entry::RequestId(text)) => {
-                self.cluster.need_newest().await?;
+                self.cluster.require_up_to_date().await?;
                 self.seq_of(call, &text)?
             }
-            None => return Err(ApiError::field("entry", "want `seq` or `request_id`")),
+            None => return Err(ApiError::field("entry", "expected `seq` or `request_id`")),
         };
-        self.need_entry(seq).await?;
+        self.require_entry(seq).await?;
         let line = self.readable(call, seq)?;
-        if !self.sealed_by(Some(seq), None, call.deadline).await {
-            let problem = format!("entry {seq} is committed and not sealed yet");
-            return Err(ApiError::new(ErrorCode::NotSealed, problem).with(error_metadata::SEQ, seq));
+        if !self.wait_for_seal(Some(seq), None, call.deadline).await {
+            let message = format!("entry {seq} is committed and not sealed yet");
+            return Err(ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, seq));
         }
-        let known = TreeSize(m.known_size);
-        let anchor = self
-            .anchor(known, &[seq], None)?
-            .ok_or_else(|| unknown(ErrorCode::UnknownCheckpoint, "a checkpoint"))?;
+        let known = TreeSize(request.known_size);
+        let anchor = self.anchor(known, &[seq], None)?.ok_or_else(|| {
+            ApiError::new(ErrorCode::UnknownCheckpoint, "no checkpoint exists yet")
+        })?;
         let proof = self.proof(seq, Some(line), Some(&anchor))?;
         let checkpoint = Some(self.checkpoint_proof(&anchor, known)?);
         Ok(GetReceiptResponse {
@@ -136,14 +141,14 @@ impl<E: Env> Api<E> {
 
     fn seq_of(&self, call: &Call, text: &str) -> Result<Seq, ApiError> {
         let request_id = RequestId::parse(text)
-            .map_err(|problem| ApiError::field("request_id", problem.to_string()))?;
+            .map_err(|error| ApiError::field("request_id", error.to_string()))?;
         let (tenant, actor) = (call.principal.tenant.clone(), call.principal.actor.clone());
         let view = self.ledger.state.read();
         let found = records::request_entry(&*view, &tenant, request_id, &actor)?;
         found.ok_or_else(|| {
-            unknown(
+            ApiError::new(
                 ErrorCode::UnknownRequest,
-                "a state-changing request of yours under this id",
+                "you made no state-changing request with this ID",
             )
         })
     }
@@ -151,22 +156,27 @@ impl<E: Env> Api<E> {
     pub(super) async fn list_lifecycle(
         &self,
         call: &Call,
-        m: ListLifecycleRequest,
+        request: ListLifecycleRequest,
     ) -> Result<ListLifecycleResponse, ApiError> {
-        let subject = convert::subject(&m.subject, "subject")?;
+        let subject = convert::subject(&request.subject, "subject")?;
         let tenant = match subject {
             Subject::Ledger => "",
             _ => call.principal.tenant.as_str(),
         };
-        let page = page_size(m.page_size, LIFECYCLE_PAGE_DEFAULT, LIFECYCLE_PAGE_MAX)?;
-        let known = TreeSize(m.known_size);
-        let (anchor, mut next) = match m.page_token.as_str() {
+        let page = page_size(
+            request.page_size,
+            LIFECYCLE_PAGE_DEFAULT,
+            LIFECYCLE_PAGE_MAX,
+        )?;
+        let known = TreeSize(request.known_size);
+        let (anchor, mut next) = match request.page_token.as_str() {
             "" => {
-                self.cluster.need_newest().await?;
+                self.cluster.require_up_to_date().await?;
                 let newest =
                     rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?.map(|l| l.last);
-                let newest =
-                    newest.ok_or_else(|| unknown(ErrorCode::UnknownFingerprint, "this subject"))?;
+                let newest = newest.ok_or_else(|| {
+                    ApiError::new(ErrorCode::UnknownFingerprint, "the subject has no entries")
+                })?;
                 (self.anchor(known, &[newest], None)?, Some(newest))
             }
             token => {
@@ -178,11 +188,11 @@ impl<E: Env> Api<E> {
         while let Some(seq) = next {
             let line = Bytes::from(self.ledger.reader.entry(seq)?);
             let entry = Entry::parse(&line)
-                .map_err(|problem| ApiError::new(ErrorCode::StorageDamaged, problem.to_string()))?;
+                .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
             if entry.tenant != tenant || entry.subject != subject {
                 return Err(ApiError::field(
                     "page_token",
-                    "it belongs to another lifecycle",
+                    "the token belongs to another lifecycle",
                 ));
             }
             bytes += line.len();
@@ -208,9 +218,9 @@ impl<E: Env> Api<E> {
     pub(super) async fn resolve_fingerprint(
         &self,
         call: &Call,
-        m: ResolveFingerprintRequest,
+        request: ResolveFingerprintRequest,
     ) -> Result<ResolveFingerprintResponse, ApiError> {
-        let digits = m
+        let digits = request
             .prefix
             .trim_start_matches("fingerprint:")
             .trim_start_matches("sha3-256:");
@@ -220,16 +230,16 @@ impl<E: Env> Api<E> {
         if !hex || !(8..=64).contains(&digits.len()) {
             return Err(ApiError::field(
                 "prefix",
-                "want 8 to 64 lower-case hex digits",
+                "expected 8 to 64 lower-case hex digits",
             ));
         }
-        self.cluster.need_newest().await?;
+        self.cluster.require_up_to_date().await?;
         let view = self.ledger.state.read();
         let tenant = &call.principal.tenant;
-        let mut found = rules::resolve_prefix(&*view, tenant, digits, CANDIDATES_MAX + 1)?;
-        let more = found.len() > CANDIDATES_MAX;
-        found.truncate(CANDIDATES_MAX);
-        let candidates = found
+        let mut matches = rules::resolve_prefix(&*view, tenant, digits, CANDIDATES_MAX + 1)?;
+        let more = matches.len() > CANDIDATES_MAX;
+        matches.truncate(CANDIDATES_MAX);
+        let candidates = matches
             .into_iter()
             .map(|fingerprint| fingerprint.to_string())
             .collect();
@@ -239,22 +249,26 @@ impl<E: Env> Api<E> {
     pub(super) async fn get_checkpoint(
         &self,
         call: &Call,
-        m: GetCheckpointRequest,
+        request: GetCheckpointRequest,
     ) -> Result<GetCheckpointResponse, ApiError> {
-        let known = TreeSize(m.known_size);
-        let min_sealed = m
+        let known = TreeSize(request.known_size);
+        let min_sealed = request
             .min_sealed
             .map(|time| convert::micros(&time, "min_sealed"))
             .transpose()?;
-        if m.size == 0 && min_sealed.is_some() {
-            self.sealed_by(None, min_sealed, call.deadline).await;
+        if request.size == 0 && min_sealed.is_some() {
+            self.wait_for_seal(None, min_sealed, call.deadline).await;
         }
-        let anchor = match m.size {
+        let anchor = match request.size {
             0 => self.anchor(TreeSize(0), &[], None)?,
             size => self.anchor_at(TreeSize(size))?,
         };
-        let anchor = anchor
-            .ok_or_else(|| unknown(ErrorCode::UnknownCheckpoint, "a checkpoint of that size"))?;
+        let anchor = anchor.ok_or_else(|| {
+            ApiError::new(
+                ErrorCode::UnknownCheckpoint,
+                "no checkpoint of that size is stored",
+            )
+        })?;
         let mut checkpoint = self.checkpoint_proof(&anchor, known)?;
         checkpoint.note = anchor.into_note();
         Ok(GetCheckpointResponse {
@@ -265,17 +279,20 @@ impl<E: Env> Api<E> {
     pub(super) async fn get_consistency(
         &self,
         _call: &Call,
-        m: GetConsistencyRequest,
+        request: GetConsistencyRequest,
     ) -> Result<GetConsistencyResponse, ApiError> {
-        let sealed = self.sealed_size(TreeSize(m.new_size)).await?;
-        if m.old_size == 0 || m.old_size > m.new_size || TreeSize(m.new_size) > sealed {
-            let problem = format!("want 1 <= old_size <= new_size <= {sealed}");
-            return Err(ApiError::field("new_size", problem));
+        let sealed = self.sealed_size(TreeSize(request.new_size)).await?;
+        if request.old_size == 0
+            || request.old_size > request.new_size
+            || TreeSize(request.new_size) > sealed
+        {
+            let message = format!("expected 1 <= old_size <= new_size <= {sealed}");
+            return Err(ApiError::field("new_size", message));
         }
         let path = self
             .ledger
             .reader
-            .consistency(TreeSize(m.old_size), TreeSize(m.new_size))?;
+            .consistency(TreeSize(request.old_size), TreeSize(request.new_size))?;
         Ok(GetConsistencyResponse {
             path: hashes(&path),
         })
@@ -284,15 +301,15 @@ impl<E: Env> Api<E> {
     pub(super) async fn list_entries(
         &self,
         _call: &Call,
-        m: ListEntriesRequest,
+        request: ListEntriesRequest,
     ) -> Result<ListEntriesResponse, ApiError> {
-        let count = page_size(m.page_size, ENTRIES_PAGE_DEFAULT, ENTRIES_PAGE_MAX)?;
+        let count = page_size(request.page_size, ENTRIES_PAGE_DEFAULT, ENTRIES_PAGE_MAX)?;
         let size = self.ledger.reader.size();
-        let end = m
+        let end = request
             .start
             .saturating_add(u64::try_from(count).unwrap_or(u64::MAX))
             .min(size.0);
-        let range = Seq(m.start.min(end))..Seq(end);
+        let range = Seq(request.start.min(end))..Seq(end);
         let page = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
         let entries = self
             .ledger
@@ -312,56 +329,71 @@ impl<E: Env> Api<E> {
     pub(super) async fn list_range(
         &self,
         call: &Call,
-        m: ListRangeRequest,
+        request: ListRangeRequest,
     ) -> Result<ListRangeResponse, ApiError> {
-        let count = page_size(m.page_size, ENTRIES_PAGE_DEFAULT, ENTRIES_PAGE_MAX)?;
-        let sealed = self.sealed_size(TreeSize(m.size)).await?;
-        if m.size == 0 || TreeSize(m.size) > sealed {
-            let problem = format!("want 1 to {sealed}, the sealed size");
-            return Err(ApiError::field("size", problem));
+        let count = page_size(request.page_size, ENTRIES_PAGE_DEFAULT, ENTRIES_PAGE_MAX)?;
+        let sealed = self.sealed_size(TreeSize(request.size)).await?;
+        if request.size == 0 || TreeSize(request.size) > sealed {
+            let message = format!("expected 1 to {sealed}, the sealed size");
+            return Err(ApiError::field("size", message));
         }
-        if m.start >= m.end || m.end > m.size {
-            let problem = format!("want more than `start`, and at most {}, the size", m.size);
-            return Err(ApiError::field("end", problem));
+        if request.start >= request.end || request.end > request.size {
+            let message = format!(
+                "expected more than `start` and at most `size` ({})",
+                request.size
+            );
+            return Err(ApiError::field("end", message));
         }
         let count = u64::try_from(count).unwrap_or(u64::MAX);
-        let range = Seq(m.start)..Seq(m.end.min(m.start.saturating_add(count)));
+        let range = Seq(request.start)..Seq(request.end.min(request.start.saturating_add(count)));
         let page = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
         let lines = self.ledger.reader.entries(range, page)?;
         let read = u64::try_from(lines.len()).unwrap_or(u64::MAX);
-        let end = TreeSize(m.start.saturating_add(read));
+        let end = TreeSize(request.start.saturating_add(read));
         let items: Result<Vec<_>, _> = lines
             .into_iter()
             .map(|line| range_item_for(call, line))
             .collect();
         Ok(ListRangeResponse {
             items: items?,
-            frontier: hashes(self.ledger.reader.frontier(TreeSize(m.start))?.nodes()),
-            path: hashes(&self.ledger.reader.consistency(end, TreeSize(m.size))?),
+            frontier: hashes(
+                self.ledger
+                    .reader
+                    .frontier(TreeSize(request.start))?
+                    .nodes(),
+            ),
+            path: hashes(
+                &self
+                    .ledger
+                    .reader
+                    .consistency(end, TreeSize(request.size))?,
+            ),
         })
     }
 
-    /// An entry that this caller may see: its own tenant's, the log's own, or any with `audit-all`.
+    /// Reads an entry if the caller may see it (see [`may_read`]).
     pub(super) fn readable(&self, call: &Call, seq: Seq) -> Result<Bytes, ApiError> {
         if !self.ledger.reader.size().covers(seq) {
-            return Err(unknown(ErrorCode::EntryNotFound, "an entry of this number"));
+            return Err(ApiError::new(ErrorCode::EntryNotFound, "entry not found"));
         }
         let line = Bytes::from(self.ledger.reader.entry(seq)?);
         if may_read(call, &line)? {
             return Ok(line);
         }
-        // The same answer as for an entry that does not exist: positions of others tell nothing.
-        Err(unknown(ErrorCode::EntryNotFound, "an entry of this number"))
+        // Return the same error as for a missing entry, so that the positions of other tenants'
+        // entries do not leak.
+        Err(ApiError::new(ErrorCode::EntryNotFound, "entry not found"))
     }
 }
 
-/// Its own tenant's entries, the log's own, and all with `audit-all`.
+/// A caller may read its own tenant's entries and the log's own entries. With `audit-all` it may
+/// read all.
 fn may_read(call: &Call, line: &[u8]) -> Result<bool, ApiError> {
     if call.principal.may(Right::AuditAll) {
         return Ok(true);
     }
     let entry = Entry::parse(line)
-        .map_err(|problem| ApiError::new(ErrorCode::StorageDamaged, problem.to_string()))?;
+        .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
     Ok(entry.tenant == call.principal.tenant || entry.tenant.is_empty())
 }
 
@@ -374,10 +406,6 @@ fn range_item_for(call: &Call, line: Vec<u8>) -> Result<RangeItem, ApiError> {
     Ok(RangeItem { item: Some(item) })
 }
 
-fn unknown(code: ErrorCode, what: &str) -> ApiError {
-    ApiError::new(code, format!("{what} is not known"))
-}
-
 macro_rules! methods {
     ($($name:ident($request:ty) -> $response:ty;)*) => {
         #[tonic::async_trait]
@@ -387,7 +415,7 @@ macro_rules! methods {
                 request: Request<$request>,
             ) -> Result<Response<$response>, Status> {
                 let method = concat!("/candor.audit.v1.AuditService/", stringify!($name));
-                self.answer(request, method, async |api, call, message| {
+                self.handle(request, method, async |api, call, message| {
                     api.$name(call, message).await
                 })
                 .await
@@ -395,7 +423,7 @@ macro_rules! methods {
         }
 
         impl<E: Env> Api<E> {
-            /// Answers an audit call that another node sent on.
+            /// Handles an audit request that another node forwarded.
             pub(super) async fn forwarded_audit(
                 &self,
                 method: &str,

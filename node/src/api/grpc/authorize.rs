@@ -1,19 +1,20 @@
-//! Who is calling and whether they may, over gRPC or HTTP. Denials and bulk reads leave a trail.
+//! Authentication and authorization for gRPC and HTTP. Denied requests and bulk reads are recorded
+//! in the access trail.
 
 use candor_proto::tls::Caller;
 
 use super::Api;
-use super::call::need;
+use super::call::require_right;
 use crate::api::access::rights_for;
 use crate::api::principal::Principal;
-use crate::api::tokens::Shown;
+use crate::api::tokens::Credentials;
 use crate::api::trail;
 use crate::cluster::events;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
 impl<E: Env> Api<E> {
-    /// The caller, if it may make this call.
+    /// Authenticates the caller and checks that it may make this call.
     ///
     /// # Errors
     /// `UNAUTHENTICATED` or `PERMISSION_DENIED`.
@@ -23,19 +24,19 @@ impl<E: Env> Api<E> {
         authorization: Option<&str>,
         caller: &Caller,
     ) -> Result<Principal, ApiError> {
-        let admitted = self.principal(authorization, caller);
-        let admitted = admitted.and_then(|it| need(&it, rights_for(call)).map(|()| it));
-        match &admitted {
-            Ok(principal) => self.note_bulk_read(call, principal),
+        let result = self.principal(authorization, caller);
+        let result = result.and_then(|it| require_right(&it, rights_for(call)).map(|()| it));
+        match &result {
+            Ok(principal) => self.record_bulk_read(call, principal),
             Err(error) => {
-                let holder = self.tokens.holder(shown(authorization, caller));
-                self.note_denial(call, holder.as_ref(), error);
+                let holder = self.tokens.holder(credentials(authorization, caller));
+                self.record_denial(call, holder.as_ref(), error);
             }
         }
-        admitted
+        result
     }
 
-    /// Who is asking.
+    /// Authenticates the caller.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`
@@ -45,12 +46,14 @@ impl<E: Env> Api<E> {
         caller: &Caller,
     ) -> Result<Principal, ApiError> {
         let now = self.cluster.env.wall();
-        let principal = self.tokens.admit(shown(authorization, caller), now)?;
+        let principal = self
+            .tokens
+            .authenticate(credentials(authorization, caller), now)?;
         if let Some(id) = principal.token_id()
             && self.is_revoked(id)?
         {
-            let problem = format!("token {id} was revoked for the whole cluster");
-            return Err(ApiError::new(ErrorCode::Unauthenticated, problem));
+            let message = format!("token {id} was revoked for the whole cluster");
+            return Err(ApiError::new(ErrorCode::Unauthenticated, message));
         }
         Ok(principal)
     }
@@ -61,7 +64,12 @@ impl<E: Env> Api<E> {
     }
 
     /// Logs and counts the error if it denies access.
-    pub(super) fn note_denial(&self, call: &str, principal: Option<&Principal>, error: &ApiError) {
+    pub(super) fn record_denial(
+        &self,
+        call: &str,
+        principal: Option<&Principal>,
+        error: &ApiError,
+    ) {
         if !matches!(
             error.code,
             ErrorCode::Unauthenticated | ErrorCode::PermissionDenied
@@ -74,26 +82,26 @@ impl<E: Env> Api<E> {
             actor = principal.map(|it| &it.actor),
             token_id = principal.and_then(Principal::token_id),
             problem = error.message,
-            "a request was denied"
+            "request denied"
         );
         let now = self.cluster.env.wall();
         self.trail.count(trail::DENIED, principal, call, now);
     }
 
-    fn note_bulk_read(&self, call: &str, principal: &Principal) {
+    fn record_bulk_read(&self, call: &str, principal: &Principal) {
         let Some(event) = trail::bulk_read(call, principal) else {
             return;
         };
         let now = self.cluster.env.wall();
         if self.trail.count(event, Some(principal), call, now) {
             let Principal { tenant, actor, .. } = principal;
-            tracing::info!(event, tenant, actor, "the ledger is read in bulk");
+            tracing::info!(event, tenant, actor, "bulk read of the ledger");
         }
     }
 }
 
-fn shown<'a>(authorization: Option<&'a str>, caller: &'a Caller) -> Shown<'a> {
-    Shown {
+fn credentials<'a>(authorization: Option<&'a str>, caller: &'a Caller) -> Credentials<'a> {
+    Credentials {
         authorization,
         certificate: caller.certificate.as_deref(),
     }

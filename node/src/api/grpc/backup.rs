@@ -1,8 +1,5 @@
-//! What only a backup asks for: checkpoints and stored outputs, many at once.
-#![allow(
-    clippy::unused_async,
-    reason = "every method has the one shape that `methods!` awaits"
-)]
+//! Bulk reads of checkpoints and stored outputs, used only by backups.
+#![allow(clippy::unused_async, reason = "`methods!` awaits every handler")]
 
 use bytes::Bytes;
 use candor_ledger::ids::TreeSize;
@@ -16,23 +13,23 @@ use super::call::Call;
 use crate::env::Env;
 use crate::error::ApiError;
 
-/// Bytes of notes in one answer: some 150 of them.
+/// Maximum size of the notes in one response, which fits about 150.
 const NOTES_BYTES_MAX: usize = 2 << 20;
-/// Outputs that one question may name.
+/// Maximum number of outputs in one request.
 const VALUES_MAX: usize = 1_024;
-/// Bytes of outputs in one answer, unless a single one is longer.
+/// Maximum size of the outputs in one response, unless a single output is larger.
 const VALUES_BYTES_MAX: usize = 8 << 20;
 
 impl<E: Env> Api<E> {
     pub(super) async fn list_checkpoints(
         &self,
         _call: &Call,
-        m: ListCheckpointsRequest,
+        request: ListCheckpointsRequest,
     ) -> Result<ListCheckpointsResponse, ApiError> {
         let (mut notes, mut bytes) = (Vec::new(), 0);
-        let kept = self.ledger.reader.checkpoints().into_iter();
-        for size in kept.filter(|size| *size > TreeSize(m.after_size)) {
-            // One that was thinned out since is kept no more.
+        let sizes = self.ledger.reader.checkpoints().into_iter();
+        for size in sizes.filter(|size| *size > TreeSize(request.after_size)) {
+            // The checkpoint may have been pruned in the meantime.
             let Some(note) = self.ledger.reader.checkpoint(size)? else {
                 continue;
             };
@@ -48,25 +45,26 @@ impl<E: Env> Api<E> {
     pub(super) async fn get_values(
         &self,
         _call: &Call,
-        m: GetValuesRequest,
+        request: GetValuesRequest,
     ) -> Result<GetValuesResponse, ApiError> {
-        if m.values.len() > VALUES_MAX {
-            let problem = format!("want at most {VALUES_MAX}");
-            return Err(ApiError::field("values", problem));
+        if request.values.len() > VALUES_MAX {
+            let message = format!("expected at most {VALUES_MAX}");
+            return Err(ApiError::field("values", message));
         }
         let hash = |(at, name): (usize, &StoredValue)| {
-            <[u8; 32]>::try_from(&name.output_hash[..])
-                .map_err(|_| ApiError::field(format!("values[{at}].output_hash"), "want 32 bytes"))
+            <[u8; 32]>::try_from(&name.output_hash[..]).map_err(|_| {
+                ApiError::field(format!("values[{at}].output_hash"), "expected 32 bytes")
+            })
         };
-        let hashes: Result<Vec<_>, _> = m.values.iter().enumerate().map(hash).collect();
-        let tenants = m.values.iter().map(|name| name.tenant.as_str());
+        let hashes: Result<Vec<_>, _> = request.values.iter().enumerate().map(hash).collect();
+        let tenants = request.values.iter().map(|name| name.tenant.as_str());
         let names = tenants.zip(hashes?);
-        let found = self.ledger.reader.values(names, VALUES_BYTES_MAX);
-        let found = found.into_iter().map(|value| FoundValue {
+        let stored = self.ledger.reader.values(names, VALUES_BYTES_MAX);
+        let values = stored.into_iter().map(|value| FoundValue {
             value: value.map(Bytes::from),
         });
         Ok(GetValuesResponse {
-            values: found.collect(),
+            values: values.collect(),
         })
     }
 }

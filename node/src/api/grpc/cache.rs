@@ -1,4 +1,4 @@
-//! `candor.cache.v1`: gets, sets and the ends of results.
+//! `candor.cache.v1`: getting, setting, superseding and revoking cached results.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -30,21 +30,29 @@ use super::submission::Submitted;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
-/// Items of one batch call.
+/// Maximum number of items in one batch request.
 pub(super) const BATCH_ITEMS_MAX: usize = 256;
-/// A hit's checkpoint may be this old when the caller names no bound.
+/// Maximum age of a hit's checkpoint if the caller sets no limit.
 const MAX_AGE_DEFAULT: Duration = Duration::from_secs(10);
 
 impl<E: Env> Api<E> {
-    pub(super) async fn get(&self, call: &Call, m: GetRequest) -> Result<GetResponse, ApiError> {
-        let item = m.item.ok_or_else(|| ApiError::field("item", "missing"))?;
-        let asked = Asked::new(
-            m.wait_for,
-            m.known_size,
-            m.max_age_ms,
+    pub(super) async fn get(
+        &self,
+        call: &Call,
+        request: GetRequest,
+    ) -> Result<GetResponse, ApiError> {
+        let item = request
+            .item
+            .ok_or_else(|| ApiError::field("item", "missing"))?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            request.max_age_ms,
             Acknowledgement::Committed,
         );
-        let (mut results, checkpoint) = self.get_items(call, &[item], &asked, |_| At::Item).await?;
+        let (mut results, checkpoint) = self
+            .get_items(call, &[item], &options, |_| At::Item)
+            .await?;
         let result = results.pop().unwrap_or_else(|| Err(internal()))?;
         Ok(GetResponse {
             result: Some(result),
@@ -55,16 +63,18 @@ impl<E: Env> Api<E> {
     pub(super) async fn batch_get(
         &self,
         call: &Call,
-        m: BatchGetRequest,
+        request: BatchGetRequest,
     ) -> Result<BatchGetResponse, ApiError> {
-        batch_size(m.items.len())?;
-        let asked = Asked::new(
-            m.wait_for,
-            m.known_size,
-            m.max_age_ms,
+        batch_size(request.items.len())?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            request.max_age_ms,
             Acknowledgement::Committed,
         );
-        let (results, checkpoint) = self.get_items(call, &m.items, &asked, At::Items).await?;
+        let (results, checkpoint) = self
+            .get_items(call, &request.items, &options, At::Items)
+            .await?;
         let results = results.into_iter().map(|result| {
             result.unwrap_or_else(|error| GetResult {
                 recorded: None,
@@ -77,11 +87,22 @@ impl<E: Env> Api<E> {
         })
     }
 
-    pub(super) async fn set(&self, call: &Call, m: SetRequest) -> Result<SetResponse, ApiError> {
-        let item = m.item.ok_or_else(|| ApiError::field("item", "missing"))?;
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
+    pub(super) async fn set(
+        &self,
+        call: &Call,
+        request: SetRequest,
+    ) -> Result<SetResponse, ApiError> {
+        let item = request
+            .item
+            .ok_or_else(|| ApiError::field("item", "missing"))?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
         let (mut results, checkpoint) = self
-            .set_items(call, vec![item], &asked, |_| At::Item)
+            .set_items(call, vec![item], &options, |_| At::Item)
             .await?;
         let result = results.pop().unwrap_or_else(|| Err(internal()))?;
         Ok(SetResponse {
@@ -93,11 +114,18 @@ impl<E: Env> Api<E> {
     pub(super) async fn batch_set(
         &self,
         call: &Call,
-        m: BatchSetRequest,
+        request: BatchSetRequest,
     ) -> Result<BatchSetResponse, ApiError> {
-        batch_size(m.items.len())?;
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
-        let (results, checkpoint) = self.set_items(call, m.items, &asked, At::Items).await?;
+        batch_size(request.items.len())?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
+        let (results, checkpoint) = self
+            .set_items(call, request.items, &options, At::Items)
+            .await?;
         let results = results.into_iter().map(|result| {
             result.unwrap_or_else(|error| SetResult {
                 recorded: None,
@@ -113,16 +141,22 @@ impl<E: Env> Api<E> {
     pub(super) async fn supersede(
         &self,
         call: &Call,
-        m: SupersedeRequest,
+        request: SupersedeRequest,
     ) -> Result<SupersedeResponse, ApiError> {
-        let operation = convert::supersede(&m)?;
+        let operation = convert::supersede(&request)?;
         let successor = match &operation {
             Operation::Supersede(supersede) => supersede.successor.to_string(),
             _ => String::new(),
         };
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
-        let (recorded, answer, checkpoint) =
-            self.change(call, &m.request_id, operation, &asked).await?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
+        let (recorded, answer, checkpoint) = self
+            .change(call, &request.request_id, operation, &options)
+            .await?;
         let outcome = match answer {
             Answer::Superseded { version } => {
                 supersede_response::Outcome::Superseded(Superseded { version, successor })
@@ -139,13 +173,19 @@ impl<E: Env> Api<E> {
     pub(super) async fn revoke(
         &self,
         call: &Call,
-        m: RevokeRequest,
+        request: RevokeRequest,
     ) -> Result<RevokeResponse, ApiError> {
-        let operation = convert::revoke(&m)?;
+        let operation = convert::revoke(&request)?;
         let output_hash = convert::named_output(&operation);
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
-        let (recorded, answer, checkpoint) =
-            self.change(call, &m.request_id, operation, &asked).await?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
+        let (recorded, answer, checkpoint) = self
+            .change(call, &request.request_id, operation, &options)
+            .await?;
         let outcome = match answer {
             Answer::Revoked { version } => revoke_response::Outcome::Revoked(Revoked {
                 version,
@@ -163,13 +203,19 @@ impl<E: Env> Api<E> {
     pub(super) async fn reinstate(
         &self,
         call: &Call,
-        m: ReinstateRequest,
+        request: ReinstateRequest,
     ) -> Result<ReinstateResponse, ApiError> {
-        let operation = convert::reinstate(&m)?;
+        let operation = convert::reinstate(&request)?;
         let output_hash = convert::named_output(&operation);
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
-        let (recorded, answer, checkpoint) =
-            self.change(call, &m.request_id, operation, &asked).await?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
+        let (recorded, answer, checkpoint) = self
+            .change(call, &request.request_id, operation, &options)
+            .await?;
         let outcome = match answer {
             Answer::Reinstated { version, state } => {
                 reinstate_response::Outcome::Reinstated(Reinstated {
@@ -190,17 +236,23 @@ impl<E: Env> Api<E> {
     pub(super) async fn supersede_model(
         &self,
         call: &Call,
-        m: SupersedeModelRequest,
+        request: SupersedeModelRequest,
     ) -> Result<SupersedeModelResponse, ApiError> {
-        let operation = convert::supersede_model(&m)?;
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
-        let (recorded, answer, checkpoint) =
-            self.change(call, &m.request_id, operation, &asked).await?;
+        let operation = convert::supersede_model(&request)?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
+        let (recorded, answer, checkpoint) = self
+            .change(call, &request.request_id, operation, &options)
+            .await?;
         let outcome = match answer {
             Answer::ModelSuperseded => supersede_model_response::Outcome::Superseded(
                 candor_proto::cache_v1::ModelSuperseded {
-                    from: m.from,
-                    to: m.to,
+                    from: request.from,
+                    to: request.to,
                 },
             ),
             other => supersede_model_response::Outcome::Refused(refused(other)?),
@@ -212,12 +264,12 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Decides all items, then waits once for the checkpoint that all of their proofs need.
+    /// Decides all items, then waits once for a checkpoint that covers all of their proofs.
     async fn get_items(
         &self,
         call: &Call,
         items: &[GetItem],
-        asked: &Asked,
+        options: &ProofOptions,
         at: fn(usize) -> At,
     ) -> Result<(Vec<Result<GetResult, ApiError>>, Option<CheckpointProof>), ApiError> {
         let log = self.log();
@@ -226,20 +278,24 @@ impl<E: Env> Api<E> {
             let operation = convert::get(item, at)?;
             self.queue(call, &log, &item.request_id, (operation, None), at)
         });
-        let decided = self.decided_all(call, queued.collect()).await;
+        let decided = self.wait_for_outcomes(call, queued.collect()).await;
         let hits: Vec<Seq> = decided
             .iter()
             .flatten()
             .filter_map(Submitted::write_seq)
             .collect();
-        let not_before = (!hits.is_empty()).then(|| asked.not_before(self.cluster.env.wall()));
-        let covers = hits.iter().copied().chain(asked.waits_for(&decided)).max();
+        let not_before = (!hits.is_empty()).then(|| options.not_before(self.cluster.env.wall()));
+        let covers = hits
+            .iter()
+            .copied()
+            .chain(options.waits_for(&decided))
+            .max();
         let covered = match covers {
             None => true,
-            seq => self.sealed_by(seq, not_before, call.deadline).await,
+            seq => self.wait_for_seal(seq, not_before, call.deadline).await,
         };
-        let anchor = self.anchor(asked.known, covers.as_slice(), not_before)?;
-        // A miss needs no proof, and has one all the same when its seal has overtaken the reply.
+        let anchor = self.anchor(options.known, covers.as_slice(), not_before)?;
+        // A miss needs no proof, but gets one if its entry was sealed before the response is built.
         let mut proved = covers.is_some();
         let results: Vec<_> = decided
             .into_iter()
@@ -253,13 +309,14 @@ impl<E: Env> Api<E> {
                 })
             })
             .collect();
-        leader_or(&results)?;
-        Ok((results, self.proof_if(proved, anchor, asked)?))
+        require_local_leader(&results)?;
+        Ok((results, self.proof_if(proved, anchor, options)?))
     }
 
-    /// Beside the answer to a question about the past, the one place where a value leaves a node
-    /// (INV-6, INV-9): its read has its entry, its write is under a checkpoint as young as the
-    /// caller asked for, and its bytes hash to what the entry says. Anything else is withheld.
+    /// Builds the outcome of a get. Apart from point-in-time lookups, this is the only place where
+    /// a cached value leaves a node (INV-6, INV-9). The value is withheld unless its read has an
+    /// entry, its write is covered by a checkpoint as recent as the caller requested, and its bytes
+    /// match the hash in the entry.
     fn get_outcome(
         &self,
         call: &Call,
@@ -291,12 +348,12 @@ impl<E: Env> Api<E> {
         if !covered {
             return withheld(WithheldReason::CheckpointTooOld);
         }
-        // Read by its hash, and so compared with it.
+        // The reader verifies the value against its hash.
         let reader = &self.ledger.reader;
         let value = reader.served_value(&call.principal.tenant, &output_hash);
         let Some(value) = value.unwrap_or_default() else {
             self.cluster.metrics.withheld_damaged.inc();
-            tracing::error!(%write_seq, "a value is missing or damaged here; withheld");
+            tracing::error!(%write_seq, "withheld a value that is missing or damaged on this node");
             return withheld(WithheldReason::ValueNotHere);
         };
         let is_known = call.known_writes.binary_search(&write_seq.0).is_ok();
@@ -315,7 +372,7 @@ impl<E: Env> Api<E> {
         &self,
         call: &Call,
         items: Vec<SetItem>,
-        asked: &Asked,
+        options: &ProofOptions,
         at: fn(usize) -> At,
     ) -> Result<(Vec<Result<SetResult, ApiError>>, Option<CheckpointProof>), ApiError> {
         let (log, len_max) = (self.log(), self.value_len_max());
@@ -325,77 +382,78 @@ impl<E: Env> Api<E> {
             let (operation, value) = convert::set(item, len_max.clone()?, at)?;
             self.queue(call, &log, &request_id, (operation, Some(value)), at)
         });
-        let decided = self.decided_all(call, queued.collect()).await;
-        let anchor = self.sealed_anchor(call, asked, &decided).await?;
+        let decided = self.wait_for_outcomes(call, queued.collect()).await;
+        let anchor = self.sealed_anchor(call, options, &decided).await?;
         let mut proved = false;
         let results: Vec<_> = decided
             .into_iter()
             .map(|submitted| {
                 let (recorded, outcome) = self.recorded(submitted?, anchor.as_ref())?;
                 proved |= is_proved(&recorded);
-                let outcome = set_outcome(answer(outcome)?)?;
+                let outcome = set_outcome(into_answer(outcome)?)?;
                 Ok(SetResult {
                     recorded: Some(recorded),
                     outcome: Some(outcome),
                 })
             })
             .collect();
-        leader_or(&results)?;
-        Ok((results, self.proof_if(proved, anchor, asked)?))
+        require_local_leader(&results)?;
+        Ok((results, self.proof_if(proved, anchor, options)?))
     }
 
-    /// One state-changing operation, answered with its entry.
+    /// Submits one state-changing operation and returns its result with its entry.
     pub(super) async fn change(
         &self,
         call: &Call,
         request_id: &str,
         operation: Operation,
-        asked: &Asked,
+        options: &ProofOptions,
     ) -> Result<(Recorded, Answer, Option<CheckpointProof>), ApiError> {
         let submitted = self.submit(call, request_id, operation).await?;
         let anchor = self
-            .sealed_anchor(call, asked, &[Ok(submitted.clone())])
+            .sealed_anchor(call, options, &[Ok(submitted.clone())])
             .await?;
         let (recorded, outcome) = self.recorded(submitted, anchor.as_ref())?;
-        let proof = self.proof_if(is_proved(&recorded), anchor, asked)?;
-        Ok((recorded, answer(outcome)?, proof))
+        let proof = self.proof_if(is_proved(&recorded), anchor, options)?;
+        Ok((recorded, into_answer(outcome)?, proof))
     }
 
-    /// The checkpoint for the proofs of these answers, waited for as long as the caller asked.
+    /// Returns the checkpoint for the proofs of these operations, waiting for it if the caller
+    /// requested that.
     pub(super) async fn sealed_anchor(
         &self,
         call: &Call,
-        asked: &Asked,
+        options: &ProofOptions,
         decided: &[Result<Submitted, ApiError>],
     ) -> Result<Option<Anchor>, ApiError> {
-        let covers = asked.waits_for(decided).max();
+        let covers = options.waits_for(decided).max();
         if covers.is_some() {
-            self.sealed_by(covers, None, call.deadline).await;
+            self.wait_for_seal(covers, None, call.deadline).await;
         }
-        self.anchor(asked.known, covers.as_slice(), None)
+        self.anchor(options.known, covers.as_slice(), None)
     }
 
     pub(super) fn proof_if(
         &self,
         proved: bool,
         anchor: Option<Anchor>,
-        asked: &Asked,
+        options: &ProofOptions,
     ) -> Result<Option<CheckpointProof>, ApiError> {
         let anchor = anchor.filter(|_| proved);
         anchor
-            .map(|anchor| self.checkpoint_proof(&anchor, asked.known))
+            .map(|anchor| self.checkpoint_proof(&anchor, options.known))
             .transpose()
     }
 }
 
-/// What a caller asked of the answer.
-pub(super) struct Asked {
+/// The caller's options for acknowledgement and proofs.
+pub(super) struct ProofOptions {
     sealed: bool,
     pub(super) known: TreeSize,
     max_age: Duration,
 }
 
-impl Asked {
+impl ProofOptions {
     pub(super) fn new(
         wait_for: i32,
         known: u64,
@@ -404,7 +462,7 @@ impl Asked {
     ) -> Self {
         let wait_for = match Acknowledgement::try_from(wait_for) {
             Ok(Acknowledgement::Unspecified) | Err(_) => default,
-            Ok(asked) => asked,
+            Ok(mode) => mode,
         };
         let max_age = match max_age_ms {
             0 => MAX_AGE_DEFAULT,
@@ -434,15 +492,15 @@ impl Asked {
     }
 }
 
-/// A batch of which nothing was decided because another node leads is sent on as a whole.
-pub(super) fn leader_or<T>(results: &[Result<T, ApiError>]) -> Result<(), ApiError> {
-    let elsewhere = |result: &Result<T, ApiError>| {
+/// Fails with `NOT_LEADER` if every item did, so that the whole batch is forwarded to the leader.
+pub(super) fn require_local_leader<T>(results: &[Result<T, ApiError>]) -> Result<(), ApiError> {
+    let is_not_leader = |result: &Result<T, ApiError>| {
         result
             .as_ref()
             .is_err_and(|error| error.code == ErrorCode::NotLeader)
     };
     match results.first() {
-        Some(Err(error)) if results.iter().all(elsewhere) => Err(error.clone()),
+        Some(Err(error)) if results.iter().all(is_not_leader) => Err(error.clone()),
         _ => Ok(()),
     }
 }
@@ -451,8 +509,8 @@ pub(super) fn is_proved(recorded: &Recorded) -> bool {
     recorded.proof.as_ref().is_some_and(|proof| proof.size > 0)
 }
 
-/// What an operation other than a get is answered with.
-fn answer(outcome: Outcome) -> Result<Answer, ApiError> {
+/// Extracts the result of an operation other than a get.
+fn into_answer(outcome: Outcome) -> Result<Answer, ApiError> {
     match outcome {
         Outcome::Answered(answered) => Ok(answered.answer),
         other => Err(unexpected(&other)),
@@ -523,7 +581,7 @@ pub(super) fn batch_size(items: usize) -> Result<(), ApiError> {
     }
     Err(ApiError::field(
         "items",
-        format!("{items} items; want 1 to {BATCH_ITEMS_MAX}"),
+        format!("{items} items, expected 1 to {BATCH_ITEMS_MAX}"),
     ))
 }
 
@@ -537,15 +595,12 @@ pub(super) fn item_error(error: ApiError) -> ItemError {
 }
 
 fn internal() -> ApiError {
-    ApiError::new(ErrorCode::Internal, "an item was not answered")
+    ApiError::new(ErrorCode::Internal, "an item has no result")
 }
 
 pub(super) fn unexpected(outcome: &dyn Debug) -> ApiError {
-    tracing::error!(?outcome, "an outcome that this operation cannot have");
-    ApiError::new(
-        ErrorCode::Internal,
-        "the outcome does not fit the operation",
-    )
+    tracing::error!(?outcome, "unexpected outcome for this operation");
+    ApiError::new(ErrorCode::Internal, "unexpected outcome for this operation")
 }
 
 macro_rules! methods {
@@ -557,7 +612,7 @@ macro_rules! methods {
                 request: Request<$request>,
             ) -> Result<Response<$response>, Status> {
                 let method = concat!("/candor.cache.v1.CacheService/", stringify!($name));
-                self.answer(request, method, async |api, call, message| {
+                self.handle(request, method, async |api, call, message| {
                     api.$name(call, message).await
                 })
                 .await
@@ -565,7 +620,7 @@ macro_rules! methods {
         }
 
         impl<E: Env> Api<E> {
-            /// Answers a cache call that another node sent on.
+            /// Handles a cache request that another node forwarded.
             pub(super) async fn forwarded_cache(
                 &self,
                 method: &str,

@@ -1,4 +1,4 @@
-//! One call: who is asking, until when, and whether another node sent it on.
+//! The context of one call: the caller, the deadline, and whether another node forwarded it.
 
 use std::time::Duration;
 
@@ -9,70 +9,70 @@ use tonic::metadata::MetadataMap;
 use crate::api::principal::{Principal, Right};
 use crate::error::{ApiError, ErrorCode};
 
-/// Set by a node that sends a call on; a call that carries it is not sent on again.
+/// The header that marks a forwarded call, which is never forwarded again.
 pub const FORWARDED: &str = "candor-forwarded";
 /// The bearer token's header.
 pub const AUTHORIZATION: &str = "authorization";
 /// gRPC's own deadline header: at most 8 digits and a unit.
 pub const TIMEOUT: &str = "grpc-timeout";
-/// What is left of a deadline for the answer's own way back: a twentieth, between these two. Each
-/// hop keeps its own, so that what the leader says at the last moment still overtakes the clocks of
-/// the node that sent the call on and of the client.
-const RETURN_MARGIN_LEAST: Duration = Duration::from_millis(20);
-const RETURN_MARGIN_MOST: Duration = Duration::from_millis(250);
+/// Bounds of the time reserved for sending the response, which is a twentieth of the timeout. Each
+/// hop reserves its own margin, so that a last-moment response from the leader arrives before the
+/// forwarding node and the client time out.
+const RESPONSE_MARGIN_MIN: Duration = Duration::from_millis(20);
+const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(250);
 
-/// What is known of a call before its message is looked at.
+/// The context of a call, derived from its headers.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// From the token.
+    /// The authenticated caller.
     pub principal: Principal,
-    /// When the caller stops listening, the way back taken off.
+    /// The caller's deadline, minus the time reserved for sending the response.
     pub deadline: Instant,
-    /// Another node sent it here.
+    /// Whether another node forwarded the call.
     pub forwarded: bool,
-    /// Writes whose entries the caller has proved before; ascending.
+    /// The writes whose entries the caller has already verified, in ascending order.
     pub known_writes: Vec<u64>,
 }
 
 impl Call {
-    /// What log lines about this call carry: what is asked and by whom, never a value or a token.
-    /// The request ids are in the spans of its operations.
+    /// Returns the tracing span of this call. It names the method and the caller, never a value or
+    /// a token. Request IDs are in the spans of the operations.
     pub fn span(&self, method: &str) -> tracing::Span {
         let Principal { tenant, actor, .. } = &self.principal;
         let forwarded = self.forwarded;
         tracing::info_span!("call", method, tenant, actor, forwarded)
     }
 
-    /// Admits a principal's call or says why not; one of the rights is enough.
+    /// Checks that the principal has one of `rights` and that the deadline is valid.
     ///
     /// # Errors
     /// `PERMISSION_DENIED`, `DEADLINE_MISSING`, `DEADLINE_PASSED`, `INVALID_FIELD` for a deadline longer
-    /// than `longest`.
+    /// than `max_timeout`.
     pub fn admit(
         metadata: &MetadataMap,
         principal: Principal,
         rights: &[Right],
         now: Instant,
-        longest: Duration,
+        max_timeout: Duration,
     ) -> Result<Self, ApiError> {
-        need(&principal, rights)?;
+        require_right(&principal, rights)?;
         let timeout = timeout(metadata)?;
-        if timeout > longest {
-            let most = longest.as_millis();
+        if timeout > max_timeout {
+            let max_ms = max_timeout.as_millis();
             return Err(ApiError::field(
                 "grpc-timeout",
-                format!("at most {most} ms"),
+                format!("expected at most {max_ms} ms"),
             ));
         }
-        let left = time_to_answer(timeout).ok_or_else(|| {
+        let remaining = time_to_respond(timeout).ok_or_else(|| {
             ApiError::new(
                 ErrorCode::DeadlinePassed,
-                "the deadline leaves no time to answer",
+                "the deadline leaves no time to respond",
             )
         })?;
         Ok(Self {
             principal,
-            deadline: now + left,
+            deadline: now + remaining,
             forwarded: metadata.get(FORWARDED).is_some(),
             known_writes: known_writes(metadata),
         })
@@ -87,32 +87,32 @@ fn known_writes(metadata: &MetadataMap) -> Vec<u64> {
     known
 }
 
-/// A deadline without the way back; `None` when nothing is left.
-pub(super) fn time_to_answer(timeout: Duration) -> Option<Duration> {
-    let margin = (timeout / 20).clamp(RETURN_MARGIN_LEAST, RETURN_MARGIN_MOST);
+/// Subtracts the response margin from a timeout. Returns `None` if nothing remains.
+pub(super) fn time_to_respond(timeout: Duration) -> Option<Duration> {
+    let margin = (timeout / 20).clamp(RESPONSE_MARGIN_MIN, RESPONSE_MARGIN_MAX);
     timeout.checked_sub(margin)
 }
 
 /// # Errors
-/// `PERMISSION_DENIED` for a principal that holds none of these.
-pub(crate) fn need(principal: &Principal, rights: &[Right]) -> Result<(), ApiError> {
+/// `PERMISSION_DENIED` if the principal has none of these rights.
+pub(crate) fn require_right(principal: &Principal, rights: &[Right]) -> Result<(), ApiError> {
     if rights.iter().any(|right| principal.may(*right)) {
         return Ok(());
     }
-    let wanted: Vec<_> = rights.iter().map(|right| right.as_str()).collect();
-    let problem = format!("this needs the right `{}`", wanted.join("` or `"));
-    Err(ApiError::new(ErrorCode::PermissionDenied, problem))
+    let names: Vec<_> = rights.iter().map(|right| right.as_str()).collect();
+    let message = format!("this call requires the right `{}`", names.join("` or `"));
+    Err(ApiError::new(ErrorCode::PermissionDenied, message))
 }
 
-/// `grpc-timeout` of the gRPC over HTTP/2 specification: 1 to 8 digits and one of `HMSmun`.
+/// Parses the `grpc-timeout` header of gRPC over HTTP/2: 1 to 8 digits and one of `HMSmun`.
 pub(super) fn timeout(metadata: &MetadataMap) -> Result<Duration, ApiError> {
     let header = metadata.get(TIMEOUT).ok_or_else(|| {
         ApiError::new(
             ErrorCode::DeadlineMissing,
-            "every call needs a deadline (`grpc-timeout`)",
+            "every call requires a deadline: set `grpc-timeout`",
         )
     })?;
-    let malformed = || ApiError::field(TIMEOUT, "want 1 to 8 digits and one of H M S m u n");
+    let malformed = || ApiError::field(TIMEOUT, "expected 1 to 8 digits and one of H M S m u n");
     let text = header.to_str().map_err(|_| malformed())?;
     let (digits, unit) = text
         .split_at_checked(text.len().saturating_sub(1))
@@ -143,8 +143,8 @@ mod tests {
             metadata.insert(TIMEOUT, timeout.parse().unwrap());
         }
         let principal = Principal::forwarded("acme".to_owned(), "a".to_owned(), vec![Right::Read]);
-        let longest = Duration::from_mins(1);
-        Call::admit(&metadata, principal, &[right], Instant::now(), longest)
+        let max_timeout = Duration::from_mins(1);
+        Call::admit(&metadata, principal, &[right], Instant::now(), max_timeout)
     }
 
     #[test]
@@ -160,14 +160,15 @@ mod tests {
             (Some("+5S"), ErrorCode::InvalidField),
             (Some("123456789m"), ErrorCode::InvalidField),
         ] {
-            let refused = admit(timeout, Right::Read).unwrap_err();
-            assert_eq!(refused.code, code, "{timeout:?}");
+            let error = admit(timeout, Right::Read).unwrap_err();
+            assert_eq!(error.code, code, "{timeout:?}");
         }
     }
 
     #[test]
-    fn every_hop_keeps_time_for_the_way_back() {
-        let millis = |ms| time_to_answer(Duration::from_millis(ms)).map(|left| left.as_millis());
+    fn every_hop_reserves_time_for_the_response() {
+        let millis =
+            |ms| time_to_respond(Duration::from_millis(ms)).map(|remaining| remaining.as_millis());
         assert_eq!(millis(19), None);
         assert_eq!(millis(100), Some(80));
         assert_eq!(millis(2_000), Some(1_900));
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_is_needed_and_no_other_stands_for_it() {
+    fn one_right_does_not_imply_another() {
         let denied = admit(Some("5S"), Right::Write).unwrap_err();
         assert_eq!(denied.code, ErrorCode::PermissionDenied);
         assert!(denied.message.contains("`write`"));

@@ -1,8 +1,5 @@
-//! `candor.cluster.v1`: what operators ask of a node.
-#![allow(
-    clippy::unused_async,
-    reason = "every method has the one shape that `methods!` awaits"
-)]
+//! `candor.cluster.v1`: status, membership and other operator calls.
+#![allow(clippy::unused_async, reason = "`methods!` awaits every handler")]
 
 use std::time::Duration;
 
@@ -40,10 +37,11 @@ use crate::data::store::DamageKind;
 use crate::env::{Disk as _, Env};
 use crate::error::{ApiError, ErrorCode};
 
-/// Changes of members in one reply: each has a note of 31 KiB, together 1 MiB.
+/// Maximum number of membership changes in one response. Each has a note of 31 KiB, so they total 1
+/// MiB.
 const CHANGES_MAX: usize = 32;
-/// How often a wait for a seal checks that one is possible.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How often a wait for a seal checks that sealing is still possible.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long adding a node waits for the seal of its entry.
 const JOIN_SEAL_WAIT: Duration = Duration::from_secs(2);
 
@@ -51,7 +49,7 @@ impl<E: Env> Api<E> {
     async fn get_status(
         &self,
         _call: &Call,
-        _m: GetStatusRequest,
+        _request: GetStatusRequest,
     ) -> Result<GetStatusResponse, ApiError> {
         let status = self.cluster.consensus.status();
         let clock = self.readiness.clock.borrow().clone();
@@ -158,7 +156,7 @@ impl<E: Env> Api<E> {
     async fn get_identity(
         &self,
         _call: &Call,
-        _m: GetIdentityRequest,
+        _request: GetIdentityRequest,
     ) -> Result<GetIdentityResponse, ApiError> {
         let identity = self.cluster.own.introductions.identity();
         let keys = &self.cluster.own.keys;
@@ -195,15 +193,15 @@ impl<E: Env> Api<E> {
     async fn get_policy(
         &self,
         _call: &Call,
-        m: GetPolicyRequest,
+        request: GetPolicyRequest,
     ) -> Result<GetPolicyResponse, ApiError> {
         let log = self.log()?;
         let keys = log_keys(&self.ledger.reader, &log.origin, log.keyset.seq)
-            .map_err(|problem| ApiError::new(ErrorCode::StorageDamaged, problem.to_string()))?;
-        // The ledger's rules let no key in that a policy could not hold.
+            .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
+        // The ledger's rules accept only keys that are valid in a trust policy.
         let policy = Policy::text_for_cluster(&keys, &cosigners(&log))
-            .map_err(|problem| ApiError::new(ErrorCode::Internal, problem.to_string()))?;
-        let (changes, more_changes) = match m.changes_from {
+            .map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+        let (changes, more_changes) = match request.changes_from {
             Some(from) => self.signed_changes(Seq(from))?,
             None => (Vec::new(), false),
         };
@@ -214,7 +212,7 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Receipts of the changes of members from an entry on, and whether there are more.
+    /// Returns the receipts of the membership changes starting at `from`, and whether more follow.
     fn signed_changes(&self, from: Seq) -> Result<(Vec<Bytes>, bool), ApiError> {
         let reader = &self.ledger.reader;
         let mut receipts = Vec::new();
@@ -249,12 +247,12 @@ impl<E: Env> Api<E> {
     async fn prepare_genesis(
         &self,
         _call: &Call,
-        m: PrepareGenesisRequest,
+        request: PrepareGenesisRequest,
     ) -> Result<PrepareGenesisResponse, ApiError> {
-        let members = m.members.iter();
+        let members = request.members.iter();
         let invited = members.map(|it| (it.node_id, it.peer_address.clone()));
-        let digest = self.cluster.prepare_genesis(&m.genesis)?;
-        if !m.members.is_empty() {
+        let digest = self.cluster.prepare_genesis(&request.genesis)?;
+        if !request.members.is_empty() {
             let (disk, invitation) = (self.cluster.env.disk(), &self.cluster.own.invitation);
             let stored = invitation.replace(disk, invited.collect());
             stored
@@ -268,25 +266,36 @@ impl<E: Env> Api<E> {
     async fn initialize(
         &self,
         _call: &Call,
-        m: InitializeRequest,
+        request: InitializeRequest,
     ) -> Result<InitializeResponse, ApiError> {
-        let digest = TaggedDigest::parse(&m.genesis_digest)
-            .map_err(|problem| ApiError::field("genesis_digest", problem.to_string()))?;
-        let members: Vec<_> = m.members.iter().map(member).collect::<Result<_, _>>()?;
+        let digest = TaggedDigest::parse(&request.genesis_digest)
+            .map_err(|error| ApiError::field("genesis_digest", error.to_string()))?;
+        let members: Vec<_> = request
+            .members
+            .iter()
+            .map(member)
+            .collect::<Result<_, _>>()?;
         let cluster_id = self.cluster.initialize(&members, digest.bytes).await?;
         Ok(InitializeResponse { cluster_id })
     }
 
-    async fn add_node(&self, call: &Call, m: AddNodeRequest) -> Result<AddNodeResponse, ApiError> {
-        let node = m.node.ok_or_else(|| ApiError::field("node", "missing"))?;
+    async fn add_node(
+        &self,
+        call: &Call,
+        request: AddNodeRequest,
+    ) -> Result<AddNodeResponse, ApiError> {
+        let node = request
+            .node
+            .ok_or_else(|| ApiError::field("node", "missing"))?;
         let seq = self
             .cluster
             .add(&call.principal.actor, member(&node)?)
             .await?;
-        // The seal may need the new node's cosignature, and so its whole catch-up. Promotion waits
-        // for that.
-        let patience = self.cluster.env.monotonic() + JOIN_SEAL_WAIT;
-        self.sealed_by(seq, None, call.deadline.min(patience)).await;
+        // The seal may need the new node's cosignature, which requires it to catch up first.
+        // Promotion waits for that.
+        let seal_deadline = self.cluster.env.monotonic() + JOIN_SEAL_WAIT;
+        self.wait_for_seal(seq, None, call.deadline.min(seal_deadline))
+            .await;
         Ok(AddNodeResponse {
             seq: seq.map_or(0, |seq| seq.0),
         })
@@ -295,9 +304,11 @@ impl<E: Env> Api<E> {
     async fn move_node(
         &self,
         _call: &Call,
-        m: MoveNodeRequest,
+        request: MoveNodeRequest,
     ) -> Result<MoveNodeResponse, ApiError> {
-        let node = m.node.ok_or_else(|| ApiError::field("node", "missing"))?;
+        let node = request
+            .node
+            .ok_or_else(|| ApiError::field("node", "missing"))?;
         self.cluster.relocate(member(&node)?).await?;
         Ok(MoveNodeResponse {})
     }
@@ -305,10 +316,10 @@ impl<E: Env> Api<E> {
     async fn promote_node(
         &self,
         call: &Call,
-        m: PromoteNodeRequest,
+        request: PromoteNodeRequest,
     ) -> Result<PromoteNodeResponse, ApiError> {
-        let voters = self.cluster.promote(m.node_id).await?;
-        self.need_changes_sealed(call).await?;
+        let voters = self.cluster.promote(request.node_id).await?;
+        self.wait_for_changes_sealed(call).await?;
         Ok(PromoteNodeResponse {
             voters: voters.into_iter().collect(),
         })
@@ -317,55 +328,59 @@ impl<E: Env> Api<E> {
     async fn remove_node(
         &self,
         call: &Call,
-        m: RemoveNodeRequest,
+        request: RemoveNodeRequest,
     ) -> Result<RemoveNodeResponse, ApiError> {
         let (seq, voters) = self
             .cluster
-            .remove(&call.principal.actor, m.node_id)
+            .remove(&call.principal.actor, request.node_id)
             .await?;
-        self.need_changes_sealed(call).await?;
+        self.wait_for_changes_sealed(call).await?;
         Ok(RemoveNodeResponse {
             seq: seq.map_or(0, |seq| seq.0),
             voters: voters.into_iter().collect(),
         })
     }
 
-    /// Clients follow a membership change by its receipt, which the members before the change must
-    /// have signed. So each change needs a checkpoint before the next is made.
-    async fn need_changes_sealed(&self, call: &Call) -> Result<(), ApiError> {
+    /// Waits until the latest membership change is sealed. Clients follow a change by its receipt,
+    /// which the previous members must have signed, so each change needs a checkpoint before the
+    /// next is made.
+    async fn wait_for_changes_sealed(&self, call: &Call) -> Result<(), ApiError> {
         let (env, last) = (&self.cluster.env, self.ledger.reader.size().last());
         while env.monotonic() < call.deadline {
-            let until = call.deadline.min(env.monotonic() + LOOK_EVERY);
-            if self.sealed_by(last, None, until).await {
+            let until = call.deadline.min(env.monotonic() + POLL_INTERVAL);
+            if self.wait_for_seal(last, None, until).await {
                 return Ok(());
             }
-            // The operator's next change may be what ends this.
+            // Do not block: the operator's next change may be the one that restores the quorum.
             if self.lacks_cosigners()? {
-                tracing::warn!("too few members answer to seal a change: clients cannot follow it");
+                tracing::warn!(
+                    "too few members are reachable to seal the membership change; clients \
+                     cannot follow it"
+                );
                 return Ok(());
             }
         }
-        let problem =
-            "the change is made but not sealed, so clients cannot follow it yet: repeat the call";
-        Err(ApiError::new(ErrorCode::NotSealed, problem))
+        let message = "the membership change is committed but not sealed, so clients cannot follow it \
+                 yet: retry the call";
+        Err(ApiError::new(ErrorCode::NotSealed, message))
     }
 
     fn lacks_cosigners(&self) -> Result<bool, ApiError> {
         let (members, clock) = (self.log()?.members, self.readiness.clock.borrow());
-        let answering = members
+        let reachable = members
             .iter()
             .filter(|it| !clock.silent.contains(&it.node.0));
-        Ok(answering.count() < majority(members.len()))
+        Ok(reachable.count() < majority(members.len()))
     }
 
     async fn accept_clock(
         &self,
         call: &Call,
-        _m: AcceptClockRequest,
+        _request: AcceptClockRequest,
     ) -> Result<AcceptClockResponse, ApiError> {
         let step_ms = self.cluster.accept_clock();
         if let Some(step_ms) = step_ms {
-            tracing::warn!(step_ms, "a step of the wall clock was accepted");
+            tracing::warn!(step_ms, "an operator accepted a step of the wall clock");
             let now = self.cluster.env.wall();
             self.trail
                 .count("clock_accepted", Some(&call.principal), "accept_clock", now);
@@ -376,16 +391,16 @@ impl<E: Env> Api<E> {
     async fn transfer_leadership(
         &self,
         call: &Call,
-        m: TransferLeadershipRequest,
+        request: TransferLeadershipRequest,
     ) -> Result<TransferLeadershipResponse, ApiError> {
-        let (leader_id, term) = self.cluster.transfer(m.to, call.deadline).await?;
+        let (leader_id, term) = self.cluster.transfer(request.to, call.deadline).await?;
         Ok(TransferLeadershipResponse { leader_id, term })
     }
 
     async fn upgrade_rules(
         &self,
         call: &Call,
-        _m: UpgradeRulesRequest,
+        _request: UpgradeRulesRequest,
     ) -> Result<UpgradeRulesResponse, ApiError> {
         let upgraded = self.cluster.upgrade_rules(&call.principal.actor);
         let (rules, seq) = upgraded.await?;
@@ -393,7 +408,11 @@ impl<E: Env> Api<E> {
         Ok(UpgradeRulesResponse { rules, seq })
     }
 
-    async fn settle(&self, call: &Call, _m: SettleRequest) -> Result<SettleResponse, ApiError> {
+    async fn settle(
+        &self,
+        call: &Call,
+        _request: SettleRequest,
+    ) -> Result<SettleResponse, ApiError> {
         let nodes = self.cluster.settle_all(call.deadline).await?;
         let nodes = nodes.into_iter().map(|(node_id, result)| match result {
             Ok(settled) => SettledNode {
@@ -404,9 +423,9 @@ impl<E: Env> Api<E> {
                 sealed_size: settled.sealed_size,
                 trouble: String::new(),
             },
-            Err(trouble) => SettledNode {
+            Err(alarm) => SettledNode {
                 node_id,
-                trouble,
+                trouble: alarm,
                 ..SettledNode::default()
             },
         });
@@ -418,9 +437,9 @@ impl<E: Env> Api<E> {
 
 fn member(node: &Node) -> Result<NewMember, ApiError> {
     let cosigner = <[u8; 32]>::try_from(&node.cosigner_key[..])
-        .map_err(|_| ApiError::field("node.cosigner_key", "want 32 bytes"))?;
+        .map_err(|_| ApiError::field("node.cosigner_key", "expected 32 bytes"))?;
     if node.node_id == 0 {
-        return Err(ApiError::field("node.node_id", "want 1 or more"));
+        return Err(ApiError::field("node.node_id", "expected 1 or more"));
     }
     for (field, address) in [
         ("node.peer_address", &node.peer_address),
@@ -431,7 +450,7 @@ fn member(node: &Node) -> Result<NewMember, ApiError> {
             .filter(|(host, _)| !host.is_empty());
         let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
         if port.is_none() || !address.bytes().all(|b| b.is_ascii_graphic()) {
-            return Err(ApiError::field(field, "want `host:port`"));
+            return Err(ApiError::field(field, "expected `host:port`"));
         }
     }
     Ok(NewMember {
@@ -450,9 +469,9 @@ macro_rules! methods {
                 &self,
                 request: Request<$request>,
             ) -> Result<Response<$response>, Status> {
-                // Not sent on: a change of membership is asked of the leader itself.
+                // The leader rejects these calls when forwarded: they must be sent to it directly.
                 let method = concat!("/candor.cluster.v1.ClusterService/", stringify!($name));
-                self.answer(request, method, async |api, call, message| {
+                self.handle(request, method, async |api, call, message| {
                     api.$name(call, message).await
                 })
                 .await

@@ -1,5 +1,5 @@
-//! Wire messages into the ledger's types, and back. Conversion is where validation happens: each
-//! refusal names the field as the client wrote it.
+//! Converts between wire messages and the ledger's types. Conversion validates the input, and each
+//! error names the field as the client wrote it.
 
 use std::fmt;
 
@@ -19,10 +19,10 @@ use candor_proto::cache_v1::{
 
 use crate::error::{ApiError, ErrorCode};
 
-/// Where in its message an operation stands: what goes before the names of its fields.
+/// The position of an operation in its request, displayed as the prefix of its field names.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum At {
-    /// The message is the operation.
+    /// The request itself is the operation.
     Call,
     Item,
     Items(usize),
@@ -45,7 +45,7 @@ pub(super) fn timestamp(time: Micros) -> prost_types::Timestamp {
 pub(super) fn micros(time: &prost_types::Timestamp, field: &str) -> Result<Micros, ApiError> {
     candor_proto::unix_us(time)
         .map(Micros)
-        .ok_or_else(|| ApiError::field(field, "a time before 1970 or no time"))
+        .ok_or_else(|| ApiError::field(field, "expected a valid timestamp no earlier than 1970"))
 }
 
 pub(super) fn result_state(state: State) -> ResultState {
@@ -75,17 +75,17 @@ pub(super) fn operation_name(operation: &Operation) -> &'static str {
     }
 }
 
-/// Any spelling of a fingerprint, or another subject.
+/// Parses a fingerprint in any accepted notation, or another subject.
 pub(super) fn subject(text: &str, field: &str) -> Result<Subject, ApiError> {
     if let Ok(fingerprint) = Fingerprint::parse(text) {
         return Ok(Subject::Fingerprint(fingerprint));
     }
-    Subject::parse(text).map_err(|problem| ApiError::field(field, problem.to_string()))
+    Subject::parse(text).map_err(|error| ApiError::field(field, error.to_string()))
 }
 
 pub(super) fn get(item: &GetItem, at: At) -> Result<Operation, ApiError> {
     let fingerprint = Fingerprint::parse(&item.fingerprint)
-        .map_err(|problem| ApiError::field(format!("{at}fingerprint"), problem.to_string()))?;
+        .map_err(|error| ApiError::field(format!("{at}fingerprint"), error.to_string()))?;
     let semantic = semantic(item.semantic_match.as_ref(), at)?;
     Ok(Operation::Get(Get {
         fingerprint,
@@ -93,7 +93,7 @@ pub(super) fn get(item: &GetItem, at: At) -> Result<Operation, ApiError> {
     }))
 }
 
-/// The operation, and the value that lies beside the ledger.
+/// Returns the operation and the value to store outside the ledger.
 pub(super) fn set(
     item: SetItem,
     value_len_max: u64,
@@ -101,22 +101,25 @@ pub(super) fn set(
 ) -> Result<(Operation, Bytes), ApiError> {
     let output_len = u64::try_from(item.output.len()).unwrap_or(u64::MAX);
     if output_len > value_len_max {
-        let problem = format!("{output_len} bytes; at most {value_len_max}");
-        let error = ApiError::at(ErrorCode::TooLarge, format!("{at}output"), problem);
+        let message = format!("{output_len} bytes exceed the limit of {value_len_max}");
+        let error = ApiError::at(ErrorCode::TooLarge, format!("{at}output"), message);
         return Err(error.with(candor_proto::error_metadata::LIMIT, value_len_max));
     }
     let output_hash = sha3_256(&item.output);
     if sha3(&item.output_hash, &format!("{at}output_hash"))? != output_hash {
-        let problem = "it is not the digest of `output`";
+        let message = "does not match the digest of `output`";
         let field = format!("{at}output_hash");
-        return Err(ApiError::at(ErrorCode::OutputHashMismatch, field, problem));
+        return Err(ApiError::at(ErrorCode::OutputHashMismatch, field, message));
     }
     let fields = fields(item.fields, at)?;
     let claimed = fingerprint(&item.fingerprint, &format!("{at}fingerprint"))?;
     if claimed != fields.fingerprint() {
-        let problem = format!("the fields give `{}`", fields.fingerprint());
+        let message = format!(
+            "does not match the fields, whose fingerprint is `{}`",
+            fields.fingerprint()
+        );
         let field = format!("{at}fingerprint");
-        return Err(ApiError::at(ErrorCode::FingerprintMismatch, field, problem));
+        return Err(ApiError::at(ErrorCode::FingerprintMismatch, field, message));
     }
     let set = Set {
         fields,
@@ -124,31 +127,31 @@ pub(super) fn set(
         output_len,
         media_type: item.media_type,
         ttl_ms: item.ttl_ms,
-        told: told(item.told.unwrap_or_default(), at)?,
+        told: metadata(item.told.unwrap_or_default(), at)?,
         semantic: semantic(item.semantic_match.as_ref(), at)?,
     };
     Ok((Operation::Set(Box::new(set)), item.output))
 }
 
-pub(super) fn supersede(m: &SupersedeRequest) -> Result<Operation, ApiError> {
+pub(super) fn supersede(request: &SupersedeRequest) -> Result<Operation, ApiError> {
     Ok(Operation::Supersede(Supersede {
-        fingerprint: fingerprint(&m.fingerprint, "fingerprint")?,
-        successor: fingerprint(&m.successor, "successor")?,
-        reason: m.reason.clone(),
+        fingerprint: fingerprint(&request.fingerprint, "fingerprint")?,
+        successor: fingerprint(&request.successor, "successor")?,
+        reason: request.reason.clone(),
     }))
 }
 
-pub(super) fn revoke(m: &RevokeRequest) -> Result<Operation, ApiError> {
-    let named = revocation(&m.fingerprint, &m.output_hash, &m.reason)?;
+pub(super) fn revoke(request: &RevokeRequest) -> Result<Operation, ApiError> {
+    let named = revocation(&request.fingerprint, &request.output_hash, &request.reason)?;
     Ok(Operation::Revoke(named))
 }
 
-pub(super) fn reinstate(m: &ReinstateRequest) -> Result<Operation, ApiError> {
-    let named = revocation(&m.fingerprint, &m.output_hash, &m.reason)?;
+pub(super) fn reinstate(request: &ReinstateRequest) -> Result<Operation, ApiError> {
+    let named = revocation(&request.fingerprint, &request.output_hash, &request.reason)?;
     Ok(Operation::Reinstate(named))
 }
 
-pub(super) fn supersede_model(m: &SupersedeModelRequest) -> Result<Operation, ApiError> {
+pub(super) fn supersede_model(request: &SupersedeModelRequest) -> Result<Operation, ApiError> {
     let model = |side: &Option<wire::ModelVersion>, field: &str| {
         let side = side
             .as_ref()
@@ -159,35 +162,35 @@ pub(super) fn supersede_model(m: &SupersedeModelRequest) -> Result<Operation, Ap
         })
     };
     Ok(Operation::ModelSupersede(Box::new(ModelSupersede {
-        from: model(&m.from, "from")?,
-        to: model(&m.to, "to")?,
-        reason: m.reason.clone(),
+        from: model(&request.from, "from")?,
+        to: model(&request.to, "to")?,
+        reason: request.reason.clone(),
     })))
 }
 
-pub(super) fn attest(m: &AttestRequest) -> Result<Operation, ApiError> {
-    let result = match Finding::try_from(m.finding) {
+pub(super) fn attest(request: &AttestRequest) -> Result<Operation, ApiError> {
+    let result = match Finding::try_from(request.finding) {
         Ok(Finding::Proved) => Verdict::Proved,
         Ok(Finding::Refuted) => Verdict::Refuted,
         Ok(Finding::NotProved) => Verdict::NotProved,
         Ok(Finding::Unspecified) | Err(_) => {
             return Err(ApiError::field(
                 "finding",
-                "want PROVED, REFUTED or NOT_PROVED",
+                "expected PROVED, REFUTED or NOT_PROVED",
             ));
         }
     };
     Ok(Operation::Attest(Box::new(Attest {
-        subject: subject(&m.subject, "subject")?,
+        subject: subject(&request.subject, "subject")?,
         result,
-        size: TreeSize(m.size),
-        root: bytes(&m.root, "root")?,
-        auditor: bytes(&m.auditor_key, "auditor_key")?,
-        signature: bytes(&m.signature, "signature")?,
+        size: TreeSize(request.size),
+        root: bytes(&request.root, "root")?,
+        auditor: bytes(&request.auditor_key, "auditor_key")?,
+        signature: bytes(&request.signature, "signature")?,
     })))
 }
 
-/// The output that a revocation or reinstatement names.
+/// Returns the output hash that a revocation or reinstatement names.
 pub(super) fn named_output(operation: &Operation) -> String {
     match operation {
         Operation::Revoke(revoke) | Operation::Reinstate(revoke) => {
@@ -197,8 +200,8 @@ pub(super) fn named_output(operation: &Operation) -> String {
     }
 }
 
-/// The bytes are named by the caller and never looked up here: whoever revokes says what was looked
-/// at, and a retry says the same again.
+/// The caller names the output hash, and the node never looks it up. That way the revocation states
+/// which output was reviewed, and a retry is identical.
 fn revocation(text: &str, output_hash: &str, reason: &str) -> Result<Revoke, ApiError> {
     Ok(Revoke {
         fingerprint: fingerprint(text, "fingerprint")?,
@@ -234,56 +237,55 @@ fn fields(fields: Option<set_item::Fields>, at: At) -> Result<FingerprintFields,
             let field = format!("{at}fields");
             return Err(ApiError::field(
                 field,
-                "want `exact`, `semantic` or `result_only`",
+                "expected `exact`, `semantic` or `result_only`",
             ));
         }
     };
-    fields.validate().map_err(|refused| {
-        ApiError::field(format!("{at}{name}.{}", refused.field), refused.problem)
-    })?;
+    fields
+        .validate()
+        .map_err(|error| ApiError::field(format!("{at}{name}.{}", error.field), error.problem))?;
     Ok(fields)
 }
 
 fn semantic(
-    given: Option<&wire::SemanticMatch>,
+    input: Option<&wire::SemanticMatch>,
     at: At,
 ) -> Result<Option<SemanticMatch>, ApiError> {
-    let Some(given) = given else { return Ok(None) };
+    let Some(input) = input else { return Ok(None) };
     let field = |name: &str| format!("{at}semantic_match.{name}");
-    let original_prompt_hash = TaggedDigest::parse(&given.original_prompt_hash)
-        .map_err(|problem| ApiError::field(field("original_prompt_hash"), problem.to_string()))?;
-    let similarity = Decimal::parse(&given.similarity)
-        .map_err(|problem| ApiError::field(field("similarity"), problem.to_string()))?;
+    let original_prompt_hash = TaggedDigest::parse(&input.original_prompt_hash)
+        .map_err(|error| ApiError::field(field("original_prompt_hash"), error.to_string()))?;
+    let similarity = Decimal::parse(&input.similarity)
+        .map_err(|error| ApiError::field(field("similarity"), error.to_string()))?;
     Ok(Some(SemanticMatch {
         original_prompt_hash,
         similarity,
     }))
 }
 
-fn told(told: wire::Told, at: At) -> Result<Told, ApiError> {
+fn metadata(input: wire::Told, at: At) -> Result<Told, ApiError> {
     let some = |text: String| (!text.is_empty()).then_some(text);
     let digest = |text: String, field: &str| {
         let parse = |text: String| {
-            TaggedDigest::parse(&text).map_err(|problem| {
-                ApiError::field(format!("{at}told.{field}"), problem.to_string())
-            })
+            TaggedDigest::parse(&text)
+                .map_err(|error| ApiError::field(format!("{at}told.{field}"), error.to_string()))
         };
         some(text).map(parse).transpose()
     };
     Ok(Told {
-        decision: some(told.decision),
-        input_tokens: told.input_tokens,
-        latency_ms: told.latency_ms,
-        model_checksum: digest(told.model_checksum, "model_checksum")?,
-        observed_model_version: some(told.observed_model_version),
-        output_tokens: told.output_tokens,
-        person: digest(told.person, "person")?,
-        trace_id: some(told.trace_id),
+        decision: some(input.decision),
+        input_tokens: input.input_tokens,
+        latency_ms: input.latency_ms,
+        model_checksum: digest(input.model_checksum, "model_checksum")?,
+        observed_model_version: some(input.observed_model_version),
+        output_tokens: input.output_tokens,
+        person: digest(input.person, "person")?,
+        trace_id: some(input.trace_id),
     })
 }
 
 pub(super) fn fingerprint(text: &str, field: &str) -> Result<Fingerprint, ApiError> {
-    Fingerprint::parse(text).map_err(|problem| ApiError::field(field, problem.to_string()))
+    Fingerprint::parse(text).map_err(|error| ApiError::field(field, error.to_string()))
 }
 
 pub(super) fn sha3(text: &str, field: &str) -> Result<[u8; 32], ApiError> {
@@ -292,11 +294,11 @@ pub(super) fn sha3(text: &str, field: &str) -> Result<[u8; 32], ApiError> {
             algorithm: DigestAlgorithm::Sha3_256,
             bytes,
         }) => Ok(bytes),
-        Ok(_) => Err(ApiError::field(field, "want a `sha3-256:` digest")),
-        Err(problem) => Err(ApiError::field(field, problem.to_string())),
+        Ok(_) => Err(ApiError::field(field, "expected a `sha3-256:` digest")),
+        Err(error) => Err(ApiError::field(field, error.to_string())),
     }
 }
 
-fn bytes<const N: usize>(given: &[u8], field: &str) -> Result<[u8; N], ApiError> {
-    <[u8; N]>::try_from(given).map_err(|_| ApiError::field(field, format!("want {N} bytes")))
+fn bytes<const N: usize>(input: &[u8], field: &str) -> Result<[u8; N], ApiError> {
+    <[u8; N]>::try_from(input).map_err(|_| ApiError::field(field, format!("expected {N} bytes")))
 }

@@ -1,4 +1,4 @@
-//! Records this node's events in the ledger, through the leader.
+//! Records this node's access events in the ledger, through the leader.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::Api;
 use super::call::Call;
-use crate::api::cut::raised;
+use crate::api::cut::wait_for_stop;
 use crate::api::principal::{Principal, Right};
 use crate::api::token_changes;
 use crate::api::tokens::token_id;
@@ -23,31 +23,31 @@ use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
 const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
-/// A retry keeps its request id this long, which is well within what the ledger remembers.
-const REQUEST_ID_LIFE: Duration = Duration::from_secs(30);
+/// How long retries reuse a request ID. This is well within the ledger's deduplication window.
+const REQUEST_ID_LIFETIME: Duration = Duration::from_secs(30);
 
 impl<E: Env> Api<E> {
-    /// Records token changes and summaries of requests until the node stops. With `is_on` false,
-    /// the log lines are all that remains of them.
-    pub(crate) async fn keep_trail(&self, is_on: bool) {
+    /// Records token changes and request summaries until the node stops. If the trail is disabled,
+    /// they appear only in the log output.
+    pub(crate) async fn run_trail(&self, is_enabled: bool) {
         tokio::select! {
-            () = self.record_trail(is_on) => {}
-            () = raised(self.readiness.stopping.clone()) => {}
+            () = self.record_trail(is_enabled) => {}
+            () = wait_for_stop(self.readiness.stopping.clone()) => {}
         }
     }
 
-    async fn record_trail(&self, is_on: bool) {
+    async fn record_trail(&self, is_enabled: bool) {
         let (env, node) = (&self.cluster.env, self.cluster.own.node);
         let mut recorded = token_changes::recorded(env.disk(), &self.tokens.granted());
         let mut digest = None;
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let mut due = self.trail.take_due(node, env.monotonic(), false);
-            // Under version 1 of the rules there are no records.
+            // Version 1 of the rules has no records.
             let has_records = self.ledger.applying.borrow().rules >= RULES_V2;
-            if !is_on || !has_records {
+            if !is_enabled || !has_records {
                 continue;
             }
             let now = Some(self.tokens.digest());
@@ -71,17 +71,17 @@ impl<E: Env> Api<E> {
         }
     }
 
-    /// Records the summaries that are not due yet, with one attempt. For a node that stops.
+    /// Records the summaries that are not due yet, with a single attempt. Called during shutdown.
     pub(crate) async fn flush_trail(&self, deadline: Instant) {
         let (env, node) = (&self.cluster.env, self.cluster.own.node);
         for event in self.trail.take_due(node, env.monotonic(), true) {
             let id = events::request_id(env);
-            if let Err(problem) = self
+            if let Err(error) = self
                 .record_event(&self.own_actor(), &event, id, deadline)
                 .await
             {
                 let event = Value::Object(event.record).to_text();
-                tracing::warn!(%problem, event, "an event was not recorded");
+                tracing::warn!(problem = %error, event, "cannot record an access event");
             }
         }
     }
@@ -90,16 +90,18 @@ impl<E: Env> Api<E> {
         let env = &self.cluster.env;
         loop {
             let (id, since) = (events::request_id(env), env.monotonic());
-            while env.monotonic() < since + REQUEST_ID_LIFE {
+            while env.monotonic() < since + REQUEST_ID_LIFETIME {
                 let deadline = env.monotonic() + RECORD_TIMEOUT;
                 match self
                     .record_event(&self.own_actor(), event, id, deadline)
                     .await
                 {
                     Ok(()) => return,
-                    Err(problem) => tracing::debug!(%problem, "an event is not recorded yet"),
+                    Err(error) => {
+                        tracing::debug!(problem = %error, "cannot record an access event yet; retrying");
+                    }
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -135,17 +137,19 @@ impl<E: Env> Api<E> {
             wait_for: Acknowledgement::Sealed.into(),
             known_size: 0,
         };
-        let failed = |problem: &str| ApiError::new(ErrorCode::OutcomeUnknown, problem);
-        let reply = match self.cluster.consensus.status().leader {
+        let failed = |reason: &str| ApiError::new(ErrorCode::OutcomeUnknown, reason);
+        let response = match self.cluster.consensus.status().leader {
             Some(leader) if leader != self.cluster.own.node.0 => {
                 let message = Bytes::from(request.encode_to_vec());
-                let reply = self.send_on(leader, &call, BATCH_ADD, message).await;
-                let (reply, _) = reply.map_err(|status| failed(status.message()))?;
-                BatchAddResponse::decode(reply).map_err(|problem| failed(&problem.to_string()))?
+                let response = self
+                    .forward_to_leader(leader, &call, BATCH_ADD, message)
+                    .await;
+                let (response, _) = response.map_err(|status| failed(status.message()))?;
+                BatchAddResponse::decode(response).map_err(|cause| failed(&cause.to_string()))?
             }
             _ => self.batch_add(&call, request).await?,
         };
-        match reply.results.into_iter().find_map(|result| result.error) {
+        match response.results.into_iter().find_map(|result| result.error) {
             Some(error) => Err(failed(&error.message)),
             None => Ok(()),
         }
@@ -154,14 +158,14 @@ impl<E: Env> Api<E> {
     pub(super) async fn revoke_token(
         &self,
         call: &Call,
-        m: RevokeTokenRequest,
+        request: RevokeTokenRequest,
     ) -> Result<RevokeTokenResponse, ApiError> {
         if self.log()?.rules < RULES_V2 {
-            let problem = "needs version 2 of the ledger's rules: run `candor cluster upgrade`";
-            return Err(ApiError::field("operation", problem));
+            let message = "requires version 2 of the ledger's rules: run `candor cluster upgrade`";
+            return Err(ApiError::field("operation", message));
         }
         let (node, granted) = (self.cluster.own.node, self.tokens.granted());
-        let token_ids = self.token_ids(&m)?;
+        let token_ids = self.token_ids(&request)?;
         for id in &token_ids {
             if self.is_revoked(id)? {
                 continue;
@@ -184,24 +188,28 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// The ids that a request names. What the token file lacks is refused, because a mistyped
-    /// token must not look revoked.
-    fn token_ids(&self, m: &RevokeTokenRequest) -> Result<Vec<String>, ApiError> {
-        if m.token.is_empty() == m.actor.is_empty() {
-            return Err(ApiError::field("actor", "give either a token or an actor"));
+    /// Returns the token IDs that a request names. A token that is not in the token file is
+    /// rejected, because a mistyped token must not appear to be revoked.
+    fn token_ids(&self, request: &RevokeTokenRequest) -> Result<Vec<String>, ApiError> {
+        if request.token.is_empty() == request.actor.is_empty() {
+            return Err(ApiError::field("actor", "set either `token` or `actor`"));
         }
-        let given = token_id(&m.token);
-        let named = self.tokens.granted().into_iter().filter(|(id, granted)| {
-            let is_tenant = m.tenant.is_empty() || granted.tenant == m.tenant;
-            *id == given || (granted.actor == m.actor && is_tenant)
+        let requested_id = token_id(&request.token);
+        let matching = self.tokens.granted().into_iter().filter(|(id, granted)| {
+            let is_tenant = request.tenant.is_empty() || granted.tenant == request.tenant;
+            *id == requested_id || (granted.actor == request.actor && is_tenant)
         });
-        let ids: Vec<String> = named.map(|(id, _)| id).collect();
+        let ids: Vec<String> = matching.map(|(id, _)| id).collect();
         if ids.is_empty() {
-            let field = if m.token.is_empty() { "actor" } else { "token" };
+            let field = if request.token.is_empty() {
+                "actor"
+            } else {
+                "token"
+            };
             let node = self.cluster.own.node;
             return Err(ApiError::field(
                 field,
-                format!("is not in the token file of node {node}"),
+                format!("not in the token file of node {node}"),
             ));
         }
         Ok(ids)

@@ -1,4 +1,4 @@
-//! What is wrong with this node, in sentences for `/readyz` and `cluster status`.
+//! The node's alarms, as reported by `/readyz` and `candor cluster status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -14,24 +14,26 @@ use crate::commit::shelf::Stage;
 use crate::data::storage::{Pace, Room};
 use crate::data::store::{DamageKind, ledger_damage};
 use crate::env::{Disk as _, Env};
-use crate::error::silence_of;
+use crate::error::describe_unreachable;
 
-/// A certificate that expires sooner than this is trouble, unless it lives for days only.
-const EXPIRES_SOON_S: i64 = 7 * 86_400;
-/// Token files may differ this long while a new one is copied to the nodes.
-const ROLLOUT: Duration = Duration::from_secs(10);
+/// A certificate raises an alarm this long before it expires, or in the last quarter of its
+/// lifetime if that is shorter.
+const EXPIRY_WARNING_S: i64 = 7 * 86_400;
+/// How long token files may differ while a new one is rolled out to the nodes.
+const ROLLOUT_GRACE: Duration = Duration::from_secs(10);
 
-/// The members whose token files differ from this node's: since when, and whether for too long.
+/// The members whose token file differs from this node's, each with the time when that was first
+/// seen and whether the grace period is over.
 #[derive(Debug, Default)]
 pub(crate) struct TokenFiles(Mutex<BTreeMap<u64, (Instant, bool)>>);
 
 impl TokenFiles {
-    fn note(&self, differing: &BTreeSet<u64>, now: Instant) {
+    fn update(&self, differing: &BTreeSet<u64>, now: Instant) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|node, _| differing.contains(node));
         for node in differing {
             let (since, is_overdue) = known.entry(*node).or_insert((now, false));
-            if !*is_overdue && now >= *since + ROLLOUT {
+            if !*is_overdue && now >= *since + ROLLOUT_GRACE {
                 *is_overdue = true;
                 tracing::warn!(node, "a member's token file differs from this node's");
             }
@@ -46,121 +48,125 @@ impl TokenFiles {
 }
 
 impl<E: Env> Api<E> {
-    /// Why this node cannot serve, one sentence each; empty when it can.
-    pub fn trouble(&self) -> Vec<String> {
-        let mut trouble = Vec::new();
+    /// Returns the reasons why this node is not ready to serve. Empty if it is ready.
+    pub fn readiness_alarms(&self) -> Vec<String> {
+        let mut alarms = Vec::new();
         let status = self.cluster.consensus.status();
-        let removed = self.need_membership().err();
+        let removed = self.require_membership().err();
         if *self.readiness.stopping.borrow() {
-            trouble.push("the node is stopping".to_owned());
+            alarms.push("the node is stopping".to_owned());
         }
         if self.cluster.own.keys.log.is_none() {
             let installed = self.cluster.env.disk().stat(LOG_KEY_PATH);
-            trouble.push(
+            alarms.push(
                 match installed {
-                    Ok(Some(_)) => "log keys were installed after the start: restart this node",
-                    Ok(None) | Err(_) => "no log keys are installed",
+                    Ok(Some(_)) => "the log keys were installed after startup: restart this node",
+                    Ok(None) | Err(_) => "no log keys are installed: run `candor keys install`",
                 }
                 .to_owned(),
             );
-        } else if let Some(file) = self.cluster.foreign_key() {
-            let which = match file {
-                LOG_KEY_PATH => "the log keys here are not those that sign this ledger",
-                _ => {
-                    "the cosigner key here is not the one that the ledger names: replace this node"
+        } else if let Some(file) = self.cluster.mismatched_key() {
+            let alarm = match file {
+                LOG_KEY_PATH => {
+                    "the log keys on this node do not match the ledger: install the correct keys"
                 }
+                _ => "the cosigner key on this node does not match the ledger: replace this node",
             };
-            trouble.push(which.to_owned());
+            alarms.push(alarm.to_owned());
         }
         if let Some(removed) = removed {
-            trouble.push(removed.message);
+            alarms.push(removed.message);
         } else if status.voters.is_empty() {
-            trouble.push("the cluster is not initialised".to_owned());
+            alarms.push("the cluster is not initialised".to_owned());
         } else if status.leader.is_none() {
-            trouble.push("no leader is known".to_owned());
+            alarms.push("no leader is known".to_owned());
         } else if self.ledger.applying.borrow().sealed.0 == 0 {
-            trouble.push("no checkpoint yet".to_owned());
+            alarms.push("no checkpoint yet".to_owned());
         } else if matches!(self.cluster.env.disk().stat(alone::FILE), Ok(Some(_))) {
-            trouble.push("no checkpoint yet since this node went on alone".to_owned());
+            alarms.push("no checkpoint yet since the single-node recovery".to_owned());
         }
-        trouble.extend(self.clock_alarms());
-        if self.certificate_life().is_some_and(|(_, left)| left < 0) {
-            trouble.push("this node's certificate has expired".to_owned());
+        alarms.extend(self.clock_alarms());
+        if self
+            .certificate_lifetime()
+            .is_some_and(|(_, remaining)| remaining < 0)
+        {
+            alarms.push("this node's certificate has expired".to_owned());
         }
         let catch_up = self.cluster.log.shelf.progress();
         if catch_up.stage != Stage::Idle {
             let (done, total) = (catch_up.done, catch_up.total);
-            trouble.push(format!("catching up: {done} of {total} entries are here"));
+            alarms.push(format!("catching up: {done} of {total} entries fetched"));
         }
         let storage = *self.readiness.storage.borrow();
         if storage.room > Room::Enough {
             let free = storage.free;
-            let gives_up = match storage.room {
-                Room::Exhausted => "records nothing and stores nothing for others",
-                Room::Enough | Room::Low => "records nothing",
+            let effect = match storage.room {
+                Room::Exhausted => "neither records nor replicates entries",
+                Room::Enough | Room::Low => "records no new entries",
             };
-            trouble.push(format!(
-                "the disk is nearly full, {free} bytes: this node {gives_up}"
+            alarms.push(format!(
+                "the disk is nearly full ({free} bytes free): this node {effect}"
             ));
         }
         if storage.pace == Pace::Stalled {
-            trouble.push("a write of the disk does not end: this node records nothing".to_owned());
+            alarms.push("a disk write has stalled: this node records no new entries".to_owned());
         }
         let damages = self.ledger.reader.damages();
         if let Some(damage) = ledger_damage(&damages.borrow()) {
-            let given_up = "this node neither leads, seals nor cosigns";
-            trouble.push(format!("{given_up}: {}", damage.problem));
+            let restriction = "the ledger is damaged, so this node does not lead, seal or cosign";
+            alarms.push(format!("{restriction}: {}", damage.problem));
         }
-        trouble
+        alarms
     }
 
-    /// Not ready, or ready and yet something an operator must see to.
+    /// Returns the readiness alarms, plus those that need an operator's attention although the node
+    /// is ready.
     pub(super) fn status_alarms(&self) -> Vec<String> {
-        let mut trouble = self.trouble();
+        let mut alarms = self.readiness_alarms();
         let clock = self.readiness.clock.borrow().clone();
         let is_member = !self.cluster.own.introductions.is_removed();
         if is_member && !clock.lacks_majority && !clock.silent.is_empty() {
-            trouble.push(self.absence_of(&clock.silent));
+            alarms.push(self.describe_absence(&clock.silent));
         }
-        trouble.extend(self.certificate_alarm());
+        alarms.extend(self.certificate_alarm());
         let differing = self.token_files.differing();
-        trouble.extend(differing.iter().map(|node| {
-            format!("the token file of node {node} grants something else than this node's")
+        alarms.extend(differing.iter().map(|node| {
+            format!("the token file of node {node} grants different access than this node's")
         }));
         if self.readiness.storage.borrow().pace == Pace::Slow {
-            trouble.push("the disk is slow: this node hands over when it leads".to_owned());
+            alarms.push("the disk is slow: this node gives up leadership if it has it".to_owned());
         }
         let damages = self.ledger.reader.damages();
         let damages = damages.borrow();
-        trouble.extend(damages.iter().filter_map(|damage| {
-            let what = match damage.kind {
-                // One of these is enough to be not ready: it stands there already.
+        alarms.extend(damages.iter().filter_map(|damage| {
+            let summary = match damage.kind {
+                // Ledger damage is already among the readiness alarms.
                 DamageKind::Ledger => return None,
-                DamageKind::Value => "a value is lost here",
+                DamageKind::Value => "a value is missing or damaged on this node",
                 DamageKind::RaftLog => {
-                    "a start would refuse the Raft log until a snapshot stands for it"
+                    "the Raft log is damaged, and this node cannot restart until a snapshot replaces it"
                 }
             };
-            Some(format!("{what}: {}", damage.problem))
+            Some(format!("{summary}: {}", damage.problem))
         }));
-        trouble
+        alarms
     }
 
     fn certificate_alarm(&self) -> Option<String> {
         let tls = self.cluster.own.tls.as_ref()?;
-        if let Some(problem) = tls.problem() {
+        if let Some(error) = tls.problem() {
             return Some(format!(
-                "new certificates are refused, the former ones are in use: {problem}"
+                "the new certificates are invalid, so the previous ones stay in use: {error}"
             ));
         }
-        let (life, left) = self.certificate_life()?;
-        let hours = left / 3_600;
-        let is_late = (0..EXPIRES_SOON_S.min(life / 4)).contains(&left);
-        is_late.then(|| format!("this node's certificate expires in {hours} hours"))
+        let (lifetime, remaining) = self.certificate_lifetime()?;
+        let hours = remaining / 3_600;
+        let expires_soon = (0..EXPIRY_WARNING_S.min(lifetime / 4)).contains(&remaining);
+        expires_soon.then(|| format!("this node's certificate expires in {hours} hours"))
     }
 
-    /// For how many seconds the certificate in use is valid in all, and from now on.
-    fn certificate_life(&self) -> Option<(i64, i64)> {
+    /// Returns the total and the remaining lifetime of the certificate in use, in seconds.
+    fn certificate_lifetime(&self) -> Option<(i64, i64)> {
         let own = self.cluster.own.tls.as_ref()?.own()?;
         let now = i64::try_from(self.cluster.env.wall().0 / 1_000_000).ok()?;
         let end = own.not_after();
@@ -171,32 +177,33 @@ impl<E: Env> Api<E> {
     }
 
     fn clock_alarms(&self) -> Vec<String> {
-        let mut trouble = Vec::new();
+        let mut alarms = Vec::new();
         let clock = self.readiness.clock.borrow().clone();
         let is_member = !self.cluster.own.introductions.is_removed();
-        // After a start nobody has answered yet, which is no silence.
+        // Right after startup no peer has responded yet, which does not make it unreachable.
         if clock.lacks_majority && !clock.silent.is_empty() && is_member {
-            let absence = self.absence_of(&clock.silent);
-            trouble.push(format!("a majority of the members is missing: {absence}"));
+            let absence = self.describe_absence(&clock.silent);
+            alarms.push(format!("a majority of the members is missing: {absence}"));
         } else if clock.verdict == ClockVerdict::Unsure
             && clock.step_ms.is_none()
-            && self.cluster.need_leader().is_ok()
+            && self.cluster.require_leader().is_ok()
         {
-            trouble.push("no majority agrees with this node's clock".to_owned());
+            alarms.push("no majority agrees with this node's clock".to_owned());
         }
         if let Some(step_ms) = clock.step_ms {
-            trouble.push(format!(
+            alarms.push(format!(
                 "the clock stepped by {:+} s: correct it, or run `candor cluster accept-clock`",
                 step_ms / 1_000
             ));
         }
         if let ahead @ 1.. = self.ledger_time_ahead_s() {
-            trouble.push(format!("ledger time is ahead of the clock by {ahead} s"));
+            alarms.push(format!("ledger time is ahead of the clock by {ahead} s"));
         }
-        trouble
+        alarms
     }
 
-    /// 0 while it is within the limit of a clock step.
+    /// Returns how many seconds ledger time is ahead of the clock, or 0 if that is within the clock
+    /// step limit.
     fn ledger_time_ahead_s(&self) -> u64 {
         let ledger_time = self.ledger.applying.borrow().time;
         let ahead_ms = ledger_time.0.saturating_sub(self.cluster.env.wall().0) / 1_000;
@@ -207,8 +214,9 @@ impl<E: Env> Api<E> {
         }
     }
 
-    /// Why these members give no answers: a refusal and its cause, or silence.
-    fn absence_of(&self, nodes: &[u64]) -> String {
+    /// Explains why these members do not respond: a rejected handshake and its cause, or that they
+    /// are unreachable.
+    fn describe_absence(&self, nodes: &[u64]) -> String {
         let mut refusals = self.cluster.peers.reports().refusals();
         refusals.retain(|node, _| nodes.contains(node));
         let silent = nodes
@@ -216,19 +224,19 @@ impl<E: Env> Api<E> {
             .copied()
             .filter(|node| !refusals.contains_key(node));
         let silent: Vec<u64> = silent.collect();
-        let silence = (!silent.is_empty()).then(|| silence_of(&silent));
-        let reasons: Vec<String> = refusals.into_values().chain(silence).collect();
+        let unreachable = (!silent.is_empty()).then(|| describe_unreachable(&silent));
+        let reasons: Vec<String> = refusals.into_values().chain(unreachable).collect();
         reasons.join("; ")
     }
 
-    /// Brings the alarms that depend on time up to date.
+    /// Updates the alarms that depend on elapsed time.
     pub(crate) fn update_alarms(&self) {
         let (metrics, reports) = (&self.cluster.metrics, self.cluster.peers.reports());
         let own = self.tokens.digest();
         let digests = reports.tokens_digests().into_iter();
         let differing = digests.filter_map(|(node, digest)| (digest[..] != own).then_some(node));
         self.token_files
-            .note(&differing.collect(), self.cluster.env.monotonic());
+            .update(&differing.collect(), self.cluster.env.monotonic());
         let count = |len: usize| u64::try_from(len).unwrap_or(u64::MAX);
         metrics
             .token_files_differ

@@ -1,6 +1,7 @@
-//! Requests that name an entry or a checkpoint which another node may have shown to the caller.
+//! Handles requests for an entry or checkpoint that the caller may have seen on another node.
 //!
-//! A node that lacks it may only be lagging, so the leader alone says that there is none.
+//! A node that lacks it may merely be lagging, so only the leader may report that it does not
+//! exist.
 
 use std::time::Duration;
 
@@ -11,34 +12,36 @@ use crate::commit::applied::Applying;
 use crate::env::Env;
 use crate::error::ApiError;
 
-/// How long the leader waits for itself: a follower can apply a command a moment earlier.
-const APPLY_MAX: Duration = Duration::from_millis(500);
+/// How long the leader waits for its own apply, because a follower can apply a command slightly
+/// earlier.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<E: Env> Api<E> {
-    /// Before this node says that there is no such entry.
+    /// Ensures that this node either has the entry or is entitled to report it missing.
     ///
     /// # Errors
-    /// `NOT_LEADER` or `NO_LEADER`, here and below: another node may have it.
-    pub(super) async fn need_entry(&self, seq: Seq) -> Result<(), ApiError> {
+    /// `NOT_LEADER` or `NO_LEADER` if another node may have the entry. The methods below fail
+    /// likewise.
+    pub(super) async fn require_entry(&self, seq: Seq) -> Result<(), ApiError> {
         self.caught_up(|now| now.size.covers(seq)).await.map(drop)
     }
 
-    /// The sealed size. Only the leader's can be less than `wanted`.
+    /// Returns the sealed size. Only on the leader can it be less than `wanted`.
     pub(super) async fn sealed_size(&self, wanted: TreeSize) -> Result<TreeSize, ApiError> {
         Ok(self.caught_up(|now| now.sealed >= wanted).await?.sealed)
     }
 
-    /// Where this node's ledger stands, if it has what was asked for or is the leader's.
+    /// Returns the apply progress, provided that it satisfies `is_enough` or this node is the leader.
     pub(super) async fn caught_up(
         &self,
-        has_it: impl Fn(&Applying) -> bool,
+        is_enough: impl Fn(&Applying) -> bool,
     ) -> Result<Applying, ApiError> {
         let mut applying = self.ledger.applying.clone();
-        if !has_it(&applying.borrow()) {
-            self.cluster.need_ready_leader().await?;
-            let applied = tokio::time::timeout(APPLY_MAX, applying.wait_for(has_it));
+        if !is_enough(&applying.borrow()) {
+            self.cluster.require_ready_leader().await?;
+            let applied = tokio::time::timeout(APPLY_TIMEOUT, applying.wait_for(is_enough));
             if applied.await.is_err() {
-                self.cluster.need_leader()?;
+                self.cluster.require_leader()?;
             }
         }
         Ok(*self.ledger.applying.borrow())

@@ -1,7 +1,8 @@
-//! gRPC: first admission, then one way to the ledger, then proofs.
+//! The gRPC services. A request is authorized, then submitted to the ledger, then returned with
+//! proofs.
 //!
-//! Each method is a plain function on [`Api`] that gets an admitted [`call::Call`] and a message;
-//! it does not know whether the client or another node sent them.
+//! Each method is a plain function on [`Api`] that takes an authorized [`call::Call`] and a
+//! request. It does not know whether a client sent the request or another node forwarded it.
 
 mod admission;
 mod audit;
@@ -36,7 +37,7 @@ use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
 use tracing::Instrument as _;
 
-// Where errors were before, for programs written then.
+#[doc(hidden)]
 pub use crate::error as status;
 
 pub(crate) use self::admission::NewSubjects;
@@ -57,42 +58,42 @@ use crate::config::LimitsSection;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
-/// Largest message a client may send: a batch of values as large as one command.
+/// Maximum size of a client's message: a batch of values as large as one command.
 pub const MESSAGE_LEN_MAX: usize = 10 << 20;
 
-/// Methods of this service are about the nodes; some of them say nothing of the ledger, and a
-/// removed node goes on answering those.
-const OF_NODES: &str = "/candor.cluster.v1.ClusterService/";
+/// The method prefix of the cluster service. A removed node still serves those of its methods that
+/// reveal nothing about the ledger.
+const CLUSTER_SERVICE_PREFIX: &str = "/candor.cluster.v1.ClusterService/";
 
-/// What the public services share.
+/// The state shared by the public services.
 pub struct Api<E: Env> {
-    /// The node among the others.
+    /// This node's view of the cluster.
     pub cluster: Arc<Cluster<E>>,
-    /// The ledger as applied here.
+    /// This node's replica of the ledger.
     pub ledger: Replica<E::Disk>,
-    /// Who may call.
+    /// The accepted credentials.
     pub tokens: Tokens,
-    /// Bounds of calls.
+    /// Request limits.
     pub limits: LimitsSection,
-    /// How fast each principal calls.
+    /// Per-principal rate limits.
     pub(crate) rates: Rates,
-    /// What each principal has lately brought into the state.
+    /// Per-principal counts of new subjects.
     pub(crate) new_subjects: NewSubjects,
     /// Denied requests and bulk reads that are not recorded yet.
     pub(crate) trail: Trail,
-    /// Whose token files differ from this node's.
+    /// The members whose token file differs from this node's.
     pub(crate) token_files: TokenFiles,
-    /// What this node thinks of its clock and disk, and whether it drains.
+    /// The health of the clock and the disk, and whether the node is draining.
     pub readiness: Readiness,
     /// When the process started.
     pub started: Instant,
 }
 
-/// The gRPC face of [`Api`]; cheap to clone, one per service.
+/// The gRPC adapter for [`Api`], one per service.
 pub struct Service<E: Env>(pub Arc<Api<E>>);
 
 impl<E: Env> Api<E> {
-    /// What every reply says of the entry that its request made.
+    /// Builds the part of a response that describes the request's ledger entry.
     fn recorded(
         &self,
         submitted: Submitted,
@@ -106,7 +107,7 @@ impl<E: Env> Api<E> {
             ledger_time,
         } = submitted;
         let seq =
-            seq.ok_or_else(|| ApiError::new(ErrorCode::Internal, "an outcome without its entry"))?;
+            seq.ok_or_else(|| ApiError::new(ErrorCode::Internal, "the outcome has no entry"))?;
         let proof = self.proof(seq, line, anchor)?;
         let acknowledgement = match proof.size {
             0 => Acknowledgement::Committed,
@@ -123,30 +124,33 @@ impl<E: Env> Api<E> {
         Ok((recorded, outcome))
     }
 
-    /// Whether what this node holds can be served: not once it was removed, and not before a
-    /// restore is finished.
+    /// Checks that this node may serve its data: it has not been removed, and no restore is in
+    /// progress.
     ///
     /// # Errors
-    /// `NO_LEADER`, as for any node that is cut off: another one can answer.
-    pub fn need_membership(&self) -> Result<(), ApiError> {
+    /// `NO_LEADER`, as for a partitioned node, so that the client tries another one.
+    pub fn require_membership(&self) -> Result<(), ApiError> {
         if self.cluster.is_restoring.load(Ordering::Acquire) {
-            let problem = "this node was restored, and is applying later erasures and revocations";
-            return Err(ApiError::new(ErrorCode::NoLeader, problem));
+            let message = "this node was restored, and is applying later erasures and revocations";
+            return Err(ApiError::new(ErrorCode::NoLeader, message));
         }
         if !self.cluster.own.introductions.is_removed() {
             return Ok(());
         }
         let node = self.cluster.own.node;
-        let problem = format!(
-            "node {node} was removed from this cluster, and what it holds is out of date: \
-             ask another node, and stop this one"
+        let message = format!(
+            "node {node} was removed from this cluster and its data is stale: use another \
+                 node, and stop this one"
         );
-        Err(ApiError::new(ErrorCode::NoLeader, problem))
+        Err(ApiError::new(ErrorCode::NoLeader, message))
     }
 
     fn log(&self) -> Result<LogState, ApiError> {
         rules::log(&*self.ledger.state.read())?.ok_or_else(|| {
-            ApiError::new(ErrorCode::NotInitialized, "the cluster has no genesis yet")
+            ApiError::new(
+                ErrorCode::NotInitialized,
+                "the cluster has no genesis yet: run `candor cluster init`",
+            )
         })
     }
 
@@ -162,8 +166,8 @@ impl<E: Env> Api<E> {
     }
 
     /// # Errors
-    /// `TOO_LARGE` or `RATE_LIMIT`, where the principal's line in the token file says so.
-    fn hold_to_quota(
+    /// `TOO_LARGE` or `RATE_LIMIT` if the request exceeds the principal's quota in the token file.
+    fn enforce_quota(
         &self,
         principal: &Principal,
         len: usize,
@@ -171,21 +175,25 @@ impl<E: Env> Api<E> {
     ) -> Result<(), ApiError> {
         let Quota { rate, bytes } = principal.quota();
         let actor = &principal.actor;
-        if let Some(most) = bytes.filter(|most| u64::try_from(len).is_ok_and(|len| len > *most)) {
-            let problem = format!("a request of {len} bytes; `{actor}` may send {most} at most");
-            let error = ApiError::new(ErrorCode::TooLarge, problem);
-            return Err(error.with(error_metadata::LIMIT, most));
+        if let Some(max_bytes) =
+            bytes.filter(|max_bytes| u64::try_from(len).is_ok_and(|len| len > *max_bytes))
+        {
+            let message =
+                format!("the request has {len} bytes, but `{actor}` may send at most {max_bytes}");
+            let error = ApiError::new(ErrorCode::TooLarge, message);
+            return Err(error.with(error_metadata::LIMIT, max_bytes));
         }
         let Some(rate) = rate else {
             return Ok(());
         };
         self.rates.call(principal, rate, now).map_err(|wait| {
-            let problem = format!("`{actor}` may make {rate} calls a second; again in {wait:?}");
-            ApiError::new(ErrorCode::RateLimit, problem)
+            let message =
+                format!("`{actor}` is limited to {rate} calls per second: retry in {wait:?}");
+            ApiError::new(ErrorCode::RateLimit, message)
         })
     }
 
-    /// Answers a client's call that another node received and sent here, as leader.
+    /// Handles a client's request that another node forwarded to this node as the leader.
     pub async fn forwarded(
         &self,
         forwarded: ForwardRequest,
@@ -196,47 +204,47 @@ impl<E: Env> Api<E> {
             .iter()
             .filter_map(|text| Right::parse(text))
             .collect();
-        let left = call::time_to_answer(call::timeout(metadata)?).unwrap_or_default();
+        let remaining = call::time_to_respond(call::timeout(metadata)?).unwrap_or_default();
         let call = Call {
             principal: Principal::forwarded(forwarded.tenant, forwarded.actor, rights),
-            deadline: self.cluster.env.monotonic() + left,
+            deadline: self.cluster.env.monotonic() + remaining,
             forwarded: true,
             known_writes: Vec::new(),
         };
         let (method, message) = (forwarded.method.as_str(), forwarded.message);
-        let answer = async {
-            let answer = match self.forwarded_cache(method, &call, message.clone()).await {
-                Some(answer) => answer,
+        let result = async {
+            let result = match self.forwarded_cache(method, &call, message.clone()).await {
+                Some(result) => result,
                 None => match self.forwarded_record(method, &call, message.clone()).await {
-                    Some(answer) => answer,
+                    Some(result) => result,
                     None => self
                         .forwarded_audit(method, &call, message)
                         .await
-                        .unwrap_or_else(|| Err(ApiError::field("method", "cannot be sent on"))),
+                        .unwrap_or_else(|| Err(ApiError::field("method", "cannot be forwarded"))),
                 },
             };
-            answer.map_err(|error| {
-                self.note_denial(method, Some(&call.principal), &error);
+            result.map_err(|error| {
+                self.record_denial(method, Some(&call.principal), &error);
                 self.count(error)
             })
         };
-        answer.instrument(call.span(method)).await
+        result.instrument(call.span(method)).await
     }
 
-    /// Has the leader answer a call; returns its reply and its client address.
-    async fn send_on(
+    /// Forwards a request to the leader. Returns its response and its client address.
+    async fn forward_to_leader(
         &self,
         leader: u64,
         call: &Call,
         method: &str,
         message: Bytes,
     ) -> Result<(Bytes, String), Status> {
-        // A leader is heard of before the entry that makes it a member.
+        // This node can learn of a leader before it has the entry that makes that node a member.
         let Some((address, client_address)) = self.cluster.address(leader) else {
-            let problem = format!("the address of the leader, node {leader}, is not known yet");
-            return Err(self.count(ApiError::new(ErrorCode::NoLeader, problem)));
+            let reason = format!("the address of the leader, node {leader}, is not known yet");
+            return Err(self.count(ApiError::new(ErrorCode::NoLeader, reason)));
         };
-        let left = call
+        let remaining = call
             .deadline
             .saturating_duration_since(self.cluster.env.monotonic());
         let rights = call.principal.rights();
@@ -248,32 +256,32 @@ impl<E: Env> Api<E> {
             method: method.to_owned(),
             message,
         };
-        tracing::debug!(leader, "sent on");
+        tracing::debug!(leader, "forwarding to the leader");
         let forwarded = tokio::select! {
             biased;
-            forwarded = self.cluster.peers.forward(leader, &address, request, left) => forwarded,
-            // Who led before may be gone, and would be waited for until the deadline.
-            Some(_) = self.cluster.other_leader(leader) => {
-                Err(Status::unavailable("it did not answer, and leads no more"))
+            forwarded = self.cluster.peers.forward(leader, &address, request, remaining) => forwarded,
+            // Stop waiting when leadership changes, because the previous leader may be gone.
+            Some(_) = self.cluster.wait_for_other_leader(leader) => {
+                Err(Status::unavailable("it lost leadership before it responded"))
             }
         };
-        let reply = forwarded.map_err(|status| match not_answered(&status) {
-            Some((code, problem)) => {
-                let problem = format!("node {leader}, the leader: {problem}");
-                self.count(ApiError::new(code, problem))
+        let response = forwarded.map_err(|status| match forwarding_failure(&status) {
+            Some((code, reason)) => {
+                let reason = format!("node {leader}, the leader: {reason}");
+                self.count(ApiError::new(code, reason))
             }
             None => status,
         })?;
-        Ok((reply, client_address))
+        Ok((response, client_address))
     }
 
     fn count(&self, error: ApiError) -> Status {
-        self.note_refusal(&error);
+        self.record_error(&error);
         error.into()
     }
 
-    /// Counts and logs what a caller is refused, over gRPC or HTTP.
-    pub fn note_refusal(&self, error: &ApiError) {
+    /// Counts and logs an error returned to a caller, over gRPC or HTTP.
+    pub fn record_error(&self, error: &ApiError) {
         tracing::debug!(code = error.code.as_str(), field = error.field, "refused");
         self.cluster
             .metrics
@@ -284,8 +292,8 @@ impl<E: Env> Api<E> {
 }
 
 impl<E: Env> Service<E> {
-    /// Admission, the method itself, and at most one hop to the leader.
-    async fn answer<M, R>(
+    /// Authorizes a request, runs the method, and forwards the request to the leader at most once.
+    async fn handle<M, R>(
         &self,
         request: Request<M>,
         method: &'static str,
@@ -297,7 +305,7 @@ impl<E: Env> Service<E> {
     {
         let api = &*self.0;
         let now = api.cluster.env.monotonic();
-        let longest = Duration::from_millis(api.limits.deadline_max_ms);
+        let max_timeout = Duration::from_millis(api.limits.deadline_max_ms);
         let caller = request.extensions().get().cloned().unwrap_or_default();
         let header = request.metadata().get(call::AUTHORIZATION);
         let call = api
@@ -308,36 +316,36 @@ impl<E: Env> Service<E> {
             )
             .and_then(|principal| {
                 let rights = rights_for(method);
-                Call::admit(request.metadata(), principal, rights, now, longest)
+                Call::admit(request.metadata(), principal, rights, now, max_timeout)
             })
             .map_err(|error| api.count(error))?;
         let span = call.span(method);
         let message = request.into_inner();
-        api.hold_to_quota(&call.principal, message.encoded_len(), now)
+        api.enforce_quota(&call.principal, message.encoded_len(), now)
             .map_err(|error| span.in_scope(|| api.count(error)))?;
-        let kept = message.clone();
-        let serves = match method.strip_prefix(OF_NODES) {
+        let copy = message.clone();
+        let available = match method.strip_prefix(CLUSTER_SERVICE_PREFIX) {
             Some("get_identity" | "get_status" | "prepare_genesis") => Ok(()),
-            _ => api.need_membership(),
+            _ => api.require_membership(),
         };
-        serves.map_err(|error| span.in_scope(|| api.count(error)))?;
+        available.map_err(|error| span.in_scope(|| api.count(error)))?;
         let error = match run(api, &call, message).instrument(span.clone()).await {
             Ok(reply) => return Ok(Response::new(reply)),
             Err(error) => error,
         };
-        api.note_denial(method, Some(&call.principal), &error);
+        api.record_denial(method, Some(&call.principal), &error);
         let (Some(leader), ErrorCode::NotLeader, false) =
             (leader_of(&error), error.code, call.forwarded)
         else {
             return Err(span.in_scope(|| api.count(error)));
         };
-        let message = Bytes::from(kept.encode_to_vec());
-        let sent = api.send_on(leader, &call, method, message);
-        let (reply, client_address) = sent.instrument(span).await?;
-        let reply =
-            R::decode(reply).map_err(|_| Status::internal("the leader's reply is garbled"))?;
+        let message = Bytes::from(copy.encode_to_vec());
+        let forwarding = api.forward_to_leader(leader, &call, method, message);
+        let (reply, client_address) = forwarding.instrument(span).await?;
+        let reply = R::decode(reply)
+            .map_err(|_| Status::internal("cannot decode the leader's response"))?;
         let mut response = Response::new(reply);
-        // For a client that would rather ask it without this node between.
+        // Let the client contact the leader directly next time.
         if let Ok(client_address) = client_address.parse() {
             response
                 .metadata_mut()
@@ -347,15 +355,16 @@ impl<E: Env> Service<E> {
     }
 }
 
-/// Who leads instead, when an error says so.
+/// Returns the leader that an error names, if any.
 fn leader_of(error: &ApiError) -> Option<u64> {
     let id = error.metadata.get(error_metadata::LEADER_ID)?;
     id.parse().ok()
 }
 
-/// What a call sent on came to when the leader did not answer the call itself: what it answers to
-/// that carries a code. Where it refused this node nothing was done, and any member can do it.
-fn not_answered(status: &Status) -> Option<(ErrorCode, String)> {
+/// Maps the status of a forwarded call that never got a response from the leader's handler. Returns
+/// `None` for the handler's own errors, which already carry a code. If the leader rejected this
+/// node, nothing was done and the client can retry on any member.
+fn forwarding_failure(status: &Status) -> Option<(ErrorCode, String)> {
     let details = status.get_error_details();
     let info = details.error_info();
     let info = info.filter(|info| info.domain == error_domain::CANDOR);
@@ -368,7 +377,7 @@ fn not_answered(status: &Status) -> Option<(ErrorCode, String)> {
     Some((code, status.message().to_owned()))
 }
 
-/// Decodes, answers and encodes a call that another node sent on.
+/// Decodes a forwarded request, runs its handler and encodes the response.
 async fn relay<M, R>(
     call: &Call,
     method: &str,
@@ -379,8 +388,8 @@ where
     M: Message + Default,
     R: Message,
 {
-    call::need(&call.principal, rights_for(method))?;
+    call::require_right(&call.principal, rights_for(method))?;
     let message = M::decode(message)
-        .map_err(|_| ApiError::field("message", "a sent-on call that does not decode"))?;
+        .map_err(|_| ApiError::field("message", "cannot decode the forwarded request"))?;
     Ok(Bytes::from(run(message).await?.encode_to_vec()))
 }

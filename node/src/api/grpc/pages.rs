@@ -1,4 +1,4 @@
-//! Lists in pages: their size, and how one page leads to the next.
+//! Pagination: page sizes and page tokens.
 
 use candor_ledger::ids::{Seq, TreeSize};
 
@@ -9,8 +9,8 @@ use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
 impl<E: Env> Api<E> {
-    /// The checkpoint and the entry that a page token names. The token may be from a node that is
-    /// ahead of this one, whose page would then lack entries.
+    /// Returns the checkpoint and the entry that a page token names. The token may come from a node
+    /// that is ahead of this one, in which case this node's page would lack entries.
     ///
     /// # Errors
     /// `NOT_LEADER` or `NO_LEADER` while this node lags.
@@ -18,32 +18,34 @@ impl<E: Env> Api<E> {
         let (size, seq) = parse_token(token)?;
         let has_both = |now: &Applying| now.sealed >= size && now.size.covers(seq);
         if !has_both(&self.caught_up(has_both).await?) {
-            return Err(start_again("the leader does not know the first page"));
+            return Err(restart_error(
+                "the leader does not know the checkpoint of the first page",
+            ));
         }
         let anchor = self.anchor_at(size)?;
-        // All pages lead to one checkpoint; it may be thinned out between two of them.
+        // All pages are proved against one checkpoint, which may be pruned between two requests.
         if anchor.is_none() && size > TreeSize(0) {
-            return Err(start_again(
-                "the first page's checkpoint is not kept any more",
+            return Err(restart_error(
+                "the checkpoint of the first page has been pruned",
             ));
         }
         Ok((anchor, seq))
     }
 }
 
-/// The token of the next page; empty after the last.
+/// Returns the token of the next page, or an empty string after the last page.
 pub(super) fn page_token(anchor: Option<&Anchor>, next: Option<Seq>) -> String {
     let size = anchor.map_or(0, |anchor| anchor.size.0);
     next.map(|seq| format!("{size}.{seq}")).unwrap_or_default()
 }
 
-pub(super) fn page_size(asked: u32, default: u32, most: u32) -> Result<usize, ApiError> {
-    match asked {
+pub(super) fn page_size(requested: u32, default: u32, max: u32) -> Result<usize, ApiError> {
+    match requested {
         0 => Ok(usize::try_from(default).unwrap_or(usize::MAX)),
-        asked if asked <= most => Ok(usize::try_from(asked).unwrap_or(usize::MAX)),
+        requested if requested <= max => Ok(usize::try_from(requested).unwrap_or(usize::MAX)),
         _ => Err(ApiError::field(
             "page_size",
-            format!("want 1 to {most}, or 0"),
+            format!("expected 1 to {max}, or 0"),
         )),
     }
 }
@@ -52,12 +54,12 @@ fn parse_token(token: &str) -> Result<(TreeSize, Seq), ApiError> {
     let parsed = token
         .split_once('.')
         .and_then(|(size, seq)| Some((TreeSize(size.parse().ok()?), Seq(seq.parse().ok()?))));
-    parsed.ok_or_else(|| ApiError::field("page_token", "it is not one of this server's"))
+    parsed.ok_or_else(|| ApiError::field("page_token", "invalid page token"))
 }
 
-fn start_again(problem: &str) -> ApiError {
+fn restart_error(message: &str) -> ApiError {
     ApiError::new(
         ErrorCode::UnknownCheckpoint,
-        format!("{problem}: ask again"),
+        format!("{message}: restart from the first page"),
     )
 }

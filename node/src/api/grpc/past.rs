@@ -1,8 +1,9 @@
-//! `GetAsOf`: what a get met at a moment of the past.
+//! `GetAsOf`: point-in-time lookups, which return what a get would have returned at an earlier
+//! moment.
 //!
-//! No node keeps the state of former sizes, so the answer is told from entries, by the same
-//! function with which an auditor tells it. Those entries stand and do not change, so they are read
-//! first; then the question gets its own entry, and only then a value leaves.
+//! Nodes do not keep earlier states, so the result is reconstructed from entries, with the same
+//! function that an auditor uses. Those entries are immutable, so they are read first. Then the
+//! lookup gets its own entry, and only then is a value returned.
 
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
@@ -17,26 +18,26 @@ use candor_proto::cache_v1::get_as_of_response::Outcome;
 use candor_proto::cache_v1::{GetAsOfRequest, GetAsOfResponse, PastResult};
 use candor_proto::error_metadata;
 
-use super::cache::{Asked, wire_miss};
+use super::cache::{ProofOptions, wire_miss};
 use super::call::Call;
 use super::proofs::Anchor;
 use super::{Api, convert};
-use crate::cluster::peers::{ASK_MAX, Source};
+use crate::cluster::peers::{FETCH_TIMEOUT, Source};
 use crate::data::records;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
-/// Events that are read before others get their turn: about 10 ms.
-const TURN: usize = 256;
+/// Number of events to read before yielding to other tasks, which takes about 10 ms.
+const YIELD_EVERY: usize = 256;
 
-/// A moment that is past, found in the ledger.
-struct Found {
-    asked: ReadAsOf,
-    /// What deadlines are held against.
+/// A point in time, resolved to a position in the ledger.
+struct Moment {
+    position: ReadAsOf,
+    /// The time against which expiry is evaluated.
     time: Micros,
-    /// The last entry that the answer can rest on.
+    /// The last entry that the result can depend on.
     last: Seq,
-    /// Its bytes, where its time is `time`.
+    /// That entry's bytes, if its timestamp is `time`.
     line: Option<Bytes>,
 }
 
@@ -44,65 +45,73 @@ impl<E: Env> Api<E> {
     pub(super) async fn get_as_of(
         &self,
         call: &Call,
-        m: GetAsOfRequest,
+        request: GetAsOfRequest,
     ) -> Result<GetAsOfResponse, ApiError> {
-        // A node that does not lead may lack the very entries: let the leader say so, if anybody.
-        self.cluster.need_ready_leader().await?;
-        let fingerprint = convert::fingerprint(&m.fingerprint, "fingerprint")?;
-        let found = match m.as_of {
+        // A follower may lack the relevant entries, so only the leader serves this call.
+        self.cluster.require_ready_leader().await?;
+        let fingerprint = convert::fingerprint(&request.fingerprint, "fingerprint")?;
+        let point = match request.as_of {
             Some(AsOf::Size(size)) => self.after_entry(call, TreeSize(size))?,
             Some(AsOf::Time(time)) => self.at_time(convert::micros(&time, "time")?)?,
-            None => return Err(ApiError::field("as_of", "want `size` or `time`")),
+            None => return Err(ApiError::field("as_of", "expected `size` or `time`")),
         };
-        let past = self.past(call, fingerprint, &found).await?;
+        let past = self.past(call, fingerprint, &point).await?;
         let operation = Operation::ReadAsOf(rules::ReadAsOf {
             fingerprint,
-            moment: found.asked,
+            moment: point.position,
         });
-        let submitted = self.submit(call, &m.request_id, operation).await?;
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
+        let submitted = self.submit(call, &request.request_id, operation).await?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
         let decided = [Ok(submitted.clone())];
-        let covers = asked.waits_for(&decided).max().unwrap_or(found.last);
-        self.sealed_by(Some(covers), None, call.deadline).await;
-        let anchor = self.anchor(asked.known, &[covers], None)?;
-        let anchor = anchor.filter(|anchor| anchor.size.covers(found.last));
+        let covers = options.waits_for(&decided).max().unwrap_or(point.last);
+        self.wait_for_seal(Some(covers), None, call.deadline).await;
+        let anchor = self.anchor(options.known, &[covers], None)?;
+        let anchor = anchor.filter(|anchor| anchor.size.covers(point.last));
         let anchor = anchor.ok_or_else(|| {
-            let problem = format!("entry {} is committed and not sealed yet", found.last);
-            ApiError::new(ErrorCode::NotSealed, problem).with(error_metadata::SEQ, found.last)
+            let message = format!("entry {} is committed and not sealed yet", point.last);
+            ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, point.last)
         })?;
         let (recorded, _) = self.recorded(submitted, Some(&anchor))?;
         let outcome = self.past_outcome(call, past.state, &anchor).await?;
-        let moment = found
+        let moment = point
             .line
-            .map(|line| self.proof(found.last, Some(line), Some(&anchor)));
+            .map(|line| self.proof(point.last, Some(line), Some(&anchor)));
         Ok(GetAsOfResponse {
             recorded: Some(recorded),
-            size: found.asked.as_of.0,
-            time: Some(convert::timestamp(found.time)),
+            size: point.position.as_of.0,
+            time: Some(convert::timestamp(point.time)),
             outcome: Some(outcome),
             moment: moment.transpose()?,
-            checkpoint: Some(self.checkpoint_proof(&anchor, asked.known)?),
+            checkpoint: Some(self.checkpoint_proof(&anchor, options.known)?),
         })
     }
 
-    /// Directly after the last of so many entries, at its time.
-    fn after_entry(&self, call: &Call, size: TreeSize) -> Result<Found, ApiError> {
+    /// Resolves the moment directly after the first `size` entries, with the time of the last one.
+    fn after_entry(&self, call: &Call, size: TreeSize) -> Result<Moment, ApiError> {
         let present = self.ledger.applying.borrow().size;
         let last = size.last().filter(|last| present.covers(*last));
-        let last = last.ok_or_else(|| ApiError::field("size", format!("want 1 to {present}")))?;
+        let last =
+            last.ok_or_else(|| ApiError::field("size", format!("expected 1 to {present}")))?;
         let line = self
             .readable(call, last)
             .map_err(|error| match error.code {
                 ErrorCode::EntryNotFound => {
-                    let problem =
-                        format!("entry {last} is none of yours: name a time, or one that is");
-                    ApiError::at(ErrorCode::EntryNotFound, "size", problem)
+                    let message = format!(
+                        "entry {last} is not readable by you: use `time`, or a size that \
+                             ends with one of your entries"
+                    );
+                    ApiError::at(ErrorCode::EntryNotFound, "size", message)
                 }
                 _ => error,
             })?;
-        let time = parsed(&line)?.time;
-        Ok(Found {
-            asked: ReadAsOf {
+        let time = parse_entry(&line)?.time;
+        Ok(Moment {
+            position: ReadAsOf {
                 as_of: size,
                 time: None,
             },
@@ -112,18 +121,18 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// After the last entry that is not later than a time. The newest entry's time and what is
-    /// after it are not past: another entry could still get such a time.
-    fn at_time(&self, time: Micros) -> Result<Found, ApiError> {
+    /// Resolves the moment after the last entry that is not later than `time`. The newest entry's
+    /// time and later times are rejected, because another entry could still get such a timestamp.
+    fn at_time(&self, time: Micros) -> Result<Moment, ApiError> {
         let (present, newest) = {
             let now = self.ledger.applying.borrow();
             (now.size, now.time)
         };
         if time >= newest {
-            let problem = format!("want a time before {newest}, that of the newest entry");
-            return Err(ApiError::field("time", problem));
+            let message = format!("expected a time before {newest}, the time of the newest entry");
+            return Err(ApiError::field("time", message));
         }
-        // The first entry that is later: times never go back.
+        // Binary search for the first later entry. Timestamps never decrease.
         let (mut from, mut until) = (0, present.0);
         while from < until {
             let middle = from.midpoint(until);
@@ -135,11 +144,11 @@ impl<E: Env> Api<E> {
         }
         let Some(last) = TreeSize(from).last() else {
             let first = self.entry(Seq(0))?.time;
-            let problem = format!("the ledger begins at {first}");
-            return Err(ApiError::field("time", problem));
+            let message = format!("the ledger begins at {first}");
+            return Err(ApiError::field("time", message));
         };
-        Ok(Found {
-            asked: ReadAsOf {
+        Ok(Moment {
+            position: ReadAsOf {
                 as_of: TreeSize(from),
                 time: Some(time),
             },
@@ -149,15 +158,16 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Cost: the events of the fingerprint are read from the newest back, and those before the
-    /// moment once more forward; only their numbers are held.
+    /// Reconstructs a fingerprint's state at a moment. Reads its events backwards from the newest,
+    /// then replays those before the moment in order. Only their sequence numbers are held in
+    /// memory.
     async fn past(
         &self,
         call: &Call,
         fingerprint: Fingerprint,
-        found: &Found,
+        point: &Moment,
     ) -> Result<Past, ApiError> {
-        let (tenant, size) = (call.principal.tenant.as_str(), found.asked.as_of);
+        let (tenant, size) = (call.principal.tenant.as_str(), point.position.as_of);
         let subject = Subject::Fingerprint(fingerprint);
         let newest = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?;
         let (mut next, mut before, mut read) = (newest.map(|newest| newest.last), Vec::new(), 0);
@@ -166,39 +176,40 @@ impl<E: Env> Api<E> {
                 before.push(seq);
             }
             next = self.entry(seq)?.subject_prev;
-            self.turn(call, &mut read).await?;
+            self.yield_periodically(call, &mut read).await?;
         }
-        let mut teller = PastTeller::new(size, found.time);
+        let mut replay = PastTeller::new(size, point.time);
         for seq in before.into_iter().rev() {
-            teller.event(&self.entry(seq)?).map_err(untold)?;
-            self.turn(call, &mut read).await?;
+            replay.event(&self.entry(seq)?).map_err(replay_error)?;
+            self.yield_periodically(call, &mut read).await?;
         }
-        let gave_way = match teller.model() {
+        let superseded_at = match replay.model() {
             None => None,
             Some(model) => records::model_gave_way(&*self.ledger.state.read(), tenant, model)?,
         };
-        let gave_way = gave_way.filter(|seq| size.covers(*seq));
-        let gave_way = gave_way.map(|seq| self.entry(seq)).transpose()?;
-        teller.end(gave_way.as_ref()).map_err(untold)
+        let superseded_at = superseded_at.filter(|seq| size.covers(*seq));
+        let superseded_at = superseded_at.map(|seq| self.entry(seq)).transpose()?;
+        replay.end(superseded_at.as_ref()).map_err(replay_error)
     }
 
-    /// Lets others on, and ends when nobody waits for the answer any more.
-    async fn turn(&self, call: &Call, read: &mut usize) -> Result<(), ApiError> {
+    /// Periodically yields to other tasks, and fails once the deadline has passed.
+    async fn yield_periodically(&self, call: &Call, read: &mut usize) -> Result<(), ApiError> {
         *read += 1;
-        if !read.is_multiple_of(TURN) {
+        if !read.is_multiple_of(YIELD_EVERY) {
             return Ok(());
         }
         if self.cluster.env.monotonic() >= call.deadline {
-            let problem = format!("the deadline passed over {read} events; give it more time");
-            return Err(ApiError::new(ErrorCode::DeadlinePassed, problem));
+            let message =
+                format!("the deadline passed after reading {read} events: use a longer timeout");
+            return Err(ApiError::new(ErrorCode::DeadlinePassed, message));
         }
         tokio::task::yield_now().await;
         Ok(())
     }
 
-    /// Beside that of a get the one place where a value leaves a node (INV-6, INV-9): the question
-    /// has its entry, the value's result was ACTIVE at the size that the entry names, and its write
-    /// is under the reply's checkpoint.
+    /// Builds the outcome of a point-in-time lookup. Apart from gets, this is the only place where
+    /// a cached value leaves a node (INV-6, INV-9). The lookup has its entry, the result was ACTIVE
+    /// at the size that the entry names, and its write is covered by the response's checkpoint.
     async fn past_outcome(
         &self,
         call: &Call,
@@ -209,12 +220,12 @@ impl<E: Env> Api<E> {
             (None, Effective::Active(held)) => held,
             (Some(reason), _) => return Ok(Outcome::Miss(wire_miss(reason))),
             (None, _) => {
-                let problem = "a state of the past that is no state of a lookup";
-                return Err(ApiError::new(ErrorCode::Internal, problem));
+                let message = "the reconstructed state is not a valid lookup result";
+                return Err(ApiError::new(ErrorCode::Internal, message));
             }
         };
         Ok(Outcome::Active(PastResult {
-            value: self.kept_value(call, &held.output_hash).await,
+            value: self.stored_value(call, &held.output_hash).await,
             media_type: held.media_type,
             write_seq: held.write_seq.0,
             version: held.version,
@@ -223,32 +234,32 @@ impl<E: Env> Api<E> {
         }))
     }
 
-    /// A value from here, else from the first member that has it: of results that are not ACTIVE
-    /// any more a node that caught up by files has none.
-    async fn kept_value(&self, call: &Call, output_hash: &[u8; 32]) -> Option<Bytes> {
+    /// Reads a value locally, or else from the first member that has it. A node that caught up from
+    /// a snapshot has no values of results that are no longer ACTIVE.
+    async fn stored_value(&self, call: &Call, output_hash: &[u8; 32]) -> Option<Bytes> {
         let tenant = &call.principal.tenant;
-        let good = |value: &Bytes| sha3_256(value) == *output_hash;
+        let matches_hash = |value: &Bytes| sha3_256(value) == *output_hash;
         if let Ok(Some(value)) = self.ledger.reader.value(tenant, output_hash) {
-            return Some(Bytes::from(value)).filter(good);
+            return Some(Bytes::from(value)).filter(matches_hash);
         }
         let status = self.cluster.consensus.status();
         let others = status.peers.keys().copied();
         let name = [(tenant.clone(), *output_hash)];
         for node in others.filter(|node| *node != status.node) {
-            let left = call
+            let remaining = call
                 .deadline
                 .saturating_duration_since(self.cluster.env.monotonic());
             let from = Source::member(node);
-            // Half of what is left: one that stalls must not cost the answer.
-            let found = self
+            // Use half of the remaining time, so that one stalled peer does not fail the request.
+            let response = self
                 .cluster
                 .peers
-                .values(from, &name, ASK_MAX.min(left / 2))
+                .values(from, &name, FETCH_TIMEOUT.min(remaining / 2))
                 .await;
-            let value = found
+            let value = response
                 .ok()
-                .and_then(|found| found.into_iter().flatten().next());
-            if let Some(value) = value.filter(good) {
+                .and_then(|response| response.into_iter().flatten().next());
+            if let Some(value) = value.filter(matches_hash) {
                 return Some(value);
             }
         }
@@ -256,18 +267,20 @@ impl<E: Env> Api<E> {
     }
 
     fn entry(&self, seq: Seq) -> Result<Entry, ApiError> {
-        parsed(&self.ledger.reader.entry(seq)?)
+        parse_entry(&self.ledger.reader.entry(seq)?)
     }
 }
 
-fn parsed(line: &[u8]) -> Result<Entry, ApiError> {
-    Entry::parse(line)
-        .map_err(|problem| ApiError::new(ErrorCode::StorageDamaged, problem.to_string()))
+fn parse_entry(line: &[u8]) -> Result<Entry, ApiError> {
+    Entry::parse(line).map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))
 }
 
-/// Entries that were applied here tell a past, or this program has a fault.
-#[expect(clippy::needless_pass_by_value, reason = "as `map_err` gives it")]
-fn untold(problem: PastError) -> ApiError {
-    tracing::error!(%problem, "the past cannot be told from applied entries");
-    ApiError::new(ErrorCode::Internal, problem.to_string())
+/// Applied entries can always be replayed, so a failure is a bug.
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "`map_err` passes the error by value"
+)]
+fn replay_error(error: PastError) -> ApiError {
+    tracing::error!(problem = %error, "cannot reconstruct a past state from applied entries");
+    ApiError::new(ErrorCode::Internal, error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Proofs for replies: which checkpoint, which path, and waiting for either.
+//! Builds the proofs in a response: chooses a checkpoint, waits for it, and computes the paths.
 
 use bytes::Bytes;
 use candor_ledger::ids::{Seq, TreeSize};
@@ -11,11 +11,11 @@ use super::Api;
 use crate::env::Env;
 use crate::error::ApiError;
 
-/// The checkpoint that all proofs of one reply lead to.
+/// The checkpoint that all proofs in one response lead to.
 #[derive(Clone, Debug)]
 pub(super) struct Anchor {
     pub(super) size: TreeSize,
-    /// Empty where the caller has it.
+    /// Empty if the caller already has the note.
     note: Bytes,
 }
 
@@ -26,9 +26,9 @@ impl Anchor {
 }
 
 impl<E: Env> Api<E> {
-    /// Waits until a checkpoint covers `seq` and was sealed at `not_before` or later; `false` when
-    /// the deadline came first.
-    pub(super) async fn sealed_by(
+    /// Waits for a checkpoint that covers `seq` and was sealed at `not_before` or later. Returns
+    /// `false` if the deadline passes first.
+    pub(super) async fn wait_for_seal(
         &self,
         seq: Option<Seq>,
         not_before: Option<Micros>,
@@ -42,8 +42,9 @@ impl<E: Env> Api<E> {
         matches!(tokio::time::timeout_at(deadline, enough).await, Ok(Ok(_)))
     }
 
-    /// The client's own checkpoint, without its note, when it is kept, covers all of `seqs` and is young enough: then
-    /// nothing is signed, sent or verified anew. Else the newest.
+    /// Chooses the checkpoint for a response. Prefers the one that the client already knows, if it
+    /// is still stored, covers all of `seqs` and is recent enough, because then no note has to be
+    /// sent or verified. Otherwise returns the newest.
     pub(super) fn anchor(
         &self,
         known: TreeSize,
@@ -62,7 +63,7 @@ impl<E: Env> Api<E> {
         Ok(newest.map(|(size, note)| Anchor { size, note }))
     }
 
-    /// The checkpoint of this size with its note; `None` when it is not kept.
+    /// Returns the checkpoint of this size with its note, or `None` if it is not stored.
     pub(super) fn anchor_at(&self, size: TreeSize) -> Result<Option<Anchor>, ApiError> {
         let note = self.ledger.reader.checkpoint(size)?.map(Bytes::from);
         Ok(note.map(|note| Anchor { size, note }))
@@ -94,7 +95,7 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// One entry, with its path when the anchor covers it.
+    /// Returns an entry, with its inclusion path if the anchor covers it.
     pub(super) fn proof(
         &self,
         seq: Seq,

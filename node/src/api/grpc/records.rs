@@ -1,4 +1,4 @@
-//! `candor.record.v1`: records of decisions, finding them, their contents, and erasure.
+//! `candor.record.v1`: adding and finding records, and reading and erasing their contents.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use candor_proto::record_v1::{
 };
 use tonic::{Request, Response, Status};
 
-use super::cache::{Asked, batch_size, is_proved, item_error, leader_or};
+use super::cache::{ProofOptions, batch_size, is_proved, item_error, require_local_leader};
 use super::call::Call;
 use super::convert::At;
 use super::pages::{page_size, page_token};
@@ -30,35 +30,41 @@ use crate::error::{ApiError, ErrorCode};
 
 const PAGE_MAX: u32 = 1_000;
 const PAGE_DEFAULT: u32 = 100;
-/// Age of a checkpoint up to which the one that a client has will do: another costs it three signatures.
+/// Maximum age at which the client's known checkpoint is reused. A new one costs the client three
+/// signature checks.
 const RECENT_US: u64 = 1_000_000;
-/// A page ends at this many bytes of entries.
+/// Maximum size of the entries in a page.
 const PAGE_BYTES_MAX: usize = 2 << 20;
-/// Entries that are looked at for one page, where further names have to fit.
-const LOOKED_AT_MAX: usize = 10_000;
-/// Entries taken from the index under one lock of the state.
-const TAKEN_AT_ONCE: usize = 256;
-/// Entries of the first look: most names have few.
-const TAKEN_FIRST: usize = 16;
+/// Maximum number of entries scanned for one page when the search has several filters.
+const SCAN_MAX: usize = 10_000;
+/// Number of entries read from the index while the state is locked.
+const INDEX_BATCH: usize = 256;
+/// Size of the first index read. Most names have few entries.
+const INDEX_BATCH_FIRST: usize = 16;
 
 impl<E: Env> Api<E> {
     pub(super) async fn batch_add(
         &self,
         call: &Call,
-        m: BatchAddRequest,
+        request: BatchAddRequest,
     ) -> Result<BatchAddResponse, ApiError> {
-        batch_size(m.items.len())?;
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
-        let items = m.items.into_iter().enumerate();
+        batch_size(request.items.len())?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
+        let items = request.items.into_iter().enumerate();
         let (log, len_max) = (self.log(), self.value_len_max());
         let queued = items.map(|(number, item)| {
             let at = At::Items(number);
             let request_id = item.request_id.clone();
-            let asked = record(item, len_max.clone()?, at)?;
-            self.queue(call, &log, &request_id, asked, at)
+            let prepared = record(item, len_max.clone()?, at)?;
+            self.queue(call, &log, &request_id, prepared, at)
         });
-        let decided = self.decided_all(call, queued.collect()).await;
-        let anchor = self.sealed_anchor(call, &asked, &decided).await?;
+        let decided = self.wait_for_outcomes(call, queued.collect()).await;
+        let anchor = self.sealed_anchor(call, &options, &decided).await?;
         let mut proved = false;
         let results: Vec<_> = decided
             .into_iter()
@@ -68,7 +74,7 @@ impl<E: Env> Api<E> {
                 Ok(recorded)
             })
             .collect();
-        leader_or(&results)?;
+        require_local_leader(&results)?;
         let results = results.into_iter().map(|result| match result {
             Ok(recorded) => AddResult {
                 recorded: Some(recorded),
@@ -81,18 +87,22 @@ impl<E: Env> Api<E> {
         });
         Ok(BatchAddResponse {
             results: results.collect(),
-            checkpoint: self.proof_if(proved, anchor, &asked)?,
+            checkpoint: self.proof_if(proved, anchor, &options)?,
         })
     }
 
-    pub(super) async fn find(&self, call: &Call, m: FindRequest) -> Result<FindResponse, ApiError> {
-        let wanted = wanted(&m)?;
-        let page = page_size(m.page_size, PAGE_DEFAULT, PAGE_MAX)?;
-        let known = TreeSize(m.known_size);
-        let (anchor, mut after) = match m.page_token.as_str() {
+    pub(super) async fn find(
+        &self,
+        call: &Call,
+        request: FindRequest,
+    ) -> Result<FindResponse, ApiError> {
+        let filters = parse_filters(&request)?;
+        let page = page_size(request.page_size, PAGE_DEFAULT, PAGE_MAX)?;
+        let known = TreeSize(request.known_size);
+        let (anchor, mut after) = match request.page_token.as_str() {
             "" => {
-                self.cluster.need_newest().await?;
-                // What is found is as complete as this is new.
+                self.cluster.require_up_to_date().await?;
+                // The results are only complete up to the checkpoint, so it must be recent.
                 let now = self.cluster.env.wall();
                 let recent = Micros(now.0.saturating_sub(RECENT_US));
                 (self.anchor(known, &[], Some(recent))?, None)
@@ -102,19 +112,19 @@ impl<E: Env> Api<E> {
                 (anchor, Some(seq))
             }
         };
-        let (mut entries, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
+        let (mut entries, mut bytes, mut scanned) = (Vec::new(), 0, 0);
         let mut more = true;
         'page: while more {
-            let found = self.indexed(&call.principal.tenant, &wanted, after)?;
-            more = found.len() == TAKEN_AT_ONCE;
-            for seq in found {
-                if entries.len() >= page || bytes >= PAGE_BYTES_MAX || looked_at >= LOOKED_AT_MAX {
+            let seqs = self.indexed(&call.principal.tenant, &filters, after)?;
+            more = seqs.len() == INDEX_BATCH;
+            for seq in seqs {
+                if entries.len() >= page || bytes >= PAGE_BYTES_MAX || scanned >= SCAN_MAX {
                     more = true;
                     break 'page;
                 }
-                (after, looked_at) = (Some(seq), looked_at + 1);
+                (after, scanned) = (Some(seq), scanned + 1);
                 let line = Bytes::from(self.ledger.reader.entry(seq)?);
-                if fits(&line, &wanted)? {
+                if matches_filters(&line, &filters)? {
                     bytes += line.len();
                     entries.push(self.proof(seq, Some(line), anchor.as_ref())?);
                 }
@@ -129,17 +139,17 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Some entries that the first of these names is of, the newest first.
+    /// Returns a batch of the entries that match the first filter, newest first.
     fn indexed(
         &self,
         tenant: &str,
-        wanted: &[(Index, String)],
+        filters: &[(Index, String)],
         after: Option<Seq>,
     ) -> Result<Vec<Seq>, ApiError> {
-        let Some((by, name)) = wanted.first() else {
+        let Some((by, name)) = filters.first() else {
             return Ok(Vec::new());
         };
-        let within = Prefix::indexed(tenant, *by, name);
+        let prefix = Prefix::indexed(tenant, *by, name);
         let view = self.ledger.state.read();
         let mut last = after.map(|seq| Key::Indexed {
             tenant: tenant.to_owned(),
@@ -147,94 +157,118 @@ impl<E: Env> Api<E> {
             name: name.clone(),
             seq,
         });
-        let (mut found, mut at_once) = (Vec::new(), TAKEN_FIRST);
-        while found.len() < TAKEN_AT_ONCE {
-            let limit = at_once.min(TAKEN_AT_ONCE - found.len());
-            let keys = view.keys(&within, last.as_ref(), limit)?;
+        let (mut seqs, mut batch) = (Vec::new(), INDEX_BATCH_FIRST);
+        while seqs.len() < INDEX_BATCH {
+            let limit = batch.min(INDEX_BATCH - seqs.len());
+            let keys = view.keys(&prefix, last.as_ref(), limit)?;
             let is_last = keys.len() < limit;
-            found.extend(keys.iter().filter_map(|key| match key {
+            seqs.extend(keys.iter().filter_map(|key| match key {
                 Key::Indexed { seq, .. } => Some(*seq),
                 _ => None,
             }));
-            (last, at_once) = (keys.into_iter().next_back(), TAKEN_AT_ONCE);
+            (last, batch) = (keys.into_iter().next_back(), INDEX_BATCH);
             if is_last {
                 break;
             }
         }
-        Ok(found)
+        Ok(seqs)
     }
 
-    /// INV-6 and INV-9: as for a value, the read has its entry, and the record is under a checkpoint.
+    /// Returns a record's content. As for a cached value, the read has its own entry and the record
+    /// is covered by a checkpoint (INV-6, INV-9).
     pub(super) async fn read_content(
         &self,
         call: &Call,
-        m: ReadContentRequest,
+        request: ReadContentRequest,
     ) -> Result<ReadContentResponse, ApiError> {
-        let seq = Seq(m.seq);
-        self.need_entry(seq).await?;
+        let seq = Seq(request.seq);
+        self.require_entry(seq).await?;
         let line = self.readable(call, seq)?;
         let entry = Entry::parse(&line)
-            .map_err(|problem| ApiError::new(ErrorCode::StorageDamaged, problem.to_string()))?;
+            .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
         let record = match entry.body {
             Body::RecordAdd(record) if entry.tenant == call.principal.tenant => record,
-            _ => return Err(ApiError::field("seq", "is no record of yours")),
+            _ => {
+                return Err(ApiError::field(
+                    "seq",
+                    "the entry is not a record of your tenant",
+                ));
+            }
         };
-        let digest = record.content.get(&m.role).map(|content| content.digest);
+        let digest = record
+            .content
+            .get(&request.role)
+            .map(|content| content.digest);
         let digest = digest.ok_or_else(|| {
             let roles: Vec<_> = record.content.keys().map(String::as_str).collect();
             let roles = match roles.as_slice() {
                 [] => "none".to_owned(),
                 roles => format!("`{}`", roles.join("`, `")),
             };
-            ApiError::field("role", format!("the record has {roles}"))
+            ApiError::field(
+                "role",
+                format!("no content has this role; the record has {roles}"),
+            )
         })?;
-        if !self.sealed_by(Some(seq), None, call.deadline).await {
-            let problem = format!("entry {seq} is committed and not sealed yet");
-            return Err(ApiError::new(ErrorCode::NotSealed, problem).with(error_metadata::SEQ, seq));
+        if !self.wait_for_seal(Some(seq), None, call.deadline).await {
+            let message = format!("entry {seq} is committed and not sealed yet");
+            return Err(ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, seq));
         }
         let operation = Operation::ReadContent(Box::new(ReadContent {
             subject: entry.subject,
             seq,
-            role: m.role,
+            role: request.role,
             digest,
         }));
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Committed);
-        let submitted = self.submit(call, &m.request_id, operation).await?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Committed,
+        );
+        let submitted = self.submit(call, &request.request_id, operation).await?;
         let waits_for = [Ok(submitted.clone())];
-        let waits_for = asked.waits_for(&waits_for).max();
+        let waits_for = options.waits_for(&waits_for).max();
         if waits_for.is_some() {
-            self.sealed_by(waits_for, None, call.deadline).await;
+            self.wait_for_seal(waits_for, None, call.deadline).await;
         }
         let covers = waits_for.unwrap_or(seq);
-        let anchor = self.anchor(asked.known, &[covers], None)?;
+        let anchor = self.anchor(options.known, &[covers], None)?;
         let (recorded, _) = self.recorded(submitted, anchor.as_ref())?;
         let value = self.ledger.reader.value(&call.principal.tenant, &digest);
         let value = value.unwrap_or_default().ok_or_else(|| {
             self.cluster.metrics.withheld_damaged.inc();
-            let problem = "the bytes are missing or damaged on this node";
-            ApiError::new(ErrorCode::StorageDamaged, problem)
+            let message = "the content is missing or damaged on this node";
+            ApiError::new(ErrorCode::StorageDamaged, message)
         })?;
         Ok(ReadContentResponse {
             recorded: Some(recorded),
             record: Some(self.proof(seq, Some(line), anchor.as_ref())?),
             value: value.into(),
-            checkpoint: self.proof_if(true, anchor, &asked)?,
+            checkpoint: self.proof_if(true, anchor, &options)?,
         })
     }
 
     pub(super) async fn erase(
         &self,
         call: &Call,
-        m: EraseRequest,
+        request: EraseRequest,
     ) -> Result<EraseResponse, ApiError> {
         let operation = Operation::Erase(Box::new(EraseValue {
-            subject: convert::subject(&m.subject, "subject")?,
-            digest: convert::sha3(&m.digest, "digest")?,
-            reason: m.reason,
-            approver: m.approver,
+            subject: convert::subject(&request.subject, "subject")?,
+            digest: convert::sha3(&request.digest, "digest")?,
+            reason: request.reason,
+            approver: request.approver,
         }));
-        let asked = Asked::new(m.wait_for, m.known_size, 0, Acknowledgement::Sealed);
-        let (recorded, _, checkpoint) = self.change(call, &m.request_id, operation, &asked).await?;
+        let options = ProofOptions::new(
+            request.wait_for,
+            request.known_size,
+            0,
+            Acknowledgement::Sealed,
+        );
+        let (recorded, _, checkpoint) = self
+            .change(call, &request.request_id, operation, &options)
+            .await?;
         Ok(EraseResponse {
             recorded: Some(recorded),
             checkpoint,
@@ -242,7 +276,7 @@ impl<E: Env> Api<E> {
     }
 }
 
-/// The operation, and the contents one after the other, by their roles.
+/// Returns the operation and its contents, concatenated in the order of their roles.
 fn record(
     item: RecordItem,
     value_len_max: u64,
@@ -251,10 +285,10 @@ fn record(
     let record = match canonical::parse(item.record.as_bytes()) {
         Ok(Value::Object(record)) => record,
         Ok(other) => {
-            let problem = format!("is {}, not an object", other.kind());
-            return Err(ApiError::field(format!("{at}record"), problem));
+            let message = format!("expected an object, found {}", other.kind());
+            return Err(ApiError::field(format!("{at}record"), message));
         }
-        Err(problem) => return Err(ApiError::field(format!("{at}record"), problem.to_string())),
+        Err(cause) => return Err(ApiError::field(format!("{at}record"), cause.to_string())),
     };
     let mut content = BTreeMap::new();
     for Content {
@@ -265,8 +299,8 @@ fn record(
     {
         let len = u64::try_from(value.len()).unwrap_or(u64::MAX);
         if len > value_len_max {
-            let problem = format!("`{role}` has {len} bytes; at most {value_len_max}");
-            let error = ApiError::at(ErrorCode::TooLarge, format!("{at}contents"), problem);
+            let message = format!("`{role}` has {len} bytes, but the limit is {value_len_max}");
+            let error = ApiError::at(ErrorCode::TooLarge, format!("{at}contents"), message);
             return Err(error.with(error_metadata::LIMIT, value_len_max));
         }
         let named = entry::Content {
@@ -275,8 +309,8 @@ fn record(
             media_type,
         };
         if content.insert(role.clone(), (named, value)).is_some() {
-            let problem = format!("`{role}` is there twice");
-            return Err(ApiError::field(format!("{at}contents"), problem));
+            let message = format!("duplicate role `{role}`");
+            return Err(ApiError::field(format!("{at}contents"), message));
         }
     }
     let mut values = BytesMut::new();
@@ -296,53 +330,53 @@ fn record(
     Ok((Operation::AddRecord(Box::new(add)), values))
 }
 
-/// The names that were asked for, the one of the fewest entries first, as far as anyone can guess.
-fn wanted(m: &FindRequest) -> Result<Vec<(Index, String)>, ApiError> {
-    let model = match (m.model.as_str(), m.model_version.as_str()) {
+/// Returns the request's filters, with the one that is probably most selective first.
+fn parse_filters(request: &FindRequest) -> Result<Vec<(Index, String)>, ApiError> {
+    let model = match (request.model.as_str(), request.model_version.as_str()) {
         ("", "") => String::new(),
         ("", _) => {
             return Err(ApiError::field(
                 "model",
-                "is missing beside `model_version`",
+                "required when `model_version` is set",
             ));
         }
         (name, "") => model_name(name),
         (name, version) => format!("{}/{}", model_name(name), model_name(version)),
     };
     let names = [
-        (Index::Decision, m.decision.clone()),
-        (Index::Trace, m.trace_id.clone()),
-        (Index::Person, m.person.clone()),
+        (Index::Decision, request.decision.clone()),
+        (Index::Trace, request.trace_id.clone()),
+        (Index::Person, request.person.clone()),
         (Index::Model, model),
-        (Index::Actor, m.actor.clone()),
-        (Index::Kind, m.kind.clone()),
+        (Index::Actor, request.actor.clone()),
+        (Index::Kind, request.kind.clone()),
     ];
-    let given = names.into_iter().filter(|(_, name)| !name.is_empty());
-    let mut given: Vec<_> = given.collect();
-    // The life of all models is a few entries, and one model may have decided a million times.
-    if m.kind == "model" {
-        given.sort_by_key(|(by, _)| *by != Index::Kind);
+    let filters = names.into_iter().filter(|(_, name)| !name.is_empty());
+    let mut filters: Vec<_> = filters.collect();
+    // Model lifecycle records are few, while one model may have made millions of decisions.
+    if request.kind == "model" {
+        filters.sort_by_key(|(by, _)| *by != Index::Kind);
     }
-    if given.is_empty() {
-        let problem = "want a decision, trace, person, model, actor or kind";
-        return Err(ApiError::field("decision", problem));
+    if filters.is_empty() {
+        let message = "expected a decision, trace, person, model, actor or kind";
+        return Err(ApiError::field("decision", message));
     }
-    match given.iter().find(|(_, name)| name.contains('\0')) {
-        None => Ok(given),
-        Some((by, _)) => Err(ApiError::field(by.as_str(), "holds a zero byte")),
+    match filters.iter().find(|(_, name)| name.contains('\0')) {
+        None => Ok(filters),
+        Some((by, _)) => Err(ApiError::field(by.as_str(), "contains a NUL byte")),
     }
 }
 
-/// Whether an entry names all that was asked for.
-fn fits(line: &[u8], wanted: &[(Index, String)]) -> Result<bool, ApiError> {
-    // The index has seen to the only one.
-    if wanted.len() == 1 {
+/// Checks whether an entry matches all filters.
+fn matches_filters(line: &[u8], filters: &[(Index, String)]) -> Result<bool, ApiError> {
+    // The index lookup has already applied a single filter.
+    if filters.len() == 1 {
         return Ok(true);
     }
     let entry = Entry::parse(line)
-        .map_err(|problem| ApiError::new(ErrorCode::StorageDamaged, problem.to_string()))?;
+        .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
     let names = names(&entry);
-    Ok(wanted.iter().all(|name| names.contains(name)))
+    Ok(filters.iter().all(|name| names.contains(name)))
 }
 
 macro_rules! methods {
@@ -354,7 +388,7 @@ macro_rules! methods {
                 request: Request<$request>,
             ) -> Result<Response<$response>, Status> {
                 let method = concat!("/candor.record.v1.RecordService/", stringify!($name));
-                self.answer(request, method, async |api, call, message| {
+                self.handle(request, method, async |api, call, message| {
                     api.$name(call, message).await
                 })
                 .await
@@ -362,7 +396,7 @@ macro_rules! methods {
         }
 
         impl<E: Env> Api<E> {
-            /// Answers a call about records that another node sent on.
+            /// Handles a record request that another node forwarded.
             pub(super) async fn forwarded_record(
                 &self,
                 method: &str,

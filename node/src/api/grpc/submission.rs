@@ -1,4 +1,4 @@
-//! From what a client asks to what it did: queued here, decided by every node.
+//! Submits a client's operations to the proposer and waits for their outcomes.
 
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
@@ -17,21 +17,21 @@ use crate::commit::proposer::Pending;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
-/// One operation on its way.
+/// An operation that is waiting for its outcome.
 pub(super) struct Queued {
     at: At,
     subject: Subject,
-    /// Nothing was ever recorded of it.
+    /// Whether the subject has no entries yet.
     is_new: bool,
     op: &'static str,
     span: tracing::Span,
     pending: Pending,
 }
 
-/// One operation, decided.
+/// An operation that has been applied.
 #[derive(Clone, Debug)]
 pub(super) struct Submitted {
-    /// What the entry is about, as it is written there.
+    /// The entry's subject, in its ledger notation.
     pub(super) subject: String,
     pub(super) outcome: Outcome,
     pub(super) seq: Option<Seq>,
@@ -40,7 +40,7 @@ pub(super) struct Submitted {
 }
 
 impl Submitted {
-    /// The write whose checkpoint a hit's value has to wait for.
+    /// Returns the write entry of a hit, which must be sealed before the value is served.
     pub(super) fn write_seq(&self) -> Option<Seq> {
         match &self.outcome {
             Outcome::Hit(hit) => Some(hit.held.write_seq),
@@ -61,14 +61,14 @@ impl<E: Env> Api<E> {
         self.decided(call, queued).await
     }
 
-    /// Waits as [`Api::submit`] does for operations that were queued one after the other.
-    pub(super) async fn decided_all(
+    /// Waits for the outcomes of several queued operations.
+    pub(super) async fn wait_for_outcomes(
         &self,
         call: &Call,
         queued: Vec<Result<Queued, ApiError>>,
     ) -> Vec<Result<Submitted, ApiError>> {
         let mut decided = Vec::with_capacity(queued.len());
-        // In their order, in which they are decided too.
+        // Operations are decided in the order in which they were queued.
         for queued in queued {
             decided.push(match queued {
                 Ok(queued) => self.decided(call, queued).await,
@@ -78,7 +78,8 @@ impl<E: Env> Api<E> {
         decided
     }
 
-    /// Queues an operation with the bytes that lie beside the ledger. The log is read once for many.
+    /// Queues an operation with the value to store outside the ledger. The caller passes `log`, so
+    /// that a batch reads it only once.
     pub(super) fn queue(
         &self,
         call: &Call,
@@ -88,7 +89,7 @@ impl<E: Env> Api<E> {
         at: At,
     ) -> Result<Queued, ApiError> {
         let request_id = RequestId::parse(request_id)
-            .map_err(|problem| ApiError::field(format!("{at}request_id"), problem.to_string()))?;
+            .map_err(|cause| ApiError::field(format!("{at}request_id"), cause.to_string()))?;
         let Principal { tenant, actor, .. } = &call.principal;
         let request = Request {
             tenant: tenant.clone(),
@@ -104,12 +105,12 @@ impl<E: Env> Api<E> {
             })?;
         let rules = request.operation.rules();
         if rules > log.rules {
-            let problem = format!(
-                "needs version {rules} of the ledger's rules, and version {} is in force: \
-                 `candor cluster upgrade` changes that",
+            let message = format!(
+                "requires version {rules} of the ledger's rules, but version {} is in \
+                     force: run `candor cluster upgrade`",
                 log.rules
             );
-            return Err(ApiError::field("operation", problem));
+            return Err(ApiError::field("operation", message));
         }
         let now = self.cluster.env.monotonic();
         if now >= call.deadline {
@@ -121,7 +122,7 @@ impl<E: Env> Api<E> {
         let subject = request.subject();
         let is_new = self.admit_subject(&call.principal, &subject, now)?;
         let op = convert::operation_name(&request.operation);
-        // Of a batch every item is an operation with an id of its own.
+        // Each item of a batch is an operation with its own request ID.
         let span = tracing::debug_span!("operation", op, %request_id);
         let pending = self.cluster.proposer.queue(Item::Client(request), value);
         Ok(Queued {
@@ -138,8 +139,8 @@ impl<E: Env> Api<E> {
         let applied = tokio::time::timeout_at(call.deadline, queued.pending.applied())
             .await
             .map_err(|_| {
-                let problem = "the deadline passed while the outcome was awaited";
-                ApiError::new(ErrorCode::OutcomeUnknown, problem)
+                let message = "the deadline passed while waiting for the outcome";
+                ApiError::new(ErrorCode::OutcomeUnknown, message)
             })?
             .map_err(|error| self.with_leader(error.into()))?;
         if queued.is_new && applied.line.is_some() {
@@ -156,7 +157,7 @@ impl<E: Env> Api<E> {
         operations
             .get_or_create(&[("op", op), ("outcome", name)])
             .inc();
-        refuse_unrecorded(&applied.outcome, ledger_time, queued.at)?;
+        reject_unrecorded(&applied.outcome, ledger_time, queued.at)?;
         let line = applied.line.map(|(_, line)| line);
         Ok(Submitted {
             subject: queued.subject.to_string(),
@@ -167,8 +168,8 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Whether the request is about a subject never seen; refuses it when its principal has brought
-    /// too many of those.
+    /// Returns whether the subject is new. Rejects a new subject if the principal has reached its
+    /// hourly limit.
     fn admit_subject(
         &self,
         principal: &Principal,
@@ -183,31 +184,30 @@ impl<E: Env> Api<E> {
             None => Ok(true),
             Some(wait) => {
                 let seconds = wait.as_secs().saturating_add(1);
-                let problem = format!(
-                    "`{}` has brought {max} new subjects within the hour, the most it may; \
-                     again in {seconds} s",
+                let message = format!(
+                    "`{}` has reached its limit of {max} new subjects per hour: retry in {seconds} s",
                     principal.actor
                 );
-                Err(ApiError::new(ErrorCode::SubjectLimit, problem))
+                Err(ApiError::new(ErrorCode::SubjectLimit, message))
             }
         }
     }
 }
 
-/// Outcomes that left no entry are errors to the caller: nothing happened.
-fn refuse_unrecorded(outcome: &Outcome, ledger_time: Micros, at: At) -> Result<(), ApiError> {
-    let (code, problem) = match outcome {
+/// Turns an outcome that left no entry into an error. Such a request had no effect.
+fn reject_unrecorded(outcome: &Outcome, ledger_time: Micros, at: At) -> Result<(), ApiError> {
+    let (code, message) = match outcome {
         Outcome::RequestIdAhead { .. } => (
             ErrorCode::RequestIdAhead,
-            "its time is ahead of the ledger's by more than the skew",
+            "its timestamp is ahead of ledger time by more than the allowed clock skew",
         ),
         Outcome::RequestIdReused { .. } => (
             ErrorCode::RequestIdReused,
-            "it was used for another request",
+            "already used for a different request",
         ),
         Outcome::RequestIdStale { .. } => (
             ErrorCode::RequestIdStale,
-            "it is older than the ledger remembers",
+            "older than the ledger's deduplication window",
         ),
         Outcome::Malformed(refused) => {
             return Err(ApiError::field(
@@ -216,15 +216,15 @@ fn refuse_unrecorded(outcome: &Outcome, ledger_time: Micros, at: At) -> Result<(
             ));
         }
         Outcome::NotInitialised => {
-            let problem = "the cluster has no genesis yet";
-            return Err(ApiError::new(ErrorCode::NotInitialized, problem));
+            let message = "the cluster has no genesis yet: run `candor cluster init`";
+            return Err(ApiError::new(ErrorCode::NotInitialized, message));
         }
         Outcome::RulesMismatch { .. } => {
-            let problem = "the rules changed on the way; try again";
-            return Err(ApiError::new(ErrorCode::RulesMismatch, problem));
+            let message = "the ledger's rules changed while the request was in flight: retry it";
+            return Err(ApiError::new(ErrorCode::RulesMismatch, message));
         }
         _ => return Ok(()),
     };
-    let error = ApiError::at(code, format!("{at}request_id"), problem);
+    let error = ApiError::at(code, format!("{at}request_id"), message);
     Err(error.with(error_metadata::LEDGER_TIME, ledger_time))
 }

@@ -1,8 +1,8 @@
-//! Plain HTTP: pages for machines that watch (`/livez`, `/readyz`, `/metrics`), and the ledger as
-//! C2SP tlog-tiles (`/checkpoint`, `/tile/...`) for auditors, monitors and mirrors.
+//! The HTTP endpoints: `/livez`, `/readyz` and `/metrics` for monitoring, and the ledger as C2SP
+//! tlog-tiles (`/checkpoint`, `/tile/...`) for auditors, monitors and mirrors.
 //!
-//! Checkpoints and hash tiles hold nothing secret and are for anyone. Entry bundles show the
-//! entries of all tenants, so they need the token of an auditor of the whole cluster.
+//! Checkpoints and hash tiles contain no secrets and are public. Entry bundles contain the entries
+//! of all tenants, so they require the `audit-all` right.
 
 mod tiles;
 
@@ -24,7 +24,7 @@ use candor_proto::tls::{Caller, Stream as Secure};
 use futures::StreamExt as _;
 
 use crate::api::access::METRICS;
-use crate::api::cut::Bound;
+use crate::api::cut::Closable;
 use crate::api::grpc::Api;
 use crate::api::incoming::Incoming;
 use crate::env::Env;
@@ -46,17 +46,17 @@ pub async fn serve<E: Env>(
         .route("/checkpoint/{size}", get(tiles::checkpoint::<E>))
         .route("/tile/{*path}", get(tiles::tile::<E>))
         .with_state(api)
-        .into_make_service_with_connect_info::<Showed>();
+        .into_make_service_with_connect_info::<ConnectionInfo>();
     let served = axum::serve(Accept(incoming), routes)
         .with_graceful_shutdown(stop)
         .await;
-    if let Err(problem) = served {
-        tracing::error!(%problem, "the HTTP listener ended");
+    if let Err(error) = served {
+        tracing::error!(problem = %error, "the HTTP server failed");
     }
 }
 
 async fn readyz<E: Env>(Shared(api): Shared<Arc<Api<E>>>) -> Response {
-    let reasons = api.trouble();
+    let reasons = api.readiness_alarms();
     if reasons.is_empty() {
         return "ready\n".into_response();
     }
@@ -66,34 +66,38 @@ async fn readyz<E: Env>(Shared(api): Shared<Arc<Api<E>>>) -> Response {
 
 async fn metrics<E: Env>(
     Shared(api): Shared<Arc<Api<E>>>,
-    ConnectInfo(Showed(caller)): ConnectInfo<Showed>,
+    ConnectInfo(ConnectionInfo(caller)): ConnectInfo<ConnectionInfo>,
     headers: HeaderMap,
 ) -> Response {
-    // Over plain text it is somebody on this machine.
+    // Without TLS the node listens on loopback only, so the caller is local.
     let is_secured = api.cluster.own.tls.is_some();
-    if is_secured && let Err(error) = admit(&api, METRICS, &headers, &caller) {
-        return refuse(&api, &error);
+    if is_secured && let Err(error) = authorize_request(&api, METRICS, &headers, &caller) {
+        return error_response(&api, &error);
     }
-    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, kind)], api.cluster.metrics.text()).into_response()
+    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    (
+        [(header::CONTENT_TYPE, content_type)],
+        api.cluster.metrics.text(),
+    )
+        .into_response()
 }
 
-/// An error as JSON, `{"code", "message"}`, under the HTTP status that its code means; no cache
-/// keeps it, because what is missing now may be sealed in a moment.
-fn refuse<E: Env>(api: &Api<E>, error: &ApiError) -> Response {
-    api.note_refusal(error);
+/// Renders an error as JSON (`{"code", "message"}`) with the matching HTTP status. The response is
+/// not cacheable, because what is missing now may be sealed a moment later.
+fn error_response<E: Env>(api: &Api<E>, error: &ApiError) -> Response {
+    api.record_error(error);
     let body = json!({ "code": error.code.as_str(), "message": error.message });
     let mut headers = HeaderMap::new();
-    let mut say = |name, value| headers.insert(name, HeaderValue::from_static(value));
-    say(header::CONTENT_TYPE, "application/json");
-    say(header::CACHE_CONTROL, "no-store");
+    let mut set_header = |name, value| headers.insert(name, HeaderValue::from_static(value));
+    set_header(header::CONTENT_TYPE, "application/json");
+    set_header(header::CACHE_CONTROL, "no-store");
     if error.code == ErrorCode::Unauthenticated {
-        say(header::WWW_AUTHENTICATE, "Bearer");
+        set_header(header::WWW_AUTHENTICATE, "Bearer");
     }
     (http_status(error.code), headers, format!("{body}\n")).into_response()
 }
 
-/// As google.rpc.Code says that gRPC's statuses stand in HTTP.
+/// Maps an error code to an HTTP status, as `google.rpc.Code` specifies.
 fn http_status(code: ErrorCode) -> StatusCode {
     match code.grpc() {
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
@@ -110,8 +114,8 @@ fn http_status(code: ErrorCode) -> StatusCode {
     }
 }
 
-/// Admits a caller to what the table of rights keeps for some.
-fn admit<E: Env>(
+/// Authorizes a request to a protected route.
+fn authorize_request<E: Env>(
     api: &Api<E>,
     route: &str,
     headers: &HeaderMap,
@@ -122,11 +126,11 @@ fn admit<E: Env>(
     api.authorize(route, authorization, caller).map(drop)
 }
 
-/// Who is at the other end of a connection.
+/// The TLS identity of a connection's client.
 #[derive(Clone)]
-struct Showed(Caller);
+struct ConnectionInfo(Caller);
 
-impl<S> Connected<IncomingStream<'_, Accept<S>>> for Showed
+impl<S> Connected<IncomingStream<'_, Accept<S>>> for ConnectionInfo
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -141,13 +145,13 @@ impl<S> axum::serve::Listener for Accept<S>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    type Io = Bound<Secure<S>>;
+    type Io = Closable<Secure<S>>;
     type Addr = ();
 
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
         match self.0.next().await {
             Some(Ok(stream)) => (stream, ()),
-            // A listener has no end.
+            // The stream of connections never ends.
             Some(Err(_)) | None => std::future::pending().await,
         }
     }

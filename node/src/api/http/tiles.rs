@@ -1,5 +1,5 @@
-//! The ledger as C2SP tlog-tiles: `/checkpoint`, `/tile/<L>/<N>[.p/<W>]` and
-//! `/tile/entries/<N>[.p/<W>]`, and the checkpoints of former sizes.
+//! Serves the ledger as C2SP tlog-tiles (`/checkpoint`, `/tile/<L>/<N>[.p/<W>]`,
+//! `/tile/entries/<N>[.p/<W>]`), plus earlier checkpoints.
 
 use std::sync::Arc;
 
@@ -10,98 +10,110 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tile::{TileId, TileKind, push_to_bundle};
 use candor_proto::tls::Caller;
 
-use super::{PLAIN, Showed, admit, refuse};
+use super::{ConnectionInfo, PLAIN, authorize_request, error_response};
 use crate::api::access::ENTRY_TILES;
 use crate::api::grpc::Api;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
-/// A new checkpoint may come every 100 ms.
-const FOR_A_SECOND: &str = "max-age=1";
-/// What is under complete subtrees never changes.
-const FOR_EVER: &str = "public, max-age=31536000, immutable";
-/// The same, but only the one who asked may keep it.
-const FOR_EVER_HERE: &str = "private, max-age=31536000, immutable";
+/// `Cache-Control` for the latest checkpoint, which may change every 100 ms.
+const CACHE_BRIEFLY: &str = "max-age=1";
+/// `Cache-Control` for public data that never changes.
+const CACHE_PUBLIC: &str = "public, max-age=31536000, immutable";
+/// `Cache-Control` for data that never changes and that shared caches must not store.
+const CACHE_PRIVATE: &str = "private, max-age=31536000, immutable";
 
-/// `/checkpoint`: the newest.
+/// Handles `/checkpoint`, which returns the latest checkpoint.
 pub(super) async fn newest_checkpoint<E: Env>(Shared(api): Shared<Arc<Api<E>>>) -> Response {
     let newest = api.ledger.reader.latest_checkpoint().map_err(Into::into);
     let note = newest.map(|newest| newest.map(|(_, note)| note));
-    answer_note(&api, note, "there is no checkpoint yet", FOR_A_SECOND)
+    note_response(&api, note, "there is no checkpoint yet", CACHE_BRIEFLY)
 }
 
-/// `/checkpoint/<size>`: a kept one, beside those that the specification names. An auditor asks for
-/// it when its replay has come to a seal.
+/// Handles `/checkpoint/<size>`, an extension of the specification that returns a stored
+/// checkpoint. An auditor requests it when its replay reaches a seal.
 pub(super) async fn checkpoint<E: Env>(Shared(api): Shared<Arc<Api<E>>>, uri: Uri) -> Response {
     let size = uri.path().strip_prefix("/checkpoint/").unwrap_or_default();
     let parsed = size.parse().ok();
     let parsed = parsed.filter(|number: &u64| number.to_string() == size);
     let note = parsed
-        .ok_or_else(|| ApiError::new(ErrorCode::UnknownCheckpoint, "want `/checkpoint/<size>`"))
+        .ok_or_else(|| {
+            ApiError::new(
+                ErrorCode::UnknownCheckpoint,
+                "expected `/checkpoint/<size>`",
+            )
+        })
         .and_then(|size| Ok(api.ledger.reader.checkpoint(TreeSize(size))?));
-    answer_note(&api, note, "no checkpoint of that size is kept", FOR_EVER)
+    note_response(
+        &api,
+        note,
+        "no checkpoint of that size is stored",
+        CACHE_PUBLIC,
+    )
 }
 
-fn answer_note<E: Env>(
+fn note_response<E: Env>(
     api: &Api<E>,
     note: Result<Option<String>, ApiError>,
-    otherwise: &str,
-    kept: &'static str,
+    missing_message: &str,
+    cache_control: &'static str,
 ) -> Response {
-    let missing = || ApiError::new(ErrorCode::UnknownCheckpoint, otherwise);
-    let note = api.need_membership().and(note);
+    let missing = || ApiError::new(ErrorCode::UnknownCheckpoint, missing_message);
+    let note = api.require_membership().and(note);
     match note.and_then(|note| note.ok_or_else(missing)) {
         Ok(note) => {
-            let headers = [(header::CONTENT_TYPE, PLAIN), (header::CACHE_CONTROL, kept)];
+            let headers = [
+                (header::CONTENT_TYPE, PLAIN),
+                (header::CACHE_CONTROL, cache_control),
+            ];
             (headers, note).into_response()
         }
-        Err(error) => refuse(api, &error),
+        Err(error) => error_response(api, &error),
     }
 }
 
-/// One tile. The path is taken as it was sent: an escaped spelling is another name, and names
-/// nothing.
+/// Handles `/tile/...`. The path is not percent-decoded, so an escaped variant matches no tile.
 pub(super) async fn tile<E: Env>(
     Shared(api): Shared<Arc<Api<E>>>,
-    ConnectInfo(Showed(caller)): ConnectInfo<Showed>,
+    ConnectInfo(ConnectionInfo(caller)): ConnectInfo<ConnectionInfo>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
     let path = uri.path().strip_prefix('/').unwrap_or_default();
-    let found = TileId::parse(path)
+    let result = TileId::parse(path)
         .map_err(|error| ApiError::new(ErrorCode::UnknownTile, error.to_string()))
-        .and_then(|tile| Ok((tile.kind, bytes_of(&api, tile, (&headers, &caller))?)));
-    let (kind, bytes) = match found {
-        Ok(found) => found,
-        Err(error) => return refuse(&api, &error),
+        .and_then(|tile| Ok((tile.kind, read_tile(&api, tile, (&headers, &caller))?)));
+    let (kind, bytes) = match result {
+        Ok(result) => result,
+        Err(error) => return error_response(&api, &error),
     };
-    let kept = match kind {
-        TileKind::Entries => FOR_EVER_HERE,
-        TileKind::Hashes(_) => FOR_EVER,
+    let cache_control = match kind {
+        TileKind::Entries => CACHE_PRIVATE,
+        TileKind::Hashes(_) => CACHE_PUBLIC,
     };
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),
-        (header::CACHE_CONTROL, kept),
+        (header::CACHE_CONTROL, cache_control),
     ];
     (headers, bytes).into_response()
 }
 
-fn bytes_of<E: Env>(
+fn read_tile<E: Env>(
     api: &Api<E>,
     tile: TileId,
     (headers, caller): (&HeaderMap, &Caller),
 ) -> Result<Vec<u8>, ApiError> {
     if tile.kind == TileKind::Entries {
-        admit(api, ENTRY_TILES, headers, caller)?;
+        authorize_request(api, ENTRY_TILES, headers, caller)?;
     }
-    api.need_membership()?;
-    // Of what is committed and not sealed nothing is shown: no checkpoint vouches for it yet.
+    api.require_membership()?;
+    // Serve only sealed entries, because no checkpoint covers the others yet.
     let reader = &api.ledger.reader;
     let sealed = reader.newest_checkpoint().unwrap_or(TreeSize(0));
     let level = tile.tree_level().filter(|_| tile.is_within(sealed));
     let Some(level) = level else {
-        let problem = format!("the sealed tree of {sealed} entries has no `{tile}`");
-        return Err(ApiError::new(ErrorCode::UnknownTile, problem));
+        let message = format!("the sealed tree of {sealed} entries has no `{tile}`");
+        return Err(ApiError::new(ErrorCode::UnknownTile, message));
     };
     let mut bytes = Vec::new();
     match tile.kind {

@@ -1,5 +1,5 @@
-//! After a node was made the only member offline, the ledger has to say so too: nothing is sealed before,
-//! because a majority of those that it names would have to sign.
+//! Completes single-node recovery by recording the new membership in the ledger. Until then nothing
+//! can be sealed, because a majority of the old members would have to cosign.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,15 +14,19 @@ use crate::cluster::redo::{ACTOR, Redo};
 use crate::env::{Disk, Env, MODE_PUBLIC};
 use crate::error::ApiError;
 
-/// There until a checkpoint says that this node is alone.
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::finish_recovery as end_alone;
+
+/// The file that exists until a checkpoint covers the new single-node membership.
 pub(crate) const FILE: &str = "alone";
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The members that were left behind.
-pub(crate) struct Left(pub(crate) Vec<NodeId>);
+/// The members that the recovery removed.
+pub(crate) struct RemovedMembers(pub(crate) Vec<NodeId>);
 
-impl Left {
-    /// Writes them down, durable on return: a number a line.
+impl RemovedMembers {
+    /// Durably writes the node IDs, one per line.
     pub(crate) fn store<D: Disk>(&self, disk: &D) -> std::io::Result<()> {
         let lines = self.0.iter().map(|node| format!("{node}\n"));
         let lines = lines.collect::<String>();
@@ -40,70 +44,73 @@ impl Left {
     }
 }
 
-/// Records who left and what a restore brought along, once this node leads; ends when that is
-/// done, or the node drains.
-pub async fn end_alone<E: Env>(
+/// Once this node leads, records the removed members and applies the remaining steps of a restore.
+/// Returns when that is done or the node drains.
+pub async fn finish_recovery<E: Env>(
     cluster: Arc<Cluster<E>>,
     redo: Option<Redo>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let left = match Left::load(cluster.env.disk()) {
+    let removed = match RemovedMembers::load(cluster.env.disk()) {
         Ok(None) if redo.is_none() => return,
-        Ok(left) => left.unwrap_or(Left(Vec::new())),
-        Err(problem) => {
-            tracing::error!(%problem, "`{FILE}`: remove the lost nodes with `candor cluster remove`");
+        Ok(removed) => removed.unwrap_or(RemovedMembers(Vec::new())),
+        Err(error) => {
+            tracing::error!(problem = %error, "cannot read `{FILE}`: remove the lost nodes with `candor cluster remove`");
             return;
         }
     };
     let done = async {
-        while !leads(&cluster) || !is_recorded(&cluster, &left.0).await {
-            tokio::time::sleep(LOOK_EVERY).await;
+        while !leads(&cluster) || !try_record(&cluster, &removed.0).await {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         if let Some(redo) = &redo {
             finish_restore(&cluster, redo).await;
         }
         let size = cluster.ledger.reader.size();
         let mut applying = cluster.ledger.applying.clone();
-        // It fails when the node ends, and there is nothing to wait for.
+        // This fails only if the node is stopping.
         let _ = applying.wait_for(|now| now.sealed >= size).await;
     };
     tokio::select! {
         () = done => {}
         _ = stopping.wait_for(|stopping| *stopping) => return,
     }
-    tracing::info!("the ledger names this node alone: add others with `candor cluster add`");
-    if let Err(problem) = cluster.env.disk().remove_file(FILE) {
-        tracing::warn!(%problem, "`{FILE}` stays");
+    tracing::info!("single-node recovery is complete: add members with `candor cluster add`");
+    if let Err(error) = cluster.env.disk().remove_file(FILE) {
+        tracing::warn!(problem = %error, "cannot delete `{FILE}`");
     }
 }
 
 async fn finish_restore<E: Env>(cluster: &Cluster<E>, redo: &Redo) {
-    while let Err(problem) = redo.apply(cluster).await {
-        tracing::warn!(problem = problem.message, "the restore is not finished yet");
-        tokio::time::sleep(LOOK_EVERY).await;
+    while let Err(error) = redo.apply(cluster).await {
+        tracing::warn!(problem = error.message, "the restore is not finished yet");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    // Left behind, the file would undo later changes at the next start.
-    while let Err(problem) = Redo::remove(cluster.env.disk()) {
-        tracing::error!(%problem, "the restore is not finished yet");
-        tokio::time::sleep(LOOK_EVERY).await;
+    // If the file remained, the next start would undo later changes.
+    while let Err(error) = Redo::remove(cluster.env.disk()) {
+        tracing::error!(problem = %error, "the restore is not finished yet");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     cluster.is_restoring.store(false, Ordering::Release);
 }
 
-async fn is_recorded<E: Env>(cluster: &Cluster<E>, left: &[NodeId]) -> bool {
-    let recorded = record(cluster, left).await;
-    if let Err(problem) = &recorded {
-        tracing::warn!(problem = problem.message, "not alone yet");
+async fn try_record<E: Env>(cluster: &Cluster<E>, removed: &[NodeId]) -> bool {
+    let recorded = record(cluster, removed).await;
+    if let Err(error) = &recorded {
+        tracing::warn!(
+            problem = error.message,
+            "cannot record the single-node membership yet; retrying"
+        );
     }
     recorded.is_ok()
 }
 
-/// One of the others leaves last: some member there must always be, and more than a number of them there
-/// cannot be.
-async fn record<E: Env>(cluster: &Cluster<E>, left: &[NodeId]) -> Result<(), ApiError> {
-    let (last, first) = left
+/// Records the membership changes. One old member leaves last, after this node has joined, because
+/// the ledger requires at least one member and limits their number.
+async fn record<E: Env>(cluster: &Cluster<E>, removed: &[NodeId]) -> Result<(), ApiError> {
+    let (last, first) = removed
         .split_last()
-        .map_or((None, left), |(last, first)| (Some(last), first));
+        .map_or((None, removed), |(last, first)| (Some(last), first));
     for node in first {
         cluster.remove(ACTOR, node.0).await?;
     }

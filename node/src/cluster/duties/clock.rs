@@ -1,4 +1,4 @@
-//! Whether this node may date what it proposes: peers are asked for their clocks.
+//! Compares this node's clock with its peers' to decide whether it may timestamp commands.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,17 +8,18 @@ use candor_ledger::time::Micros;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{hand_over, leads};
+use super::{leads, transfer_leadership};
 use crate::cluster::members::Cluster;
 use crate::commit::clock::{ASK_EVERY, ClockVerdict, ClockView, Clocks};
 use crate::commit::clock_step::Reading;
 use crate::env::Env;
-use crate::error::silence_of;
+use crate::error::describe_unreachable;
 
-/// A clock that no majority vouches for is doubted for so long before leadership is given up.
-const DOUBT_MAX: Duration = Duration::from_secs(2);
+/// How long a leader tolerates a clock that no majority agrees with before it gives up leadership.
+const UNTRUSTED_CLOCK_MAX: Duration = Duration::from_secs(2);
 
-/// Asks peers for their clocks and judges this node's; a leader whose clock is unsure hands over.
+/// Polls the peers' clocks and evaluates this node's. A leader with an untrusted clock transfers
+/// leadership.
 pub async fn watch_clocks<E: Env>(
     cluster: Arc<Cluster<E>>,
     view: watch::Sender<ClockView>,
@@ -27,10 +28,10 @@ pub async fn watch_clocks<E: Env>(
     let own = cluster.own.node.0;
     let mut leadership = cluster.consensus.leadership();
     let mut clocks = Clocks::default();
-    let mut doubted: Option<Instant> = None;
-    // Which of the two was said: too few members answer, or too few agree.
-    let mut said = None;
-    let mut handed_over_in = None;
+    let mut untrusted_since: Option<Instant> = None;
+    // The condition last logged: too few members are reachable, or too few agree.
+    let mut logged = None;
+    let mut transferred_in_term = None;
     while !*stopping.borrow() {
         let status = cluster.consensus.status();
         let others = status.peers.keys().copied();
@@ -39,21 +40,23 @@ pub async fn watch_clocks<E: Env>(
         let reading = Reading::now(&cluster.env);
         clocks.asked(reading.monotonic, reading.wall);
         let step_ms = cluster.check_clock(reading);
-        let asks = others.into_iter().map(|peer| {
+        let requests = others.into_iter().map(|peer| {
             let cluster = &cluster;
             async move {
                 let sent = cluster.env.wall();
-                let theirs = cluster.peers.clock(peer).await?;
+                let peer_time = cluster.peers.clock(peer).await?;
                 let received = (cluster.env.monotonic(), cluster.env.wall());
-                Some((peer, Micros(theirs), sent, received))
+                Some((peer, Micros(peer_time), sent, received))
             }
         });
-        for (peer, theirs, sent, (received, own)) in
-            futures::future::join_all(asks).await.into_iter().flatten()
+        for (peer, peer_time, sent, (received, own)) in futures::future::join_all(requests)
+            .await
+            .into_iter()
+            .flatten()
         {
-            clocks.answered(peer, received, theirs, sent, own);
+            clocks.answered(peer, received, peer_time, sent, own);
         }
-        // Before genesis there is nothing to stamp.
+        // Before genesis there is nothing to timestamp.
         let max_skew = cluster
             .own
             .genesis
@@ -62,33 +65,33 @@ pub async fn watch_clocks<E: Env>(
             .map_or(0, |g| g.params.max_skew_ms);
         let max_skew = Duration::from_millis(max_skew);
         let voters = status.voters.iter().copied();
-        let judged = clocks.judge(own, voters, max_skew, cluster.env.monotonic());
-        let judged = judged.with_step(step_ms);
-        let before = view.send_replace(judged.clone());
+        let clock_view = clocks.judge(own, voters, max_skew, cluster.env.monotonic());
+        let clock_view = clock_view.with_step(step_ms);
+        let before = view.send_replace(clock_view.clone());
         report_step(&cluster, before.step_ms, step_ms);
-        // Who is no member, or not yet, has nobody who could agree.
+        // A node that is not a voting member has no majority to agree with.
         let is_member = status.voters.contains(&own) && !cluster.own.introductions.is_removed();
-        if judged.verdict != ClockVerdict::Unsure || !is_member {
-            (doubted, said, handed_over_in) = (None, None, None);
+        if clock_view.verdict != ClockVerdict::Unsure || !is_member {
+            (untrusted_since, logged, transferred_in_term) = (None, None, None);
         } else {
             let now = cluster.env.monotonic();
-            let since = *doubted.get_or_insert(now);
-            // Asked again at once whenever leadership changes: only time tells.
-            if now.saturating_duration_since(since) >= DOUBT_MAX {
-                if said.replace(judged.lacks_majority) != Some(judged.lacks_majority) {
-                    say(&judged);
+            let since = *untrusted_since.get_or_insert(now);
+            // Measure elapsed time rather than rounds, because every leadership change triggers an
+            // extra round.
+            if now.saturating_duration_since(since) >= UNTRUSTED_CLOCK_MAX {
+                if logged.replace(clock_view.lacks_majority) != Some(clock_view.lacks_majority) {
+                    log_verdict(&clock_view);
                 }
-                let is_new_term = handed_over_in != Some(status.term);
-                if !judged.lacks_majority && is_new_term && leads(&cluster) {
-                    handed_over_in = Some(status.term);
-                    hand_over(&cluster).await;
+                let is_new_term = transferred_in_term != Some(status.term);
+                if !clock_view.lacks_majority && is_new_term && leads(&cluster) {
+                    transferred_in_term = Some(status.term);
+                    transfer_leadership(&cluster).await;
                 }
             }
         }
         tokio::select! {
             () = tokio::time::sleep(ASK_EVERY) => {}
-            // Whoever comes to lead has to know before it dates anything, and shall not wait for
-            // it.
+            // A new leader needs a verdict before it timestamps anything, so poll immediately.
             Ok(()) = leadership.changed() => {}
         }
     }
@@ -101,7 +104,7 @@ fn report_step<E: Env>(cluster: &Cluster<E>, before: Option<i64>, step_ms: Optio
         (None, Some(step_ms)) => {
             tracing::error!(
                 step_ms,
-                "the wall clock made a large step: this node stamps no entry"
+                "the wall clock made a large step: this node timestamps no entries"
             );
         }
         (Some(_), None) => tracing::info!("the wall clock is trusted again"),
@@ -109,11 +112,11 @@ fn report_step<E: Env>(cluster: &Cluster<E>, before: Option<i64>, step_ms: Optio
     }
 }
 
-fn say(judged: &ClockView) {
-    if judged.lacks_majority {
-        let silence = silence_of(&judged.silent);
-        tracing::warn!("a majority of the members is missing: {silence}");
-    } else if judged.step_ms.is_none() {
+fn log_verdict(clock_view: &ClockView) {
+    if clock_view.lacks_majority {
+        let unreachable = describe_unreachable(&clock_view.silent);
+        tracing::warn!("a majority of the members is missing: {unreachable}");
+    } else if clock_view.step_ms.is_none() {
         tracing::warn!("no majority agrees with this node's clock");
     }
 }

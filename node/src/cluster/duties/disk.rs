@@ -1,4 +1,5 @@
-//! A disk that is nearly full or slow: what was seen of it is told, and a leader hands over.
+//! Monitors free disk space and write latency. A leader whose disk is nearly full or slow transfers
+//! leadership.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,26 +7,27 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::hand_over;
+use super::transfer_leadership;
 use crate::cluster::members::Cluster;
 use crate::commit::consensus::Leadership;
 use crate::config::LimitsSection;
 use crate::data::storage::{Pace, Room, Storage};
 use crate::env::{Disk, Env};
 
-/// The disk is looked at this often: at 500 MB/s it fills by less than half of the default reserve.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Where all disks are full or slow, leadership would go round and round.
-const HAND_OVER_AGAIN: Duration = Duration::from_mins(1);
+/// At 500 MB/s, the disk fills by less than half of the default reserve between two checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Minimum time between two transfers. Without it, leadership would rotate endlessly when all disks
+/// are full or slow.
+const TRANSFER_COOLDOWN: Duration = Duration::from_mins(1);
 
-/// Asks the disk, says what follows, and lets a leader hand over; ends when the node drains.
+/// Publishes the disk's condition and transfers leadership if needed, until the node drains.
 pub async fn watch_storage<E: Env>(
     cluster: Arc<Cluster<E>>,
     limits: LimitsSection,
     storage: watch::Sender<Storage>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let mut handed_over: Option<Instant> = None;
+    let mut transferred_at: Option<Instant> = None;
     let mut leadership = cluster.consensus.leadership();
     while !*stopping.borrow() {
         let before = *storage.borrow();
@@ -34,19 +36,19 @@ pub async fn watch_storage<E: Env>(
             ..room(&cluster, before, limits.disk_reserve_bytes)
         };
         if now != before {
-            say(before, now, &limits);
+            log_changes(before, now, &limits);
             storage.send_replace(now);
         }
-        let leads = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
+        let is_leader = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
         let clock = cluster.env.monotonic();
-        let again = |at: Instant| clock.saturating_duration_since(at) >= HAND_OVER_AGAIN;
+        let cooldown_over = |at: Instant| clock.saturating_duration_since(at) >= TRANSFER_COOLDOWN;
         if now.is_fit_to_lead() {
-            handed_over = handed_over.filter(|at| !again(*at));
-        } else if leads && handed_over.is_none() {
-            handed_over = hand_over(&cluster).await.then_some(clock);
+            transferred_at = transferred_at.filter(|at| !cooldown_over(*at));
+        } else if is_leader && transferred_at.is_none() {
+            transferred_at = transfer_leadership(&cluster).await.then_some(clock);
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = leadership.changed() => {}
             _ = stopping.changed() => {}
         }
@@ -56,8 +58,8 @@ pub async fn watch_storage<E: Env>(
 fn room<E: Env>(cluster: &Cluster<E>, before: Storage, reserve: u64) -> Storage {
     let free = match cluster.env.disk().free_bytes() {
         Ok(free) => free,
-        Err(problem) => {
-            tracing::warn!(%problem, "the disk does not say what is free");
+        Err(error) => {
+            tracing::warn!(problem = %error, "cannot determine the free disk space");
             return before;
         }
     };
@@ -84,19 +86,22 @@ fn pace<E: Env>(cluster: &Cluster<E>, limits: &LimitsSection) -> Pace {
     Pace::of(&writes, now, slow, stalled)
 }
 
-fn say(before: Storage, now: Storage, limits: &LimitsSection) {
+fn log_changes(before: Storage, now: Storage, limits: &LimitsSection) {
     let (free, reserve) = (now.free, limits.disk_reserve_bytes);
     match now.room {
         room if room == before.room => {}
-        Room::Enough => tracing::info!(free, "there is room on the disk again"),
+        Room::Enough => tracing::info!(free, "the disk has enough free space again"),
         room => tracing::error!(free, reserve, ?room, "the disk is nearly full"),
     }
     match now.pace {
         pace if pace == before.pace => {}
-        Pace::Prompt => tracing::info!("the disk writes promptly again"),
+        Pace::Prompt => tracing::info!("disk writes are fast again"),
         Pace::Slow => tracing::warn!(slow_ms = limits.slow_write_ms, "the disk is slow"),
         Pace::Stalled => {
-            tracing::error!(stalled_ms = limits.stalled_write_ms, "a write does not end");
+            tracing::error!(
+                stalled_ms = limits.stalled_write_ms,
+                "a disk write has stalled"
+            );
         }
     }
 }

@@ -1,47 +1,53 @@
-//! What a node gives up once its files are damaged, or its keys are not those of the log.
+//! Restricts a node whose files are damaged or whose keys do not match the ledger.
 //!
-//! Damage to the ledger (entries, offsets, tree, checkpoints): this node no longer leads, proposes,
-//! seals or cosigns, because each of these says "I have the ledger and this is what it holds". It
-//! goes on voting and following, which rest on the Raft log alone, and it answers the reads that do
-//! not touch the damage. It returns to duty when the verifier has healed all of it.
+//! If the ledger is damaged (entries, offsets, tree or checkpoints), the node stops leading,
+//! proposing, sealing and cosigning, because each of these asserts the ledger's contents. It keeps
+//! voting and following, which depend only on the Raft log, and it serves reads that do not touch
+//! the damage. It resumes once the verifier has repaired everything.
 //!
-//! Damage to a value: the value is not served from here (INV-9), and a leader hands over once,
-//! because gets are answered by the leader and the others most likely have it. It goes on sealing
-//! and may lead again: no hash of the ledger rests on a value, and a cluster of which every node
-//! has lost some value must still serve all others.
+//! If a value is damaged, the node does not serve it (INV-9), and a leader transfers leadership
+//! once, because the leader serves gets and the other nodes probably have the value. The node keeps
+//! sealing and may lead again: no ledger hash depends on a stored value, and a cluster in which
+//! every node has lost some value must still serve all the others.
 //!
-//! Other keys than the log's, or none: this node does not lead, as nothing would be sealed under
-//! it. It stores, votes and answers; whoever installs the keys and starts it again has a whole
-//! member.
+//! If the keys are missing or wrong, the node does not lead, because it could not seal. It still
+//! replicates, votes and responds. Installing the keys and restarting makes it a full member.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::{hand_over, has_others, leads};
+use super::{has_others, leads, transfer_leadership};
 use crate::cluster::members::Cluster;
 use crate::commit::consensus::Abstention;
 use crate::data::store::{Damage, DamageKind, ledger_damage};
 use crate::env::Env;
 
-/// Pause between two tries to hand over.
-const AGAIN: Duration = Duration::from_millis(500);
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::watch_integrity as watch_duty;
 
-/// Names what this node cannot answer for, as it is found, and gives up what rests on it; ends when
+/// Delay between two attempts to transfer leadership.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Logs damage and key mismatches as they are found, and suspends the roles that they affect, until
 /// the node drains.
-pub async fn watch_duty<E: Env>(cluster: Arc<Cluster<E>>, mut stopping: watch::Receiver<bool>) {
+pub async fn watch_integrity<E: Env>(
+    cluster: Arc<Cluster<E>>,
+    mut stopping: watch::Receiver<bool>,
+) {
     let mut damages = cluster.ledger.reader.damages();
     let mut leadership = cluster.consensus.leadership();
-    let mut named: Vec<Damage> = Vec::new();
-    let mut signed = true;
+    let mut reported: Vec<Damage> = Vec::new();
+    let mut could_sign = true;
     loop {
-        // An election that was on its way when this node was found unfit may still be won: whatever
-        // moves after this line has all of it looked at again.
+        // An election that was already running when this node became unfit may still be won. Any
+        // change after this line triggers another iteration.
         leadership.borrow_and_update();
-        let found = damages.borrow_and_update().clone();
-        let is_new = |damage: &&Damage| !named.contains(damage);
-        for damage in found.iter().filter(is_new) {
+        let current = damages.borrow_and_update().clone();
+        let is_new = |damage: &&Damage| !reported.contains(damage);
+        for damage in current.iter().filter(is_new) {
             let kind = damage.kind.as_str();
             cluster
                 .metrics
@@ -51,38 +57,38 @@ pub async fn watch_duty<E: Env>(cluster: Arc<Cluster<E>>, mut stopping: watch::R
             let (file, place, problem) = (&damage.file, damage.place, &damage.problem);
             tracing::error!(kind, file, place, problem, "damage was found");
         }
-        let of_ledger = ledger_damage(&found).is_some();
-        if of_ledger {
+        let is_ledger_damaged = ledger_damage(&current).is_some();
+        if is_ledger_damaged {
             cluster.consensus.abstain(Abstention::Damage);
-        } else if ledger_damage(&named).is_some() {
-            tracing::info!("the ledger's files are whole again: back to duty");
+        } else if ledger_damage(&reported).is_some() {
+            tracing::info!("the ledger's files are repaired; resuming normal operation");
             cluster.consensus.resume(Abstention::Damage);
         }
-        let foreign = cluster.foreign_key();
-        let signs = foreign.is_none();
-        if signs && !signed {
+        let mismatched = cluster.mismatched_key();
+        let can_sign = mismatched.is_none();
+        if can_sign && !could_sign {
             cluster.consensus.resume(Abstention::Keys);
-        } else if let Some(file) = foreign.filter(|_| signed) {
+        } else if let Some(file) = mismatched.filter(|_| could_sign) {
             tracing::error!(
                 file,
-                "it is not the key that the ledger names: this node does not lead"
+                "the key does not match the ledger: this node cannot lead"
             );
             cluster.consensus.abstain(Abstention::Keys);
         }
-        signed = signs;
-        let mut new = found.iter().filter(is_new);
+        could_sign = can_sign;
+        let mut new = current.iter().filter(is_new);
         let new_value = new.any(|damage| damage.kind == DamageKind::Value);
-        named.clone_from(&found);
-        let is_unfit = of_ledger || !signs;
+        reported.clone_from(&current);
+        let is_unfit = is_ledger_damaged || !can_sign;
         if is_unfit || new_value {
-            hand_over(&cluster).await;
+            transfer_leadership(&cluster).await;
         }
-        let still_leads = is_unfit && leads(&cluster) && has_others(&cluster);
+        let must_retry = is_unfit && leads(&cluster) && has_others(&cluster);
         tokio::select! {
             changed = damages.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
             _ = stopping.wait_for(|stopping| *stopping) => return,
-            () = tokio::time::sleep(AGAIN), if still_leads => {}
+            () = tokio::time::sleep(RETRY_DELAY), if must_retry => {}
         }
     }
 }

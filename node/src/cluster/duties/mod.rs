@@ -1,7 +1,7 @@
-//! When a node is fit to lead, and how it gives up leadership when it is not: by its files and keys
-//! ([`guard`]), its disk ([`disk`]) and its clock ([`clock`]), or because it is no member any more
-//! ([`removal`]). And what it has to say first where it is the only one left ([`alone`]), and
-//! which outputs it keeps ([`retention`]).
+//! Background monitors. They keep a node from leading if its files or keys ([`integrity`]), its
+//! disk ([`disk`]) or its clock ([`clock`]) are unhealthy, or if it has been removed ([`removal`]).
+//! They also complete single-node recovery ([`recovery`]) and delete expired outputs
+//! ([`retention`]).
 
 pub mod alone;
 pub mod clock;
@@ -16,20 +16,24 @@ use crate::cluster::members::Cluster;
 use crate::commit::consensus::Leadership;
 use crate::env::Env;
 
-/// A hand-over may take this long.
-const HAND_OVER: Duration = Duration::from_secs(3);
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::transfer_leadership as hand_over;
 
-/// Hands leadership to a voter that can lead, if this node has it and there is another;
-/// whether nothing of that is left to do.
-pub async fn hand_over<E: Env>(cluster: &Cluster<E>) -> bool {
+/// Timeout of a leadership transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Transfers leadership to an eligible voter, if this node is the leader and another voter exists.
+/// Returns `false` if a needed transfer failed.
+pub async fn transfer_leadership<E: Env>(cluster: &Cluster<E>) -> bool {
     if !leads(cluster) || !has_others(cluster) {
         return true;
     }
-    let deadline = cluster.env.monotonic() + HAND_OVER;
+    let deadline = cluster.env.monotonic() + TRANSFER_TIMEOUT;
     match cluster.transfer(0, deadline).await {
-        Ok((leader, _)) => tracing::info!(leader, "leadership handed over"),
-        Err(ref problem) => {
-            tracing::warn!(%problem, "leadership was not handed over");
+        Ok((leader, _)) => tracing::info!(leader, "transferred leadership"),
+        Err(ref error) => {
+            tracing::warn!(problem = %error, "cannot transfer leadership");
             return false;
         }
     }

@@ -1,6 +1,6 @@
 //! Removes expired outputs from the disk, by mark and sweep.
 //!
-//! Values are stored by hash, so one may belong to many results and records. It goes only when
+//! Values are stored by hash, so many results and records may share one. It is deleted only when
 //! none of them needs it.
 
 use std::sync::Arc;
@@ -17,20 +17,20 @@ use crate::data::store::Repairer;
 use crate::env::Env;
 use crate::error::ApiError;
 
-/// A pass reads the whole ledger, so passes are rare.
-const PAUSE_MAX: Duration = Duration::from_hours(1);
-/// Bytes of entries that are read before other tasks get their turn.
+/// Maximum time between two passes. They are rare because each reads the whole ledger.
+const PASS_INTERVAL_MAX: Duration = Duration::from_hours(1);
+/// Bytes of entries to read before yielding to other tasks.
 const PAGE_BYTES: u64 = 1 << 20;
-/// Entries, or records of the state, that are read at once.
+/// Number of entries, or state records, to read at once.
 const PAGE_LEN: u64 = 1_024;
 
-/// Outputs that expired before this time are not kept; `None` if all are.
+/// Returns the time before which expired outputs are deleted, or `None` if all are kept.
 pub fn cutoff(config: &ValuesSection, ledger_time: Micros) -> Option<Micros> {
     let after_us = config.remove_expired_after_s.saturating_mul(1_000_000);
     (after_us > 0).then(|| Micros(ledger_time.0.saturating_sub(after_us)))
 }
 
-/// Removes what the configuration says.
+/// The background task that deletes expired outputs.
 pub struct Retention<E: Env> {
     /// The node.
     pub cluster: Arc<Cluster<E>>,
@@ -41,7 +41,7 @@ pub struct Retention<E: Env> {
 }
 
 impl<E: Env> Retention<E> {
-    /// Runs for ever if anything is to be removed. May be dropped at any await.
+    /// Runs forever, unless retention is disabled. Cancel-safe.
     pub async fn run(self) {
         let after = Duration::from_secs(self.config.remove_expired_after_s);
         if after.is_zero() {
@@ -50,16 +50,17 @@ impl<E: Env> Retention<E> {
         loop {
             match self.pass().await {
                 Ok(0) => {}
-                Ok(removed) => tracing::info!(removed, "expired outputs were removed"),
-                Err(problem) => tracing::error!(%problem, "expired outputs were not removed"),
+                Ok(removed) => tracing::info!(removed, "deleted expired outputs"),
+                Err(error) => tracing::error!(problem = %error, "cannot delete expired outputs"),
             }
-            tokio::time::sleep(after.min(PAUSE_MAX)).await;
+            tokio::time::sleep(after.min(PASS_INTERVAL_MAX)).await;
         }
     }
 
     async fn pass(&self) -> Result<u64, ApiError> {
         self.repairer.mark_values();
-        // A command that is being applied has stored its values, and not yet its entries.
+        // Wait for the command in progress, which may have stored its values but not yet its
+        // entries.
         let mut applying = self.cluster.ledger.applying.clone();
         let index = applying.borrow().index;
         let Ok(now) = applying
@@ -85,7 +86,8 @@ impl<E: Env> Retention<E> {
         Ok(removed)
     }
 
-    /// The state forgets a version when the next is written, so writes are found in the ledger.
+    /// Unmarks the outputs that are still retained. This scans the ledger, because the state
+    /// forgets a version when the next one is written.
     async fn keep_recent_writes(&self, size: u64, cutoff: Option<Micros>) -> Result<(), ApiError> {
         let is_write = memchr::memmem::Finder::new(br#""op":"cache.write""#);
         let mut next = 0;
@@ -107,7 +109,7 @@ impl<E: Env> Retention<E> {
         Ok(())
     }
 
-    /// Goes through one page of the contents of records; returns its last key, or `None` at the end.
+    /// Unmarks one page of record contents. Returns the page's last key, or `None` at the end.
     fn keep_contents(&self, mut after: Option<Key>) -> Result<Option<Key>, ApiError> {
         let state = self.cluster.ledger.state.read();
         for _ in 0..PAGE_LEN {

@@ -1,7 +1,7 @@
 //! `boots-seen.json`: which of this node's boot ids its peers remember.
 //!
-//! A peer refuses a node whose history lacks the boot id that it saw last. The history is bounded,
-//! so these ids are kept in it however many starts come after them.
+//! A peer rejects a node whose history lacks the boot ID that it saw last. The history is bounded,
+//! so these IDs are pinned in it regardless of how many starts follow.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,21 @@ use super::FILE_MODE;
 use crate::env::Disk;
 
 const PATH: &str = "boots-seen.json";
-/// Two ids for each fill half of the history. Node numbers only grow, so the lowest go first.
+/// With two IDs per peer, this fills half of the history. Node IDs only grow, so the lowest are
+/// evicted first.
 const PEERS_MAX: usize = 16;
-/// Stands for all peers in a folder that an earlier release used last.
+/// Represents all peers in a directory that was last used by an earlier release.
 const ANY_PEER: u64 = 0;
 
-/// The boot ids that peers may remember, by node number.
+/// The boot ids that peers may remember, by node ID.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 pub struct SeenBoots(BTreeMap<u64, PeerBootIds>);
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 struct PeerBootIds {
-    /// The peer answered a handshake that carried this id.
+    /// The peer responded to a handshake that carried this ID.
     confirmed: Option<String>,
-    /// This id was in a reply to the peer, which may not have arrived.
+    /// This ID was sent in a response to the peer, which may not have arrived.
     sent: Option<String>,
 }
 
@@ -34,7 +35,7 @@ impl SeenBoots {
         serde_json::from_slice(&disk.read(PATH).ok()??).ok()
     }
 
-    /// Without a file, peers most likely remember the last start.
+    /// Assumes that peers remember the previous start, which is most likely if the file is missing.
     pub(super) fn assume(last: Option<&String>) -> Self {
         let seen = PeerBootIds {
             confirmed: last.cloned(),
@@ -43,7 +44,7 @@ impl SeenBoots {
         Self(BTreeMap::from([(ANY_PEER, seen)]))
     }
 
-    /// Notes that a peer was shown this start's id, and whether it answered.
+    /// Records that a peer was sent this start's ID, and whether it confirmed it.
     pub fn note(&mut self, disk: &impl Disk, peer: u64, boot_id: &str, is_confirmed: bool) {
         let seen = self.0.entry(peer).or_default();
         let slot = if is_confirmed {
@@ -68,11 +69,12 @@ impl SeenBoots {
         ids.flatten().any(|id| id == boot_id)
     }
 
-    /// A failure is only logged: the file matters after 64 starts, and must not prevent one.
+    /// Saves the file. A failure is only logged, because the file matters only after 64 starts and
+    /// must not prevent one.
     pub(super) fn save(&self, disk: &impl Disk) {
         let bytes = serde_json::to_vec(self).map_err(std::io::Error::other);
-        if let Err(problem) = bytes.and_then(|bytes| disk.write_durable(PATH, &bytes, FILE_MODE)) {
-            tracing::warn!(%problem, "`{PATH}` was not written");
+        if let Err(error) = bytes.and_then(|bytes| disk.write_durable(PATH, &bytes, FILE_MODE)) {
+            tracing::warn!(problem = %error, "cannot write `{PATH}`");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Who is refused, and what a damaged file costs.
+//! Tests of peer admission and of recovery from damaged identity files.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 use super::*;
 use crate::env::sim::{SimDisk, SimEnv};
@@ -8,18 +8,18 @@ fn mark(term: u64, index: u64) -> LogMark {
 }
 
 #[test]
-fn wiped_cloned_and_rolled_back_folders_are_refused_under_the_old_id() {
+fn wiped_cloned_and_rolled_back_directories_are_rejected_under_the_old_id() {
     let boots = |ids: &[&str]| ids.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let mut memory = PeerMemory::default();
+    let mut memory = KnownPeers::default();
     memory.admit(2, "aa", &boots(&["b1"]), mark(0, 0)).unwrap();
     memory.acknowledged(2, mark(3, 70));
 
-    // The honest restart: same folder, one more boot id, its whole log.
+    // A normal restart: the same directory, one more boot ID, and the complete log.
     memory
         .admit(2, "aa", &boots(&["b1", "b2"]), mark(3, 71))
         .unwrap();
 
-    // While its second hello was on its way, the running node acknowledged more.
+    // The running node acknowledged more entries while its second hello was in flight.
     memory.acknowledged(2, mark(3, 72));
     memory
         .admit(2, "aa", &boots(&["b1", "b2"]), mark(3, 71))
@@ -39,11 +39,11 @@ fn wiped_cloned_and_rolled_back_folders_are_refused_under_the_old_id() {
 }
 
 #[test]
-fn a_changed_byte_is_made_good_from_the_second_copy() {
+fn a_changed_byte_is_repaired_from_the_redundant_copy() {
     let disk = SimDisk::new();
     let env = SimEnv::new(disk.clone(), 1);
     let first = Identity::start(&env, 3).unwrap();
-    let mut memory = PeerMemory::load(&env, &first).unwrap();
+    let mut memory = KnownPeers::load(&env, &first).unwrap();
     memory
         .admit(2, "aa", &["b1".to_owned()], mark(1, 1))
         .unwrap();
@@ -63,19 +63,19 @@ fn a_changed_byte_is_made_good_from_the_second_copy() {
                     first.boot_ids[..],
                     "`{path}` {byte}"
                 );
-                let found = PeerMemory::load(&env, &identity).unwrap();
-                assert_eq!(found.peers, memory.peers, "`{path}` {byte}");
+                let loaded = KnownPeers::load(&env, &identity).unwrap();
+                assert_eq!(loaded.peers, memory.peers, "`{path}` {byte}");
             }
         }
     }
 }
 
 #[test]
-fn a_copy_is_not_believed_once_an_earlier_release_has_written_the_file_alone() {
+fn a_copy_is_ignored_after_an_earlier_release_updated_only_the_file() {
     let disk = SimDisk::new();
     let env = SimEnv::new(disk.clone(), 1);
     let identity = Identity::start(&env, 3).unwrap();
-    let mut memory = PeerMemory::load(&env, &identity).unwrap();
+    let mut memory = KnownPeers::load(&env, &identity).unwrap();
     memory
         .admit(2, "aa", &["b1".to_owned()], mark(1, 1))
         .unwrap();
@@ -86,7 +86,7 @@ fn a_copy_is_not_believed_once_an_earlier_release_has_written_the_file_alone() {
         .map(|copy| disk.read(copy).unwrap().unwrap());
 
     let between = Identity::start(&env, 3).unwrap();
-    let mut memory = PeerMemory::load(&env, &between).unwrap();
+    let mut memory = KnownPeers::load(&env, &between).unwrap();
     memory.acknowledged(2, mark(3, 70));
     memory.save(&env).unwrap();
     for (copy, bytes) in copies.iter().zip(&old) {
@@ -94,14 +94,14 @@ fn a_copy_is_not_believed_once_an_earlier_release_has_written_the_file_alone() {
     }
     let identity = Identity::start(&env, 3).unwrap();
     assert_eq!(identity.boot_ids[..2], between.boot_ids[..]);
-    let found = PeerMemory::load(&env, &identity).unwrap();
-    assert_eq!(found.peers, memory.peers);
+    let loaded = KnownPeers::load(&env, &identity).unwrap();
+    assert_eq!(loaded.peers, memory.peers);
 }
 
 #[test]
 fn a_peer_recognises_a_node_after_any_number_of_starts_that_it_did_not_see() {
     let env = SimEnv::new(SimDisk::new(), 1);
-    let mut peers = [PeerMemory::default(), PeerMemory::default()];
+    let mut peers = [KnownPeers::default(), KnownPeers::default()];
     let mut meet = |peer: u64, identity: &Identity| {
         let memory = &mut peers[usize::try_from(peer).unwrap() - 1];
         let admitted = memory.admit(3, &identity.incarnation, &identity.boot_ids, mark(0, 0));

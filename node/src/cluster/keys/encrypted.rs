@@ -2,30 +2,32 @@
 
 use age::scrypt::{Identity, Recipient};
 
-/// scrypt with 2^18 blocks, as `age -p` has it: 256 MiB, and about a second.
+/// scrypt with 2^18 blocks, as in `age -p`. It takes 256 MiB and about a second.
 const WORK_FACTOR: u8 = 18;
-/// A file that asks for more than 4 GiB is refused.
+/// Files that would need more than 4 GiB to decrypt are rejected.
 const WORK_FACTOR_MAX: u8 = 22;
 
 /// Whether these are the first bytes of an `age` file, binary or armored.
 pub fn is_encrypted(bytes: &[u8]) -> bool {
-    let bytes = without_mark(bytes);
+    let bytes = strip_bom(bytes);
     bytes.starts_with(b"age-encryption.org/") || bytes.starts_with(b"-----BEGIN AGE ENCRYPTED FILE")
 }
 
-/// The passphrase in a file's text: its first line.
+/// Returns the passphrase in a passphrase file, which is its first line.
 ///
 /// # Errors
-/// If that is empty.
+/// If that line is empty.
 pub fn passphrase_in(text: &str) -> std::io::Result<&str> {
     let first = text.lines().next().filter(|line| !line.is_empty());
-    first.ok_or_else(|| std::io::Error::other("its first line holds no passphrase"))
+    first.ok_or_else(|| {
+        std::io::Error::other("the first line must contain the passphrase, but is empty")
+    })
 }
 
-/// Encrypts a key file's text; the result is text too.
+/// Encrypts a key file's text into ASCII-armored form.
 ///
 /// # Errors
-/// What `age` reports.
+/// Any error from `age`.
 pub fn encrypt(text: &str, passphrase: &str) -> std::io::Result<String> {
     let mut recipient = Recipient::new(passphrase.into());
     recipient.set_work_factor(WORK_FACTOR);
@@ -39,15 +41,15 @@ pub fn encrypt(text: &str, passphrase: &str) -> std::io::Result<String> {
 pub fn decrypt(bytes: &[u8], passphrase: &str) -> std::io::Result<String> {
     let mut identity = Identity::new(passphrase.into());
     identity.set_max_work_factor(WORK_FACTOR_MAX);
-    let plain = age::decrypt(&identity, without_mark(bytes)).map_err(|problem| {
+    let plain = age::decrypt(&identity, strip_bom(bytes)).map_err(|error| {
         std::io::Error::other(format!(
-            "the passphrase is wrong, or the file is damaged: {problem}"
+            "the passphrase is wrong, or the file is damaged: {error}"
         ))
     })?;
     candor_ledger::text::read(&plain).map_err(std::io::Error::other)
 }
 
-/// Editors put a byte order mark before an armored file.
-fn without_mark(bytes: &[u8]) -> &[u8] {
+/// Strips the byte order mark that some editors add to an armored file.
+fn strip_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)
 }

@@ -1,4 +1,4 @@
-//! What a node is known by to others: it must not be somebody else after a crash.
+//! Tests that a node keeps the identity and keys that others know it by, across crashes.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use candor_ledger::canonical::Value;
@@ -8,35 +8,35 @@ use candor_ledger::rules::RULES_V1;
 
 use super::*;
 use crate::cluster::genesis::StoredGenesis;
-use crate::cluster::identity::{Identity, LogMark, PeerMemory};
+use crate::cluster::identity::{Identity, KnownPeers, LogMark};
 use crate::env::sim::every_crash::{At, Pace, every_crash};
 use crate::env::sim::{SimDisk, SimEnv};
 
 const NODE: NodeId = NodeId(3);
 
-/// What one start told others.
+/// The identity that one start advertised to others.
 #[derive(Clone, Debug, PartialEq)]
-struct Told {
+struct Advertised {
     incarnation: String,
     boot_id: String,
     cosigner: Option<[u8; 32]>,
     genesis: Option<[u8; 32]>,
-    /// Up to where it remembers another node's log.
+    /// The log position that it remembers a peer acknowledging.
     acknowledged: u64,
 }
 
-/// One start, up to where it would listen. `seed` makes its random draws its own.
-fn start(disk: &SimDisk, seed: u64) -> (Identity, Keys, Option<StoredGenesis>, PeerMemory) {
+/// Runs a start up to the point where it would listen. Each `seed` gives different random bytes.
+fn start(disk: &SimDisk, seed: u64) -> (Identity, Keys, Option<StoredGenesis>, KnownPeers) {
     let env = SimEnv::new(disk.clone(), seed);
     let identity = Identity::start(&env, NODE.0).unwrap();
     let keys = Keys::load(&env, NODE).unwrap();
     let genesis = StoredGenesis::load(&env, None).unwrap();
-    let memory = PeerMemory::load(&env, &identity).unwrap();
+    let memory = KnownPeers::load(&env, &identity).unwrap();
     (identity, keys, genesis, memory)
 }
 
-/// Whether a peer that has acknowledged up to here is still known to have.
-fn remembers(memory: &PeerMemory, index: u64) -> bool {
+/// Checks whether the node still knows that a peer acknowledged `index`.
+fn remembers(memory: &KnownPeers, index: u64) -> bool {
     let back = LogMark {
         term: 1,
         index: index.saturating_sub(1),
@@ -45,9 +45,9 @@ fn remembers(memory: &PeerMemory, index: u64) -> bool {
     memory.clone().admit(1, "aa", &boots, back).is_err()
 }
 
-fn told(disk: &SimDisk, seed: u64) -> (Identity, Told) {
+fn advertised(disk: &SimDisk, seed: u64) -> (Identity, Advertised) {
     let (identity, keys, genesis, memory) = start(disk, seed);
-    let told = Told {
+    let advertised = Advertised {
         incarnation: identity.incarnation.clone(),
         boot_id: identity.boot_id().to_owned(),
         cosigner: keys.cosigner.map(|key| key.public().key),
@@ -58,7 +58,7 @@ fn told(disk: &SimDisk, seed: u64) -> (Identity, Told) {
             .try_into()
             .unwrap(),
     };
-    (identity, told)
+    (identity, advertised)
 }
 
 fn genesis(keys: &Keys) -> Vec<u8> {
@@ -80,7 +80,7 @@ fn genesis(keys: &Keys) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_crash_at_any_step_of_the_first_starts_leaves_a_node_what_it_told_others_to_be() {
+async fn a_crash_at_any_step_of_the_first_starts_preserves_the_advertised_identity() {
     let disk = SimDisk::new();
     let mut draws = 0_u64;
     let mut fill = |bytes: &mut [u8]| {
@@ -98,8 +98,8 @@ async fn a_crash_at_any_step_of_the_first_starts_leaves_a_node_what_it_told_othe
         .unwrap();
     disk.record();
 
-    // By step, what anybody may have heard by then.
-    let mut heard: Vec<(usize, Told)> = Vec::new();
+    // The identity that others may have seen by each step.
+    let mut seen: Vec<(usize, Advertised)> = Vec::new();
     for life in 1..=2 {
         let (_, keys, _, mut memory) = start(&disk, life);
         let env = SimEnv::new(disk.clone(), 10 + life);
@@ -112,13 +112,13 @@ async fn a_crash_at_any_step_of_the_first_starts_leaves_a_node_what_it_told_othe
         memory.admit(1, "aa", &["b1".to_owned()], mark).unwrap();
         memory.acknowledged(1, mark);
         memory.save(&env).unwrap();
-        let (_, told) = told(&disk, 20 + life);
-        heard.push((disk.history_len(), told));
+        let (_, advertised) = advertised(&disk, 20 + life);
+        seen.push((disk.history_len(), advertised));
         disk.kill();
     }
     let history = disk.history().unwrap();
     let pace = Pace {
-        // A start in this build takes 50 ms: it derives the log's keys.
+        // A start takes 50 ms in this build, because it derives the log keys.
         again: 100,
         again_killed: 8,
         closely: 0..0,
@@ -127,19 +127,19 @@ async fn a_crash_at_any_step_of_the_first_starts_leaves_a_node_what_it_told_othe
     let mut lives = 100;
     let states = every_crash(&history, pace, async |disk, at: &At| {
         lives += 1;
-        let (identity, told) = told(disk, lives);
-        let last = heard.iter().rev().find(|(step, _)| *step <= at.step);
+        let (identity, advertised) = advertised(disk, lives);
+        let last = seen.iter().rev().find(|(step, _)| *step <= at.step);
         if let Some((_, last)) = last {
-            assert_eq!(told.incarnation, last.incarnation, "{at:?}");
+            assert_eq!(advertised.incarnation, last.incarnation, "{at:?}");
             assert!(identity.boot_ids.contains(&last.boot_id), "{at:?}");
-            assert_eq!(told.cosigner, last.cosigner, "{at:?}");
-            assert_eq!(told.genesis, last.genesis, "{at:?}");
-            assert!(told.acknowledged >= last.acknowledged, "{at:?}");
+            assert_eq!(advertised.cosigner, last.cosigner, "{at:?}");
+            assert_eq!(advertised.genesis, last.genesis, "{at:?}");
+            assert!(advertised.acknowledged >= last.acknowledged, "{at:?}");
         }
-        // The boot id is of one start; all else is told as it was found.
-        Told {
+        // The boot ID differs for each start. Everything else must be stable.
+        Advertised {
             boot_id: String::new(),
-            ..told
+            ..advertised
         }
     })
     .await;
@@ -151,7 +151,7 @@ async fn a_crash_at_any_step_of_the_first_starts_leaves_a_node_what_it_told_othe
 }
 
 #[test]
-fn a_changed_byte_of_the_genesis_is_made_good_from_the_ledger_whether_it_can_be_read_or_not() {
+fn a_changed_byte_in_the_genesis_is_repaired_from_the_ledger_even_if_it_still_parses() {
     const FILE: &str = "genesis.json";
     let disk = SimDisk::new();
     let env = SimEnv::new(disk.clone(), 1);
@@ -178,7 +178,7 @@ fn a_changed_byte_of_the_genesis_is_made_good_from_the_ledger_whether_it_can_be_
 }
 
 #[test]
-fn a_node_takes_the_log_keys_it_is_given_once_and_no_others_later() {
+fn installed_log_keys_cannot_be_replaced_by_different_ones() {
     let mut draws = 0;
     let mut keys = |origin: &str| {
         draws += 1;
@@ -189,8 +189,8 @@ fn a_node_takes_the_log_keys_it_is_given_once_and_no_others_later() {
     let (ours, same_name) = (keys("log.example/acme"), keys("log.example/acme"));
     let disk = SimDisk::new();
     let env = SimEnv::new(disk.clone(), 1);
-    let refused = install(&env, "no keys").unwrap_err().to_string();
-    assert!(refused.starts_with("`keys.log`: "), "{refused}");
+    let error = install(&env, "no keys").unwrap_err().to_string();
+    assert!(error.starts_with("`keys.log`: "), "{error}");
 
     install(&env, &ours).unwrap();
     install(&env, &ours).unwrap();
@@ -198,14 +198,14 @@ fn a_node_takes_the_log_keys_it_is_given_once_and_no_others_later() {
     let damaged = Keys::load(&env, NODE).err().unwrap().to_string();
     assert!(damaged.contains("candor keys install"), "{damaged}");
     install(&env, &ours).unwrap();
-    // Somebody copies the file with an editor.
+    // An operator copies the file with an editor.
     let saved = format!("\u{feff}{}", ours.replace('\n', "\r\n"));
     disk.write_durable(LOG_KEY_PATH, saved.as_bytes(), MODE_SECRET)
         .unwrap();
     disk.kill();
     let env = SimEnv::new(disk, 2);
-    let held = Keys::load(&env, NODE).unwrap().log.unwrap();
-    assert_eq!(held.key_set().origin(), "log.example/acme");
-    let refused = install(&env, &same_name).unwrap_err();
-    assert!(matches!(refused, KeysError::OtherLog { .. }), "{refused}");
+    let loaded = Keys::load(&env, NODE).unwrap().log.unwrap();
+    assert_eq!(loaded.key_set().origin(), "log.example/acme");
+    let error = install(&env, &same_name).unwrap_err();
+    assert!(matches!(error, KeysError::OtherLog { .. }), "{error}");
 }

@@ -1,27 +1,27 @@
-//! Who gets a peer session, and for what.
+//! Decides which callers get a peer session, and with what access.
 
 use candor_proto::tls::{Certificate, host_of};
 
-/// What this node knows about the node number that a caller claims.
+/// This node's knowledge about the node ID that a caller claims.
 #[derive(Clone, Debug, Default)]
-pub struct Claimed {
+pub struct ClaimedMember {
     /// The peer addresses of that member; empty if no such member is known.
     pub addresses: Vec<String>,
-    /// This node is joining, and its operator named no members.
-    pub joins_blindly: bool,
+    /// True if this node is joining and its operator listed no members.
+    pub is_joining_uninvited: bool,
 }
 
-/// What a session may be used for.
+/// The calls that a session permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     /// Every call.
     Member,
-    /// Only consensus messages, which bring the membership and read nothing.
+    /// Only consensus messages, which deliver the membership and cannot read data.
     Provisional,
 }
 
-/// Refuses certificates that no node can have. `None` is plain text, which is for loopback only.
-pub(super) fn need_node_certificate(certificate: Option<&Certificate>) -> Result<(), String> {
+/// Rejects client certificates. `None` means plain text, which is allowed only on loopback.
+pub(super) fn require_node_certificate(certificate: Option<&Certificate>) -> Result<(), String> {
     match certificate {
         Some(certificate) if !certificate.is_for_a_server() => Err(format!(
             "`{}` is a client certificate, and this port is for members",
@@ -31,11 +31,11 @@ pub(super) fn need_node_certificate(certificate: Option<&Certificate>) -> Result
     }
 }
 
-/// Decides on a caller that claims to be `node`. Over TLS its certificate must be for that
-/// member's host.
+/// Determines the access of a caller that claims to be `node`. With TLS, its certificate must be
+/// valid for that member's host.
 pub(super) fn access_of(
     node: u64,
-    claimed: &Claimed,
+    claimed: &ClaimedMember,
     certificate: Option<&Certificate>,
 ) -> Result<Access, String> {
     let is_its_host = |address: &String| certificate.is_none_or(|it| it.is_for(host_of(address)));
@@ -44,14 +44,14 @@ pub(super) fn access_of(
     }
     match (certificate, claimed.addresses.first()) {
         (Some(certificate), Some(address)) => Err(format!(
-            "its certificate is for `{}`, and node {node} is at `{address}`",
+            "the caller's certificate is for `{}`, but node {node} is at `{address}`",
             certificate.names().join("`, `")
         )),
-        (Some(_), None) if !claimed.joins_blindly => Err(not_a_member(node)),
+        (Some(_), None) if !claimed.is_joining_uninvited => Err(not_a_member(node)),
         _ => Ok(Access::Provisional),
     }
 }
 
 pub(super) fn not_a_member(node: u64) -> String {
-    format!("node {node} is not known here as a member")
+    format!("node {node} is not a known member")
 }

@@ -1,4 +1,5 @@
-//! The dialling side: one session per peer, kept while it works.
+//! The client side of the peer protocol. It opens sessions on demand and reuses them while they
+//! work.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,48 +25,48 @@ use tonic::transport::{Endpoint, Uri};
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 
-use super::talk::Talk;
-use super::{Introductions, MESSAGE_LEN_MAX, Reports, WINDOW, lock};
+use super::talk::AppendStream;
+use super::{HandshakeState, MESSAGE_LEN_MAX, Reports, WINDOW, lock};
 use crate::commit::consensus::{PeerError, PeerTransport, RaftCall};
 use crate::commit::sealer::{AskCosign, COSIGN_TIMEOUT, CosignAnswer};
 use crate::env::Env;
 use crate::error::ErrorCode;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A link that is silent for so long is asked whether it lives, and given up after as long again.
+/// An idle connection is pinged after this long, and closed if the ping takes this long again.
 const KEEPALIVE: Duration = Duration::from_secs(5);
-/// A peer that has answered no prompt call for so long is dialled anew. The longer a cut has
-/// lasted, the later TCP sends again; of a new connection it sends the first packet at once and
-/// after a second.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// Reconnect to a peer that has not responded to a priority call for this long. TCP backs off its
+/// retransmissions during a partition, whereas a new connection sends its first packet immediately
+/// and again after a second.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(2);
 
-/// Whom to ask.
+/// The peer to send a request to.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
-    /// Its number.
+    /// The node ID.
     pub node: u64,
-    /// Where it listens for peers; as the membership has it when `None`.
+    /// The peer address. `None` uses the address in the membership.
     pub address: Option<&'a str>,
 }
 
 impl Source<'_> {
-    /// A member, at the address that the membership has.
+    /// Refers to a member at its address in the membership.
     pub fn member(node: u64) -> Self {
         let address = None;
         Self { node, address }
     }
 }
 
-/// How this node gets to the others.
+/// The settings for connecting to other nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Route {
-    /// Its certificate, and the authorities that it believes; `None` over plain text.
+    /// This node's certificate and trusted CAs, or `None` for plain text.
     pub tls: Option<Arc<Tls>>,
-    /// Where nodes listen for their peers, whatever the membership says.
+    /// Peer addresses that override the membership.
     pub moved: BTreeMap<u64, String>,
 }
 
-/// Calls to the other nodes.
+/// The client for calls to other nodes.
 #[derive(Clone)]
 pub struct Peers<E: Env> {
     shared: Arc<SharedPeers<E>>,
@@ -73,83 +74,83 @@ pub struct Peers<E: Env> {
 
 struct SharedPeers<E: Env> {
     env: E,
-    own: Arc<Introductions<E>>,
+    own: Arc<HandshakeState<E>>,
     route: Route,
-    /// Where each node listens for its peers, kept current from the membership.
+    /// The peer address of each node, kept in sync with the membership.
     addresses: Mutex<BTreeMap<u64, String>>,
     /// Keyed by node and lane: a heartbeat must not queue behind a large append.
-    links: Mutex<BTreeMap<(u64, Lane), Link>>,
+    connections: Mutex<BTreeMap<(u64, Lane), Connection>>,
     reports: Reports,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
     Bulk,
-    Prompt,
+    Priority,
 }
 
 #[derive(Clone)]
-struct Link {
+struct Connection {
     address: String,
     client: PeerServiceClient<Whole>,
-    talk: Arc<Talk>,
+    append_stream: Arc<AppendStream>,
     session: Arc<tokio::sync::Mutex<Option<Bytes>>>,
-    /// When the peer last answered on it, or it was made.
-    heard: Arc<Mutex<Instant>>,
-    /// Its calls end with it.
-    given_up: CancellationToken,
-    /// Why a certificate kept it from opening, the last time.
-    tls_problem: Arc<Mutex<String>>,
+    /// The time of the peer's last response, or of the connection's creation.
+    last_response: Arc<Mutex<Instant>>,
+    /// Cancels the calls on this connection.
+    closed: CancellationToken,
+    /// The TLS error of the last connection attempt, if any.
+    tls_error: Arc<Mutex<String>>,
 }
 
 impl<E: Env> Peers<E> {
-    /// Over plain text. Nobody is dialled before the first call.
-    pub fn new(env: E, own: Arc<Introductions<E>>) -> Self {
-        Self::by(env, own, Route::default())
+    /// Creates a plain-text client. Connections are opened on first use.
+    pub fn new(env: E, own: Arc<HandshakeState<E>>) -> Self {
+        Self::with_route(env, own, Route::default())
     }
 
-    /// By another way than over plain text to where the membership has each.
-    pub fn by(env: E, own: Arc<Introductions<E>>, route: Route) -> Self {
+    /// Creates a client with TLS settings and address overrides.
+    pub fn with_route(env: E, own: Arc<HandshakeState<E>>, route: Route) -> Self {
         Self {
             shared: Arc::new(SharedPeers {
                 env,
                 own,
                 route,
                 addresses: Mutex::default(),
-                links: Mutex::default(),
+                connections: Mutex::default(),
                 reports: Reports::default(),
             }),
         }
     }
 
-    /// Learns where each node listens for its peers.
-    pub fn listen_at(&self, addresses: BTreeMap<u64, String>) {
+    /// Replaces the known peer addresses.
+    pub fn set_addresses(&self, addresses: BTreeMap<u64, String>) {
         self.reports().retain(|node| addresses.contains_key(&node));
         *lock(&self.shared.addresses) = addresses;
     }
 
-    /// What the last exchange with each peer brought.
+    /// Returns the result of the last exchange with each peer.
     pub fn reports(&self) -> &Reports {
         &self.shared.reports
     }
 
-    /// Where the configuration has a node, if the membership is out of date.
-    pub fn moved_to(&self, node: u64) -> Option<&str> {
+    /// Returns the configured address override for a node, if any.
+    pub fn address_override(&self, node: u64) -> Option<&str> {
         self.shared.route.moved.get(&node).map(String::as_str)
     }
 
-    /// A peer's wall clock in microseconds.
+    /// Requests a peer's wall clock time, in microseconds.
     pub async fn clock(&self, node: u64) -> Option<u64> {
-        let answer = self
-            .ask(
+        let response = self
+            .call_in_session(
                 Source::member(node),
-                Lane::Prompt,
+                Lane::Priority,
                 Duration::from_secs(1),
                 |mut client, session| async move { client.clock(ClockRequest { session }).await },
             )
             .await;
-        let wall = answer.as_ref().ok().map(|reply| reply.wall_us);
-        self.reports().set_answer(node, answer.ok());
+        let wall = response.as_ref().ok().map(|reply| reply.wall_us);
+        self.reports().set_response(node, response.ok());
         wall
     }
 
@@ -160,14 +161,13 @@ impl<E: Env> Peers<E> {
         index: u64,
         timeout: Duration,
     ) -> Result<SettleResponse, Status> {
-        self.ask(Source::member(node), Lane::Prompt, timeout, |mut client, session| async move {
+        self.call_in_session(Source::member(node), Lane::Priority, timeout, |mut client, session| async move {
             client.settle(SettleRequest { session, index }).await
         })
         .await
     }
 
-    /// Sends a client's call on to the leader, whose peer address this is, and returns the encoded
-    /// reply.
+    /// Forwards a client's request to the leader at `address`, and returns the encoded response.
     pub async fn forward(
         &self,
         node: u64,
@@ -177,8 +177,8 @@ impl<E: Env> Peers<E> {
     ) -> Result<Bytes, Status> {
         let address = Some(address);
         let to = Source { node, address };
-        let reply = self
-            .ask(to, Lane::Bulk, timeout, |mut client, session| {
+        let response = self
+            .call_in_session(to, Lane::Bulk, timeout, |mut client, session| {
                 let mut request = Request::new(ForwardRequest {
                     session,
                     ..request.clone()
@@ -187,11 +187,12 @@ impl<E: Env> Peers<E> {
                 async move { client.forward(request).await }
             })
             .await?;
-        Ok(reply.message)
+        Ok(response.message)
     }
 
-    /// One call in a session; a session the peer does not know is opened anew, once.
-    pub(super) async fn ask<T, F>(
+    /// Makes one call in a session. If the peer does not know the session, opens a new one and
+    /// retries once.
+    pub(super) async fn call_in_session<T, F>(
         &self,
         to: Source<'_>,
         lane: Lane,
@@ -202,13 +203,13 @@ impl<E: Env> Peers<E> {
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let Source { node, address } = to;
-        let link = self.link(node, address, lane)?;
+        let connection = self.connection(node, address, lane)?;
         let work = async {
-            let session = self.session(node, &link, None).await?;
-            match call(link.client.clone(), session.clone()).await {
+            let session = self.session(node, &connection, None).await?;
+            match call(connection.client.clone(), session.clone()).await {
                 Err(status) if status.code() == Code::Unauthenticated => {
-                    let session = self.session(node, &link, Some(&session)).await?;
-                    call(link.client.clone(), session).await
+                    let session = self.session(node, &connection, Some(&session)).await?;
+                    call(connection.client.clone(), session).await
                 }
                 other => other,
             }
@@ -216,39 +217,44 @@ impl<E: Env> Peers<E> {
         tokio::select! {
             biased;
             result = work => {
-                if result.as_ref().is_err_and(says_removed) {
-                    self.shared.own.learn_removed();
+                if result.as_ref().is_err_and(reports_removal) {
+                    self.shared.own.mark_removed();
                 }
                 if !matches!(&result, Err(status) if status.code() == Code::Unavailable) {
-                    *lock(&link.heard) = self.shared.env.monotonic();
+                    *lock(&connection.last_response) = self.shared.env.monotonic();
                 }
                 result.map(tonic::Response::into_inner)
             }
-            () = link.given_up.cancelled() => {
-                Err(Status::unavailable("the peer was silent, and is dialled anew"))
+            () = connection.closed.cancelled() => {
+                Err(Status::unavailable("the peer is unresponsive; reconnecting"))
             }
             () = tokio::time::sleep(timeout) => {
-                let silent = self.shared.env.monotonic() - *lock(&link.heard);
-                if lane == Lane::Prompt && silent > SILENCE_MAX {
-                    self.give_up(node);
+                let silent = self.shared.env.monotonic() - *lock(&connection.last_response);
+                if lane == Lane::Priority && silent > UNRESPONSIVE_AFTER {
+                    self.disconnect(node);
                 }
-                Err(Status::deadline_exceeded("the peer did not answer in time"))
+                Err(Status::deadline_exceeded("the request to the peer timed out"))
             }
         }
     }
 
-    /// Ends both links to a node, and the calls on them; the next call dials.
-    fn give_up(&self, node: u64) {
-        let mut links = lock(&self.shared.links);
-        for lane in [Lane::Bulk, Lane::Prompt] {
-            if let Some(link) = links.remove(&(node, lane)) {
-                link.given_up.cancel();
+    /// Closes both connections to a node and cancels their calls. The next call reconnects.
+    fn disconnect(&self, node: u64) {
+        let mut connections = lock(&self.shared.connections);
+        for lane in [Lane::Bulk, Lane::Priority] {
+            if let Some(connection) = connections.remove(&(node, lane)) {
+                connection.closed.cancel();
             }
         }
     }
 
-    fn link(&self, node: u64, address: Option<&str>, lane: Lane) -> Result<Link, Status> {
-        let address = self.moved_to(node).or(address);
+    fn connection(
+        &self,
+        node: u64,
+        address: Option<&str>,
+        lane: Lane,
+    ) -> Result<Connection, Status> {
+        let address = self.address_override(node).or(address);
         let address = match address {
             Some(address) => address.to_owned(),
             None => lock(&self.shared.addresses)
@@ -256,116 +262,121 @@ impl<E: Env> Peers<E> {
                 .cloned()
                 .ok_or_else(|| Status::unavailable(format!("node {node} has no known address")))?,
         };
-        let mut links = lock(&self.shared.links);
-        if let Some(link) = links
+        let mut connections = lock(&self.shared.connections);
+        if let Some(connection) = connections
             .get(&(node, lane))
-            .filter(|link| link.address == address)
+            .filter(|connection| connection.address == address)
         {
-            return Ok(link.clone());
+            return Ok(connection.clone());
         }
-        let link = self.dial(address)?;
-        links.insert((node, lane), link.clone());
-        Ok(link)
+        let connection = self.dial(address)?;
+        connections.insert((node, lane), connection.clone());
+        Ok(connection)
     }
 
-    fn dial(&self, address: String) -> Result<Link, Status> {
+    fn dial(&self, address: String) -> Result<Connection, Status> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|_| Status::unavailable(format!("`{address}` is no address")))?
+            .map_err(|_| Status::unavailable(format!("invalid address `{address}`")))?
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(2 * WINDOW);
-        let tls_problem = Arc::default();
-        let way = Arc::new(Way {
+        let tls_error = Arc::default();
+        let connector = Arc::new(Connector {
             env: self.shared.env.clone(),
             tls: self.shared.route.tls.clone(),
-            problem: Arc::clone(&tls_problem),
+            tls_error: Arc::clone(&tls_error),
         });
         let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
-            let way = Arc::clone(&way);
+            let connector = Arc::clone(&connector);
             async move {
                 let address = uri.authority().map_or("", |authority| authority.as_str());
-                way.connect(address).await.map(TokioIo::new)
+                connector.connect(address).await.map(TokioIo::new)
             }
         }));
-        let talk = Arc::new(Talk::on(channel.clone()));
+        let append_stream = Arc::new(AppendStream::new(channel.clone()));
         let client = PeerServiceClient::new(Whole(channel))
             .max_decoding_message_size(MESSAGE_LEN_MAX)
             .max_encoding_message_size(MESSAGE_LEN_MAX);
-        Ok(Link {
+        Ok(Connection {
             address,
             client,
-            talk,
+            append_stream,
             session: Arc::default(),
-            heard: Arc::new(Mutex::new(self.shared.env.monotonic())),
-            given_up: CancellationToken::new(),
-            tls_problem,
+            last_response: Arc::new(Mutex::new(self.shared.env.monotonic())),
+            closed: CancellationToken::new(),
+            tls_error,
         })
     }
 
-    /// The link's session, opened when there is none or when `stale` is what it has.
+    /// Returns the connection's session. Opens a new one if there is none or it equals `stale`.
     async fn session(
         &self,
         node: u64,
-        link: &Link,
+        connection: &Connection,
         stale: Option<&Bytes>,
     ) -> Result<Bytes, Status> {
-        let mut held = link.session.lock().await;
-        if let Some(session) = held.as_ref().filter(|session| Some(*session) != stale) {
+        let mut current = connection.session.lock().await;
+        if let Some(session) = current.as_ref().filter(|session| Some(*session) != stale) {
             return Ok(session.clone());
         }
-        *held = None;
+        *current = None;
         let request = HandshakeRequest {
             hello: Some(self.shared.own.hello()),
             to: node,
         };
-        let reply = link.client.clone().handshake(Request::new(request)).await;
-        let reply = reply
+        let response = connection
+            .client
+            .clone()
+            .handshake(Request::new(request))
+            .await;
+        let response = response
             .inspect_err(|status| {
-                let problem = refusal(node, link, status);
-                self.reports().set_refusal(node, problem);
+                let message = refusal(node, connection, status);
+                self.reports().set_refusal(node, message);
             })?
             .into_inner();
-        let hello = reply.hello.unwrap_or_default();
+        let hello = response.hello.unwrap_or_default();
         let admitted = self.shared.own.admit(&hello, Some(node));
-        let problem = admitted
+        let message = admitted
             .err()
-            .map(|why| format!("node {node} is refused: {why}"));
-        self.reports().set_refusal(node, problem.clone());
-        if let Some(problem) = problem {
-            return Err(Status::failed_precondition(problem));
+            .map(|error| format!("rejected node {node}: {error}"));
+        self.reports().set_refusal(node, message.clone());
+        if let Some(message) = message {
+            return Err(Status::failed_precondition(message));
         }
-        *held = Some(reply.session.clone());
-        Ok(reply.session)
+        *current = Some(response.session.clone());
+        Ok(response.session)
     }
 }
 
-/// How a link is opened, again and again.
-struct Way<E: Env> {
+/// Opens, and reopens, the transport of one connection.
+struct Connector<E: Env> {
     env: E,
     tls: Option<Arc<Tls>>,
-    /// Why a certificate kept it from opening, the last time.
-    problem: Arc<Mutex<String>>,
+    /// The TLS error of the last connection attempt, if any.
+    tls_error: Arc<Mutex<String>>,
 }
 
-impl<E: Env> Way<E> {
+impl<E: Env> Connector<E> {
     async fn connect(&self, address: &str) -> io::Result<Stream<E::Stream>> {
         let connected = self.env.connect(address).await;
-        let stream = connected.inspect_err(|_| lock(&self.problem).clear())?;
+        let stream = connected.inspect_err(|_| lock(&self.tls_error).clear())?;
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(stream));
         };
         let secured = tls.connect(host_of(address), stream).await;
-        // One that says no word has ended, or is cut off.
-        let refused = secured.as_ref().err();
-        let refused = refused.filter(|problem| !is_silence(problem.kind()));
-        let problem = refused.map(ToString::to_string).unwrap_or_default();
-        // Dialled several times a second, and said once.
-        let former = std::mem::replace(&mut *lock(&self.problem), problem.clone());
-        if !problem.is_empty() && problem != former {
-            tracing::error!(address, problem, "a peer cannot be trusted");
+        // A closed connection means that the peer is down or partitioned, not that its certificate
+        // is bad.
+        let failure = secured.as_ref().err();
+        let failure = failure.filter(|error| !is_disconnect(error.kind()));
+        let message = failure.map(ToString::to_string).unwrap_or_default();
+        // Log each error once, although reconnects happen several times per second.
+        let previous = std::mem::replace(&mut *lock(&self.tls_error), message.clone());
+        if !message.is_empty() && message != previous {
+            tracing::error!(address, problem = message, "a peer cannot be trusted");
         }
         secured
     }
@@ -382,36 +393,36 @@ impl<E: Env> PeerTransport for Peers<E> {
     ) -> Result<Bytes, PeerError> {
         let lane = match kind {
             RaftCall::Append => Lane::Bulk,
-            _ => Lane::Prompt,
+            _ => Lane::Priority,
         };
         let address = Some(super::addresses(address).0);
         let own = self.shared.own.identity().node_id;
-        let asked = async {
-            let talk = match kind {
-                RaftCall::Append => Some(self.link(to, address, lane)?.talk),
+        let pending = async {
+            let append_stream = match kind {
+                RaftCall::Append => Some(self.connection(to, address, lane)?.append_stream),
                 _ => None,
             };
             let to = Source { node: to, address };
-            self.ask(to, lane, timeout, |mut client, session| {
+            self.call_in_session(to, lane, timeout, |mut client, session| {
                 let request = CallRequest {
                     session,
                     kind: i32::from(u8::from(kind)),
                     from: own,
                     body: body.clone(),
                 };
-                let talk = talk.as_ref();
+                let append_stream = append_stream.as_ref();
                 async move {
-                    if let Some(talk) = talk
-                        && let Some(answer) = talk.ask(&request).await?
+                    if let Some(append_stream) = append_stream
+                        && let Some(response) = append_stream.send(&request).await?
                     {
-                        return Ok(answer);
+                        return Ok(response);
                     }
                     client.call(request).await
                 }
             })
             .await
         };
-        asked
+        pending
             .await
             .map(|reply| reply.body)
             .map_err(|status| match status.code() {
@@ -424,10 +435,10 @@ impl<E: Env> PeerTransport for Peers<E> {
 
 impl<E: Env> AskCosign for Peers<E> {
     async fn cosign(&self, member: NodeId, size: TreeSize, root: NodeHash) -> Option<CosignAnswer> {
-        let reply = self
-            .ask(
+        let response = self
+            .call_in_session(
                 Source::member(member.0),
-                Lane::Prompt,
+                Lane::Priority,
                 COSIGN_TIMEOUT,
                 |mut client, session| {
                     let root = Bytes::copy_from_slice(&root.0);
@@ -444,7 +455,7 @@ impl<E: Env> AskCosign for Peers<E> {
             )
             .await
             .ok()?;
-        match reply.answer? {
+        match response.answer? {
             cosign_response::Answer::NotYet(_) => Some(CosignAnswer::NotYet),
             cosign_response::Answer::Differs(differs) => {
                 let root = <[u8; 32]>::try_from(&differs.root[..]).ok()?;
@@ -457,20 +468,20 @@ impl<E: Env> AskCosign for Peers<E> {
     }
 }
 
-/// Why a handshake failed, unless the peer is simply down.
-fn refusal(node: u64, link: &Link, status: &Status) -> Option<String> {
-    let tls_problem = lock(&link.tls_problem);
+/// Describes why a handshake failed. Returns `None` if the peer is simply down.
+fn refusal(node: u64, connection: &Connection, status: &Status) -> Option<String> {
+    let tls_error = lock(&connection.tls_error);
     match status.code() {
         Code::FailedPrecondition | Code::PermissionDenied => Some(format!(
-            "node {node} refused this node: {}",
+            "node {node} rejected this node: {}",
             status.message()
         )),
-        _ if tls_problem.is_empty() => None,
-        _ => Some(format!("node {node} is refused: {tls_problem}")),
+        _ if tls_error.is_empty() => None,
+        _ => Some(format!("rejected node {node}: {tls_error}")),
     }
 }
 
-fn is_silence(kind: io::ErrorKind) -> bool {
+fn is_disconnect(kind: io::ErrorKind) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     matches!(
         kind,
@@ -478,8 +489,8 @@ fn is_silence(kind: io::ErrorKind) -> bool {
     )
 }
 
-/// Whether a peer refuses this node because the ledger there names it no more.
-fn says_removed(status: &Status) -> bool {
+/// Checks whether a peer rejected this node because its ledger shows this node as removed.
+fn reports_removal(status: &Status) -> bool {
     let details = status.get_error_details();
     details.error_info().is_some_and(|info| {
         info.domain == error_domain::CANDOR && info.reason == ErrorCode::PeerRefused.as_str()
@@ -495,40 +506,40 @@ mod tests {
     use crate::env::real::RealEnv;
 
     #[tokio::test]
-    async fn a_peer_that_stays_silent_is_dialled_anew_and_what_waits_for_it_ends() {
+    async fn an_unresponsive_peer_is_reconnected_and_its_pending_calls_fail() {
         let folder = tempfile::tempdir().unwrap();
         let env = RealEnv::open(folder.path()).unwrap();
         let (wal, _) = Wal::open(&env, "raft", Limits::default()).unwrap();
         let identity = Identity::start(&env, 1).unwrap();
-        let own = Arc::new(Introductions::new(env.clone(), identity, None, wal).unwrap());
-        // It accepts and says nothing, like a machine behind a cut.
+        let own = Arc::new(HandshakeState::new(env.clone(), identity, None, wal).unwrap());
+        // This listener accepts connections but never responds, like a partitioned machine.
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = silent.local_addr().unwrap().to_string();
         let peers = Peers::new(env, own);
-        peers.listen_at(BTreeMap::from([(2, address.clone())]));
+        peers.set_addresses(BTreeMap::from([(2, address.clone())]));
 
         let long = Duration::from_hours(1);
         let waits = peers.forward(2, &address, ForwardRequest::default(), long);
-        let asks = async {
+        let requests = async {
             loop {
                 let _ = peers.settle(2, 1, Duration::from_millis(50)).await;
             }
         };
         let accepts = async {
-            let mut held = Vec::new();
-            // Both links, and one of them once more.
-            while held.len() < 3 {
-                held.push(silent.accept().await.unwrap());
+            let mut current = Vec::new();
+            // Expect both connections, and one reconnect.
+            while current.len() < 3 {
+                current.push(silent.accept().await.unwrap());
             }
         };
         let both = async { tokio::join!(waits, accepts) };
         let (waited, ()) = tokio::select! {
             done = both => done,
-            () = asks => unreachable!("it asks for ever"),
-            () = tokio::time::sleep(Duration::from_mins(1)) => panic!("it is not given up"),
+            () = requests => unreachable!("the loop never ends"),
+            () = tokio::time::sleep(Duration::from_mins(1)) => panic!("the connection was not closed"),
         };
-        // A connection that died, which takes ten seconds, would say otherwise.
+        // A keepalive failure, which takes ten seconds, would give a different message.
         let ended = waited.unwrap_err();
-        assert!(ended.message().contains("dialled anew"), "{ended:?}");
+        assert!(ended.message().contains("reconnecting"), "{ended:?}");
     }
 }

@@ -1,9 +1,9 @@
-//! What a node hands out of its files to its peers, and how a peer asks for it.
+//! Fetches ledger data from peers, and serves it to them.
 //!
-//! Entries go by range, notes by size, values by hash. Offsets, tree and state never travel:
-//! whoever receives entries computes them. Each page comes with the path that shows how the tree it
-//! ends grows into a later one, so that a receiver who knows a signed root knows at once, page by
-//! page, which of its sources told the truth.
+//! Entries are requested by range, notes by size, and values by hash. Offsets, tree and state are
+//! never transferred, because the receiver computes them from the entries. Each page includes a
+//! consistency proof to a later tree, so a receiver that knows a signed root can verify every page
+//! on arrival and tell which source sent bad data.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,32 +21,32 @@ use super::client::{Lane, Peers, Source};
 use crate::data::store::{LedgerReader, StoreError};
 use crate::env::{Disk, Env};
 
-/// Longest wait for one answer: a peer that stalls is left for another.
-pub const ASK_MAX: Duration = Duration::from_secs(10);
-/// Bytes of entries in one page, unless a single entry is longer: 10 ms of a disk that reads 100
-/// MB/s, and little enough to send again after a source turned out to be wrong.
+/// Timeout of one fetch, after which another peer is tried.
+pub const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum size of the entries in one page, unless a single entry is larger. That is 10 ms of
+/// reading at 100 MB/s, and cheap to refetch if a source sent bad data.
 pub const PAGE_BYTES: u64 = 1 << 20;
-/// Bytes of values in one answer, unless a single one is longer.
+/// Maximum size of the values in one response, unless a single value is larger.
 const VALUE_BYTES: usize = 8 << 20;
-/// Values that one question may name.
+/// Maximum number of values in one request.
 pub const VALUES_MAX: usize = 1_024;
-/// Sizes in one answer.
+/// Maximum number of checkpoint sizes in one response.
 pub const SIZES_MAX: usize = 65_536;
 
-/// Entries as a peer sent them; nothing of it has been checked.
+/// A page of entries from a peer, not yet verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// Entries, each without its LF.
     pub entries: Vec<Bytes>,
-    /// Consistency path from the tree that ends with them to the one asked for.
+    /// The consistency path from the tree that ends with these entries to the requested tree.
     pub path: Vec<NodeHash>,
 }
 
-/// The name of a value: whose, and its SHA3-256.
+/// The key of a value: its tenant and its SHA3-256 hash.
 pub type ValueKey = (String, [u8; 32]);
 
 impl<E: Env> Peers<E> {
-    /// A page of entries from the front of `range`, with its path to the tree of `proof` entries.
+    /// Fetches the first page of `range`, with its consistency path to the tree of `proof` entries.
     ///
     /// # Errors
     /// The peer's status: `OUT_OF_RANGE` when its ledger is shorter, `DATA_LOSS` when its files are
@@ -58,33 +58,33 @@ impl<E: Env> Peers<E> {
         proof: TreeSize,
         timeout: Duration,
     ) -> Result<Page, Status> {
-        let asked = FetchEntriesRequest {
+        let template = FetchEntriesRequest {
             from: range.start.0,
             until: range.end.0,
             proof_size: proof.0,
             ..FetchEntriesRequest::default()
         };
-        let reply = self
-            .ask(from, Lane::Bulk, timeout, |mut client, session| {
+        let response = self
+            .call_in_session(from, Lane::Bulk, timeout, |mut client, session| {
                 let request = FetchEntriesRequest {
                     session,
-                    ..asked.clone()
+                    ..template.clone()
                 };
                 async move { client.fetch_entries(request).await }
             })
             .await?;
-        parse_page(&reply)
+        parse_page(&response)
     }
 
-    /// The signed note of a size; `None` when the peer does not keep it.
+    /// Fetches the signed note of a size. Returns `None` if the peer does not store it.
     pub async fn note(
         &self,
         from: Source<'_>,
         size: TreeSize,
         timeout: Duration,
     ) -> Result<Option<String>, Status> {
-        let reply = self
-            .ask(
+        let response = self
+            .call_in_session(
                 from,
                 Lane::Bulk,
                 timeout,
@@ -96,11 +96,11 @@ impl<E: Env> Peers<E> {
                 },
             )
             .await?;
-        Ok(reply.note)
+        Ok(response.note)
     }
 
-    /// Values by name, as many from the front as fit a message; `None` for one that is not there.
-    /// Whoever receives one hashes it.
+    /// Fetches as many of these values as fit in one message, in order, with `None` for each that
+    /// the peer lacks. The caller must verify their hashes.
     pub async fn values(
         &self,
         from: Source<'_>,
@@ -112,8 +112,8 @@ impl<E: Env> Peers<E> {
             hash: Bytes::copy_from_slice(hash),
         };
         let names: Vec<ValueName> = names.iter().take(VALUES_MAX).map(name).collect();
-        let reply = self
-            .ask(from, Lane::Bulk, timeout, |mut client, session| {
+        let response = self
+            .call_in_session(from, Lane::Bulk, timeout, |mut client, session| {
                 let names = names.clone();
                 async move {
                     client
@@ -122,27 +122,27 @@ impl<E: Env> Peers<E> {
                 }
             })
             .await?;
-        Ok(reply.values.into_iter().map(|found| found.value).collect())
+        Ok(response.values.into_iter().map(|item| item.value).collect())
     }
 }
 
-/// Answers for a page of entries.
+/// Serves a page of entries.
 pub(super) fn entries<D: Disk>(
     reader: &LedgerReader<D>,
     request: &FetchEntriesRequest,
 ) -> Result<FetchEntriesResponse, Status> {
     let range = Seq(request.from)..Seq(request.until.max(request.from));
-    let found = reader.entries(range, PAGE_BYTES).map_err(refused)?;
-    let count = u64::try_from(found.len()).unwrap_or(u64::MAX);
+    let items = reader.entries(range, PAGE_BYTES).map_err(to_status)?;
+    let count = u64::try_from(items.len()).unwrap_or(u64::MAX);
     let end = TreeSize(request.from.saturating_add(count));
     let mut path = Vec::new();
     if request.proof_size > 0 && end.0 > 0 {
         let nodes = reader.consistency(end, TreeSize(request.proof_size));
-        let nodes = nodes.map_err(refused)?;
+        let nodes = nodes.map_err(to_status)?;
         path.extend(nodes.iter().map(|node| Bytes::copy_from_slice(&node.0)));
     }
-    let mut lines = Vec::with_capacity(found.iter().map(|entry| entry.len() + 1).sum());
-    for entry in found {
+    let mut lines = Vec::with_capacity(items.iter().map(|entry| entry.len() + 1).sum());
+    for entry in items {
         lines.extend_from_slice(&entry);
         lines.push(b'\n');
     }
@@ -150,33 +150,36 @@ pub(super) fn entries<D: Disk>(
     Ok(FetchEntriesResponse { lines, path })
 }
 
-/// Answers for a note.
+/// Serves a checkpoint note.
 pub(super) fn note<D: Disk>(
     reader: &LedgerReader<D>,
     size: u64,
 ) -> Result<FetchCheckpointResponse, Status> {
-    let note = reader.checkpoint(TreeSize(size)).map_err(refused)?;
+    let note = reader.checkpoint(TreeSize(size)).map_err(to_status)?;
     Ok(FetchCheckpointResponse { note })
 }
 
-/// Answers which notes there are.
+/// Lists the sizes of the stored checkpoints.
 pub(super) fn sizes<D: Disk>(reader: &LedgerReader<D>, after: u64) -> ListCheckpointsResponse {
-    let kept = reader.checkpoints().into_iter().map(|size| size.0);
-    let sizes = kept.filter(|size| *size > after).take(SIZES_MAX).collect();
+    let stored = reader.checkpoints().into_iter().map(|size| size.0);
+    let sizes = stored
+        .filter(|size| *size > after)
+        .take(SIZES_MAX)
+        .collect();
     ListCheckpointsResponse { sizes }
 }
 
-/// Answers for values.
+/// Serves values.
 pub(super) fn values<D: Disk>(
     reader: &LedgerReader<D>,
     request: &FetchValuesRequest,
 ) -> Result<FetchValuesResponse, Status> {
     let name = |name: &ValueName| <[u8; 32]>::try_from(&name.hash[..]);
     let hashes: Result<Vec<_>, _> = request.names.iter().take(VALUES_MAX).map(name).collect();
-    let hashes = hashes.map_err(|_| Status::invalid_argument("a hash is 32 bytes"))?;
+    let hashes = hashes.map_err(|_| Status::invalid_argument("expected a hash of 32 bytes"))?;
     let tenants = request.names.iter().map(|name| name.tenant.as_str());
-    let found = reader.values(tenants.zip(hashes), VALUE_BYTES).into_iter();
-    let values = found.map(|value| FetchedValue {
+    let item = reader.values(tenants.zip(hashes), VALUE_BYTES).into_iter();
+    let values = item.map(|value| FetchedValue {
         value: value.map(Bytes::from),
     });
     Ok(FetchValuesResponse {
@@ -184,26 +187,26 @@ pub(super) fn values<D: Disk>(
     })
 }
 
-fn refused(problem: StoreError) -> Status {
-    match problem {
-        StoreError::Beyond { .. } => Status::out_of_range(problem.to_string()),
-        StoreError::Damaged { .. } => Status::data_loss(problem.to_string()),
-        StoreError::NoPath { .. } => Status::invalid_argument(problem.to_string()),
+fn to_status(error: StoreError) -> Status {
+    match error {
+        StoreError::Beyond { .. } => Status::out_of_range(error.to_string()),
+        StoreError::Damaged { .. } => Status::data_loss(error.to_string()),
+        StoreError::NoPath { .. } => Status::invalid_argument(error.to_string()),
         other => Status::internal(other.to_string()),
     }
 }
 
-fn parse_page(reply: &FetchEntriesResponse) -> Result<Page, Status> {
+fn parse_page(response: &FetchEntriesResponse) -> Result<Page, Status> {
     let malformed = || Status::data_loss("a malformed page of entries");
     let mut entries = Vec::new();
     let mut at = 0;
-    for line in reply.lines.split_inclusive(|byte| *byte == b'\n') {
+    for line in response.lines.split_inclusive(|byte| *byte == b'\n') {
         let entry = line.strip_suffix(b"\n").ok_or_else(malformed)?;
-        entries.push(reply.lines.slice(at..at + entry.len()));
+        entries.push(response.lines.slice(at..at + entry.len()));
         at += line.len();
     }
     let hash = |bytes: &Bytes| <[u8; 32]>::try_from(&bytes[..]).map(NodeHash);
-    let path: Result<Vec<NodeHash>, _> = reply.path.iter().map(hash).collect();
+    let path: Result<Vec<NodeHash>, _> = response.path.iter().map(hash).collect();
     let path = path.map_err(|_| malformed())?;
     Ok(Page { entries, path })
 }

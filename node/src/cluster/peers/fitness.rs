@@ -1,4 +1,4 @@
-//! What a peer is able to: lead, and follow newer rules.
+//! Queries a peer's capabilities: whether it can lead, and which rules it supports.
 
 use std::time::Duration;
 
@@ -7,29 +7,33 @@ use candor_proto::raft_v1::{ClockRequest, ClockResponse};
 use super::client::{Lane, Peers, Source};
 use crate::env::Env;
 
-/// Somebody waits for a leader meanwhile.
-const ASK_MAX: Duration = Duration::from_millis(500);
+/// Short, because clients may be waiting for a leader in the meantime.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<E: Env> Peers<E> {
-    /// Whether a peer says that it could lead now; `None` when it does not answer.
+    /// Asks whether a peer could lead now. Returns `None` if it is unreachable.
     pub async fn can_lead(&self, node: u64) -> Option<bool> {
-        self.about(node).await.map(|reply| !reply.cannot_lead)
+        self.query_capabilities(node)
+            .await
+            .map(|response| !response.cannot_lead)
     }
 
-    /// The newest version of the rules that a peer knows; `None` when it does not answer.
+    /// Returns the newest rules version that a peer supports, or `None` if it is unreachable.
     pub async fn rules(&self, node: u64) -> Option<u32> {
-        self.about(node).await.map(|reply| reply.rules.max(1))
+        self.query_capabilities(node)
+            .await
+            .map(|response| response.rules.max(1))
     }
 
-    async fn about(&self, node: u64) -> Option<ClockResponse> {
-        let answer = self
-            .ask(
+    async fn query_capabilities(&self, node: u64) -> Option<ClockResponse> {
+        let response = self
+            .call_in_session(
                 Source::member(node),
-                Lane::Prompt,
-                ASK_MAX,
+                Lane::Priority,
+                QUERY_TIMEOUT,
                 |mut client, session| async move { client.clock(ClockRequest { session }).await },
             )
             .await;
-        answer.ok()
+        response.ok()
     }
 }

@@ -1,45 +1,48 @@
-//! Values from whoever has them.
+//! Fetches missing values from any peer that has them.
 
 use super::client::{Peers, Source};
-use super::files::{ASK_MAX, ValueKey};
+use super::files::{FETCH_TIMEOUT, ValueKey};
 use crate::data::store::{HashedValue, Repairer, StoreError};
 use crate::env::Env;
 
 impl<E: Env> Peers<E> {
-    /// Asks one node after another for values and keeps those that hash to their names; returns
-    /// those that none of them had.
-    pub async fn gather(
+    /// Tries one node after another and stores the values that match their hashes. Returns the keys
+    /// that no node had.
+    pub async fn fetch_missing_values(
         &self,
         nodes: &[u64],
         mut missing: Vec<ValueKey>,
-        keep: &Repairer<E::Disk>,
+        repairer: &Repairer<E::Disk>,
     ) -> Result<Vec<ValueKey>, StoreError> {
         for node in nodes.iter().copied() {
-            let mut elsewhere = Vec::new();
+            let mut still_missing = Vec::new();
             while !missing.is_empty() {
                 let from = Source::member(node);
-                let Ok(found) = self.values(from, &missing, ASK_MAX).await else {
+                let Ok(values) = self.values(from, &missing, FETCH_TIMEOUT).await else {
                     break;
                 };
-                if found.is_empty() {
+                if values.is_empty() {
                     break;
                 }
-                let answered = found.len().min(missing.len());
-                for (name, value) in missing.drain(..answered).zip(found) {
+                let count = values.len().min(missing.len());
+                for (name, value) in missing.drain(..count).zip(values) {
                     let value = value.as_deref().map(HashedValue::of);
                     match value {
                         Some(value) if value.hash() == name.1 => {
-                            keep.put_value(&name.0, value)?;
+                            repairer.put_value(&name.0, value)?;
                         }
                         Some(_) => {
-                            tracing::error!(node, "a peer sent another value than was asked for");
-                            elsewhere.push(name);
+                            tracing::error!(
+                                node,
+                                "a peer sent a value that does not match the requested hash"
+                            );
+                            still_missing.push(name);
                         }
-                        None => elsewhere.push(name),
+                        None => still_missing.push(name),
                     }
                 }
             }
-            missing.append(&mut elsewhere);
+            missing.append(&mut still_missing);
         }
         Ok(missing)
     }

@@ -1,8 +1,8 @@
-//! Between nodes: sessions opened by a handshake, and what travels in them.
+//! The protocol between nodes: handshakes, sessions and the calls made in them.
 //!
-//! A handshake shows that both belong to one cluster and that neither lost its memory (INV-1): a
-//! wiped, cloned or rolled-back folder is refused under its old id. A session is named in every
-//! call and ends with the process that gave it.
+//! A handshake verifies that both nodes belong to the same cluster and that neither has lost data
+//! (INV-1): a wiped, cloned or rolled-back data directory is rejected under its old ID. Every call
+//! names its session, which lasts until the process that issued it exits.
 
 mod admission;
 mod client;
@@ -14,12 +14,12 @@ mod service;
 mod sessions;
 mod talk;
 
-pub use admission::Claimed;
+pub use admission::ClaimedMember;
 pub use client::{Peers, Route, Source};
-pub use files::{ASK_MAX, PAGE_BYTES, Page, SIZES_MAX, VALUES_MAX, ValueKey};
+pub use files::{FETCH_TIMEOUT, PAGE_BYTES, Page, SIZES_MAX, VALUES_MAX, ValueKey};
 pub use reports::Reports;
 pub use service::PeerApi;
-pub use sessions::{Handle, Settled};
+pub use sessions::{PeerHandler, Settled};
 
 use std::sync::{Mutex, PoisonError};
 
@@ -28,77 +28,81 @@ use candor_proto::raft_v1::{Hello, LogPosition};
 use tokio::sync::watch;
 
 use crate::cluster::identity::{
-    Identity, IdentityError, LogMark, PeerMemory, PeerRefused, SeenBoots,
+    Identity, IdentityError, KnownPeers, LogMark, PeerRefused, SeenBoots,
 };
 use crate::commit::consensus::{Status, last_on_disk};
 use crate::data::position::LogPos;
 use crate::data::wal::Wal;
 use crate::env::Env;
 
-/// Version of the protocol between nodes; another one is refused.
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{FETCH_TIMEOUT as ASK_MAX, HandshakeState as Introductions, PeerHandler as Handle};
+
+/// The version of the peer protocol. Other versions are rejected.
 pub const PROTOCOL: u32 = 1;
 /// Largest message between nodes: the largest command and its framing.
 pub const MESSAGE_LEN_MAX: usize = 18 << 20;
-/// Bytes of one call that may be on their way; all calls of a link may have twice as many.
+/// The HTTP/2 flow control window of one call. A connection's window is twice as large.
 pub const WINDOW: u32 = 4 << 20;
 
-/// This node towards its peers: what it says of itself and what it remembers of them.
-pub struct Introductions<E: Env> {
+/// The state used in handshakes: this node's identity and its record of its peers.
+pub struct HandshakeState<E: Env> {
     env: E,
     wal: Wal<E::Disk>,
-    /// Owned by nobody for long: read for a hello, written by a handshake or a marker.
+    /// Held briefly: read for a hello, and written by a handshake or a marker.
     inner: Mutex<Inner>,
-    /// Rises when it is learnt that the cluster removed this node, which is for ever.
+    /// Becomes true, permanently, when this node learns that it was removed.
     removed: watch::Sender<bool>,
 }
 
 struct Inner {
     identity: Identity,
     genesis_digest: Option<[u8; 32]>,
-    memory: PeerMemory,
+    memory: KnownPeers,
     seen: SeenBoots,
 }
 
-/// Why a peer's hello is refused.
+/// The reason why a peer's hello is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum HelloRefused {
-    /// Another release's protocol.
-    #[error("protocol {found} is not {PROTOCOL}")]
+    /// The peer uses another protocol version.
+    #[error("unsupported protocol version {found}, expected {PROTOCOL}")]
     Protocol {
-        /// What it speaks.
+        /// The peer's version.
         found: u32,
     },
-    /// Not this cluster.
-    #[error("it belongs to another cluster or genesis")]
+    /// The peer belongs to another cluster.
+    #[error("the peer belongs to another cluster or genesis")]
     Foreign,
-    /// Not the node that was meant.
-    #[error("node {found} answered where node {expected} was expected")]
+    /// A different node responded than the one that was dialled.
+    #[error("expected node {expected}, but node {found} responded")]
     Other {
-        /// Who answered.
+        /// The node that responded.
         found: u64,
-        /// Who was meant.
+        /// The node that was dialled.
         expected: u64,
     },
-    /// Fields that are not what they should be.
-    #[error("a malformed hello")]
+    /// The hello has invalid fields.
+    #[error("malformed hello")]
     Malformed,
-    /// It lost its memory.
+    /// The peer has lost data.
     #[error(transparent)]
     Memory(#[from] PeerRefused),
-    /// Ours could not be made durable.
+    /// This node's record of its peers could not be stored.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }
 
-impl<E: Env> Introductions<E> {
-    /// Starts from what the folder says.
+impl<E: Env> HandshakeState<E> {
+    /// Loads the state from the data directory.
     pub fn new(
         env: E,
         identity: Identity,
         genesis_digest: Option<[u8; 32]>,
         wal: Wal<E::Disk>,
     ) -> Result<Self, IdentityError> {
-        let memory = PeerMemory::load(&env, &identity)?;
+        let memory = KnownPeers::load(&env, &identity)?;
         let inner = Inner {
             identity,
             genesis_digest,
@@ -113,26 +117,26 @@ impl<E: Env> Introductions<E> {
         })
     }
 
-    /// Whether the cluster is known to have removed this node, as it changes.
+    /// Subscribes to whether this node is known to have been removed.
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.removed.subscribe()
     }
 
-    /// Whether the cluster is known to have removed this node: what it holds is out of date.
+    /// Checks whether this node is known to have been removed, which makes its data stale.
     pub fn is_removed(&self) -> bool {
         *self.removed.borrow()
     }
 
-    /// Takes note of what the ledger says, here or at a peer: this node is no member any more.
-    pub fn learn_removed(&self) {
+    /// Records that this node has been removed, according to the local ledger or a peer's.
+    pub fn mark_removed(&self) {
         let is_new = |removed: &mut bool| !std::mem::replace(removed, true);
         self.removed.send_if_modified(is_new);
     }
 
-    /// Binds the folder to a cluster once genesis is stored.
+    /// Binds the data directory to a cluster once the genesis is stored.
     ///
     /// # Errors
-    /// When the folder belongs elsewhere or the disk fails.
+    /// If the directory belongs to another cluster, or the disk fails.
     pub fn bind(
         &self,
         cluster_id: &str,
@@ -145,7 +149,7 @@ impl<E: Env> Introductions<E> {
         Ok(())
     }
 
-    /// A copy of the folder's identity.
+    /// Returns a copy of the node's identity.
     pub fn identity(&self) -> Identity {
         self.lock().identity.clone()
     }
@@ -155,9 +159,9 @@ impl<E: Env> Introductions<E> {
         self.lock().genesis_digest
     }
 
-    /// Notes, at a marker, what peers acknowledged, and makes it durable. Only what is committed:
-    /// the tail that a peer acknowledged beyond it may still be replaced.
-    pub fn note_acknowledged(&self, status: &Status) {
+    /// Durably records what the peers have acknowledged. Called at each marker. Only committed
+    /// entries count, because an acknowledged tail beyond them may still be replaced.
+    pub fn record_acknowledged(&self, status: &Status) {
         let Some(committed) = status.committed else {
             return;
         };
@@ -172,17 +176,17 @@ impl<E: Env> Introductions<E> {
         if inner.memory == before {
             return;
         }
-        if let Err(problem) = inner.memory.save(&self.env) {
-            tracing::warn!(%problem, "what peers acknowledged was not written");
+        if let Err(error) = inner.memory.save(&self.env) {
+            tracing::warn!(problem = %error, "cannot store the peers' acknowledged log positions");
         }
     }
 
-    /// What this node says of itself.
+    /// Builds this node's hello message.
     pub fn hello(&self) -> Hello {
         let inner = self.lock();
         let identity = &inner.identity;
         let bytes = |hex_text: &String| Bytes::from(hex::decode(hex_text).unwrap_or_default());
-        // What cannot be read is not claimed: the peer then refuses, which is the safe side.
+        // If the log cannot be read, claim nothing. The peer then rejects this node, which is safe.
         let last_log = last_on_disk(&self.wal).unwrap_or_default();
         Hello {
             protocol: PROTOCOL,
@@ -199,7 +203,7 @@ impl<E: Env> Introductions<E> {
         }
     }
 
-    /// Checks that a hello is from this cluster, and remembers nothing.
+    /// Checks that a hello comes from this cluster, without recording anything.
     ///
     /// # Errors
     /// [`HelloRefused::Protocol`] or [`HelloRefused::Foreign`].
@@ -220,11 +224,11 @@ impl<E: Env> Introductions<E> {
         Ok(())
     }
 
-    /// Checks a peer's hello, remembers its start durably and returns its number. `expected` is the
-    /// node that was dialled, if the hello is its reply.
+    /// Checks a peer's hello, durably records its boot ID, and returns its node ID. If the hello is
+    /// a response, `expected` is the node that was dialled.
     ///
     /// # Errors
-    /// [`HelloRefused`]; nothing else of the peer may be believed then.
+    /// [`HelloRefused`]. Nothing else from the peer may be trusted after an error.
     pub fn admit(&self, hello: &Hello, expected: Option<u64>) -> Result<u64, HelloRefused> {
         self.check_cluster(hello)?;
         let mut inner = self.lock();
@@ -274,12 +278,12 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A member's two addresses as the membership carries them: `<peer> <client>`.
+/// Splits a member's address text, `<peer> <client>`, as stored in the membership.
 pub fn addresses(text: &str) -> (&str, &str) {
     text.split_once(' ').unwrap_or((text, ""))
 }
 
-/// The membership's text for two addresses; the inverse of [`addresses`].
+/// Joins two addresses for the membership. The inverse of [`addresses`].
 pub fn address_text(peer: &str, client: &str) -> String {
     format!("{peer} {client}")
 }

@@ -1,4 +1,4 @@
-//! What the last exchange with each peer brought: its answer to `Clock`, or a refusal.
+//! The result of the last exchange with each peer: its `Clock` response or a rejected handshake.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -8,40 +8,40 @@ use candor_proto::raft_v1::ClockResponse;
 
 use super::lock;
 
-/// By node number. A peer that does not answer has no report.
+/// Reports by node ID. An unreachable peer has none.
 #[derive(Debug, Default)]
 pub struct Reports {
-    answers: Mutex<BTreeMap<u64, ClockResponse>>,
+    responses: Mutex<BTreeMap<u64, ClockResponse>>,
     refusals: Mutex<BTreeMap<u64, String>>,
 }
 
 impl Reports {
-    /// The addresses at which other members have this member.
+    /// Returns the addresses that other members report for this member.
     pub fn addresses_of(&self, node: u64) -> Vec<String> {
-        let answers = lock(&self.answers);
-        let members = answers.values().flat_map(|answer| &answer.members);
-        let found = members.filter(|member| member.node_id == node);
-        found.map(|member| member.peer_address.clone()).collect()
+        let responses = lock(&self.responses);
+        let members = responses.values().flat_map(|response| &response.members);
+        let matching = members.filter(|member| member.node_id == node);
+        matching.map(|member| member.peer_address.clone()).collect()
     }
 
     /// The digests of the token files of the peers that report one.
     pub fn tokens_digests(&self) -> BTreeMap<u64, Bytes> {
-        let answers = lock(&self.answers);
-        let reported = answers
+        let responses = lock(&self.responses);
+        let reported = responses
             .iter()
             .filter(|(_, it)| !it.tokens_digest.is_empty());
         reported
-            .map(|(node, answer)| (*node, answer.tokens_digest.clone()))
+            .map(|(node, response)| (*node, response.tokens_digest.clone()))
             .collect()
     }
 
-    /// Why handshakes fail with peers that are running, one sentence each.
+    /// Returns the reason for each running peer with which handshakes fail.
     pub fn refusals(&self) -> BTreeMap<u64, String> {
         lock(&self.refusals).clone()
     }
 
-    pub(super) fn set_answer(&self, node: u64, answer: Option<ClockResponse>) {
-        set(&self.answers, node, answer);
+    pub(super) fn set_response(&self, node: u64, response: Option<ClockResponse>) {
+        set(&self.responses, node, response);
     }
 
     pub(super) fn set_refusal(&self, node: u64, refusal: Option<String>) {
@@ -50,7 +50,7 @@ impl Reports {
 
     /// Forgets nodes that are no longer members.
     pub(super) fn retain(&self, is_member: impl Fn(u64) -> bool) {
-        lock(&self.answers).retain(|node, _| is_member(*node));
+        lock(&self.responses).retain(|node, _| is_member(*node));
         lock(&self.refusals).retain(|node, _| is_member(*node));
     }
 }

@@ -1,4 +1,4 @@
-//! The answering side of the peer service.
+//! The server side of the peer protocol.
 
 use std::sync::Arc;
 
@@ -20,26 +20,26 @@ use futures::stream::BoxStream;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::sessions::{Handle, Sessions, refuse_client, refused};
-use super::{Introductions, files};
+use super::sessions::{PeerHandler, Sessions, log_rejection, reject_client};
+use super::{HandshakeState, files};
 use crate::commit::sealer::CosignAnswer;
 use crate::data::store::LedgerReader;
 use crate::env::Env;
 
-/// The service itself: sessions in front of a [`Handle`].
+/// The peer service. It checks sessions and passes requests to a [`PeerHandler`].
 pub struct PeerApi<E: Env, H> {
     env: E,
-    own: Arc<Introductions<E>>,
+    own: Arc<HandshakeState<E>>,
     reader: LedgerReader<E::Disk>,
     sessions: Arc<Sessions<H>>,
     stopping: watch::Receiver<bool>,
 }
 
-impl<E: Env, H: Handle> PeerApi<E, H> {
-    /// No session is open at first. Talks end once `stopping` is true.
+impl<E: Env, H: PeerHandler> PeerApi<E, H> {
+    /// Creates the service with no open sessions. Append streams end once `stopping` is true.
     pub fn new(
         env: E,
-        own: Arc<Introductions<E>>,
+        own: Arc<HandshakeState<E>>,
         node: Arc<H>,
         reader: LedgerReader<E::Disk>,
         stopping: watch::Receiver<bool>,
@@ -53,15 +53,15 @@ impl<E: Env, H: Handle> PeerApi<E, H> {
         }
     }
 
-    /// The message of a call that a member makes in its session.
-    fn of_member<M>(
+    /// Checks that a request belongs to a member's session, and returns its message.
+    fn member_request<M>(
         &self,
         request: Request<M>,
         session: impl Fn(&M) -> &Bytes,
     ) -> Result<M, Status> {
         let caller = caller_of(&request);
         let message = request.into_inner();
-        self.sessions.need_member(session(&message), &caller)?;
+        self.sessions.require_member(session(&message), &caller)?;
         Ok(message)
     }
 }
@@ -71,7 +71,7 @@ fn caller_of<M>(request: &Request<M>) -> Caller {
 }
 
 #[tonic::async_trait]
-impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
+impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
     type TalkStream = BoxStream<'static, Result<CallResponse, Status>>;
 
     async fn handshake(
@@ -79,21 +79,21 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
         request: Request<HandshakeRequest>,
     ) -> Result<Response<HandshakeResponse>, Status> {
         let caller = caller_of(&request);
-        refuse_client(&caller)?;
+        reject_client(&caller)?;
         let request = request.into_inner();
         let (hello, own) = (request.hello.unwrap_or_default(), self.own.hello());
-        let unfit = |problem: String| refused(&caller, Status::failed_precondition(problem));
+        let reject = |message: String| log_rejection(&caller, Status::failed_precondition(message));
         if request.to != own.node_id {
-            let problem = format!("this is node {}, not {}", own.node_id, request.to);
-            return Err(unfit(problem));
+            let message = format!("this is node {}, not {}", own.node_id, request.to);
+            return Err(reject(message));
         }
-        // First the cluster: a node of another one must not be told that it was removed.
+        // Check the cluster first: a node of another cluster must not be told that it was removed.
         let checked = self.own.check_cluster(&hello);
-        checked.map_err(|problem| unfit(problem.to_string()))?;
-        // Then the access: nothing is remembered of a stranger.
+        checked.map_err(|error| reject(error.to_string()))?;
+        // Check access next, so that nothing is recorded about an unauthorized caller.
         let access = self.sessions.access_of(hello.node_id, &caller)?;
         let admitted = self.own.admit(&hello, None);
-        let node = admitted.map_err(|problem| unfit(problem.to_string()))?;
+        let node = admitted.map_err(|error| reject(error.to_string()))?;
         let mut name = [0; 16];
         self.env.fill_random(&mut name);
         let session = Bytes::copy_from_slice(&name);
@@ -106,8 +106,8 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
 
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
         let caller = caller_of(&request);
-        let answer = self.sessions.call(request.into_inner(), &caller).await?;
-        Ok(Response::new(answer))
+        let response = self.sessions.call(request.into_inner(), &caller).await?;
+        Ok(Response::new(response))
     }
 
     async fn talk(
@@ -115,24 +115,24 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
         request: Request<Streaming<CallRequest>>,
     ) -> Result<Response<Self::TalkStream>, Status> {
         let (sessions, caller) = (Arc::clone(&self.sessions), caller_of(&request));
-        refuse_client(&caller)?;
-        let answers = request.into_inner().then(move |request| {
+        reject_client(&caller)?;
+        let responses = request.into_inner().then(move |request| {
             let (sessions, caller) = (Arc::clone(&sessions), caller.clone());
             async move { sessions.call(request?, &caller).await }
         });
-        // A stop waits for calls to end.
+        // End the stream on shutdown, because a shutdown waits for open calls.
         let mut stopping = self.stopping.clone();
         let stop = async move { stopping.wait_for(|stopping| *stopping).await.is_ok() };
-        Ok(Response::new(answers.take_until(Box::pin(stop)).boxed()))
+        Ok(Response::new(responses.take_until(Box::pin(stop)).boxed()))
     }
 
     async fn cosign(
         &self,
         request: Request<CosignRequest>,
     ) -> Result<Response<CosignResponse>, Status> {
-        let request = self.of_member(request, |it| &it.session)?;
+        let request = self.member_request(request, |it| &it.session)?;
         let root = <[u8; 32]>::try_from(&request.root[..])
-            .map_err(|_| Status::invalid_argument("a root is 32 bytes"))?;
+            .map_err(|_| Status::invalid_argument("expected a root of 32 bytes"))?;
         let answer = match self
             .sessions
             .node
@@ -145,7 +145,7 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
             CosignAnswer::NotYet => cosign_response::Answer::NotYet(NotYet { size: 0 }),
             CosignAnswer::Passed => {
                 return Err(Status::failed_precondition(
-                    "a newer checkpoint is known here",
+                    "this node already has a newer checkpoint",
                 ));
             }
         };
@@ -158,7 +158,7 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
         &self,
         request: Request<ClockRequest>,
     ) -> Result<Response<ClockResponse>, Status> {
-        self.of_member(request, |it| &it.session)?;
+        self.member_request(request, |it| &it.session)?;
         let node = &self.sessions.node;
         Ok(Response::new(ClockResponse {
             wall_us: self.env.wall().0,
@@ -175,7 +175,7 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
     ) -> Result<Response<ForwardResponse>, Status> {
         let caller = caller_of(&request);
         let (metadata, _, call) = request.into_parts();
-        self.sessions.need_member(&call.session, &caller)?;
+        self.sessions.require_member(&call.session, &caller)?;
         let message = self.sessions.node.forwarded(call, metadata).await?;
         Ok(Response::new(ForwardResponse { message }))
     }
@@ -184,7 +184,7 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
         &self,
         request: Request<SettleRequest>,
     ) -> Result<Response<SettleResponse>, Status> {
-        let request = self.of_member(request, |it| &it.session)?;
+        let request = self.member_request(request, |it| &it.session)?;
         let settled = self.sessions.node.settle(request.index).await?;
         Ok(Response::new(SettleResponse {
             applied_index: settled.applied_index,
@@ -198,7 +198,7 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
         &self,
         request: Request<FetchEntriesRequest>,
     ) -> Result<Response<FetchEntriesResponse>, Status> {
-        let request = self.of_member(request, |it| &it.session)?;
+        let request = self.member_request(request, |it| &it.session)?;
         Ok(Response::new(files::entries(&self.reader, &request)?))
     }
 
@@ -206,7 +206,7 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
         &self,
         request: Request<FetchCheckpointRequest>,
     ) -> Result<Response<FetchCheckpointResponse>, Status> {
-        let request = self.of_member(request, |it| &it.session)?;
+        let request = self.member_request(request, |it| &it.session)?;
         Ok(Response::new(files::note(&self.reader, request.size)?))
     }
 
@@ -214,7 +214,7 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
         &self,
         request: Request<ListCheckpointsRequest>,
     ) -> Result<Response<ListCheckpointsResponse>, Status> {
-        let request = self.of_member(request, |it| &it.session)?;
+        let request = self.member_request(request, |it| &it.session)?;
         Ok(Response::new(files::sizes(&self.reader, request.after)))
     }
 
@@ -222,7 +222,7 @@ impl<E: Env, H: Handle> PeerService for PeerApi<E, H> {
         &self,
         request: Request<FetchValuesRequest>,
     ) -> Result<Response<FetchValuesResponse>, Status> {
-        let request = self.of_member(request, |it| &it.session)?;
+        let request = self.member_request(request, |it| &it.session)?;
         Ok(Response::new(files::values(&self.reader, &request)?))
     }
 }

@@ -1,4 +1,4 @@
-//! Peer sessions: who has one, and the check of every call against it.
+//! Peer sessions, and the check of every call against them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -11,66 +11,66 @@ use candor_proto::tls::Caller;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use super::admission::{Access, Claimed, access_of, need_node_certificate, not_a_member};
+use super::admission::{Access, ClaimedMember, access_of, not_a_member, require_node_certificate};
 use super::lock;
 use crate::commit::consensus::RaftCall;
 use crate::commit::sealer::CosignAnswer;
 use crate::error::{ApiError, ErrorCode};
 
-/// Sessions kept: one per lane of each peer and a few that are dying.
+/// Maximum number of sessions: enough for each lane of each peer, plus some stale ones.
 const SESSIONS_MAX: usize = 256;
 
-/// Where a node stands after settling.
+/// A node's position after settling.
 #[derive(Clone, Debug, Default)]
 pub struct Settled {
-    /// Log index its marker names.
+    /// The log index of its marker.
     pub applied_index: u64,
     /// Entries in its ledger.
     pub ledger_size: u64,
     /// Chain head.
     pub head: [u8; 32],
-    /// Newest checkpoint.
+    /// The size of its latest checkpoint.
     pub sealed_size: u64,
 }
 
-/// What the node does with what its peers ask.
-pub trait Handle: Send + Sync + 'static {
-    /// A consensus message.
+/// The node's handler for peer requests.
+pub trait PeerHandler: Send + Sync + 'static {
+    /// Handles a consensus message.
     fn raft(
         &self,
         kind: RaftCall,
         from: u64,
         body: Bytes,
     ) -> impl Future<Output = Result<Bytes, Status>> + Send;
-    /// Whether the ledger has named this node and named it no more: it was removed for ever.
+    /// Checks whether a node has been permanently removed from the ledger's membership.
     ///
     /// # Errors
-    /// When the state cannot be read: that is no reason to believe anybody, and no word on the peer.
+    /// If the state cannot be read. The peer is then neither trusted nor reported as removed.
     fn is_removed(&self, node: u64) -> Result<bool, Status>;
-    /// What is known here about the member with this number.
-    fn claimed(&self, node: u64) -> Claimed;
+    /// Returns what this node knows about the member with this ID.
+    fn claimed(&self, node: u64) -> ClaimedMember;
     /// The peer address of every member.
     fn members(&self) -> Vec<MemberAddress>;
     /// The digest of what this node's token file grants.
     fn tokens_digest(&self) -> [u8; 32];
-    /// A cosignature from own files.
+    /// Cosigns a root after checking it against the local ledger.
     ///
     /// # Errors
-    /// When this node must not cosign.
+    /// If this node must not cosign.
     fn cosign(&self, size: TreeSize, root: NodeHash) -> Result<CosignAnswer, Status>;
-    /// A client's call, answered as leader.
+    /// Handles a forwarded client request as the leader.
     fn forwarded(
         &self,
         call: ForwardRequest,
         metadata: MetadataMap,
     ) -> impl Future<Output = Result<Bytes, Status>> + Send;
-    /// Whether this node would keep leadership that it was given now.
+    /// Checks whether this node would keep leadership if it received it now.
     fn can_lead(&self) -> bool;
-    /// Apply up to an index and write the marker there.
+    /// Applies the log up to an index and writes the marker there.
     fn settle(&self, index: u64) -> impl Future<Output = Result<Settled, Status>> + Send;
 }
 
-/// The open sessions, in front of the node.
+/// The open sessions, and the handler that they give access to.
 pub(super) struct Sessions<H> {
     pub(super) node: Arc<H>,
     open: Mutex<BTreeMap<Bytes, Session>>,
@@ -83,18 +83,18 @@ struct Session {
     access: Access,
 }
 
-impl<H: Handle> Sessions<H> {
+impl<H: PeerHandler> Sessions<H> {
     pub(super) fn new(node: Arc<H>) -> Self {
         let open = Mutex::default();
         Self { node, open }
     }
 
-    /// What a caller that claims this node number may do.
+    /// Determines the access of a caller that claims this node ID.
     pub(super) fn access_of(&self, node: u64, caller: &Caller) -> Result<Access, Status> {
-        self.refuse_removed(node, caller)?;
+        self.reject_removed(node, caller)?;
         let certificate = caller.certificate.as_deref();
         access_of(node, &self.node.claimed(node), certificate)
-            .map_err(|problem| refused(caller, Status::permission_denied(problem)))
+            .map_err(|error| log_rejection(caller, Status::permission_denied(error)))
     }
 
     pub(super) fn open(&self, name: Bytes, node: u64, caller: Caller, access: Access) {
@@ -110,18 +110,18 @@ impl<H: Handle> Sessions<H> {
         open.insert(name, session);
     }
 
-    /// Refuses a call unless it is made in a member's session.
-    pub(super) fn need_member(&self, session: &Bytes, caller: &Caller) -> Result<(), Status> {
+    /// Rejects a call unless it belongs to a member's session.
+    pub(super) fn require_member(&self, session: &Bytes, caller: &Caller) -> Result<(), Status> {
         match self.check(session, caller)? {
             (_, Access::Member) => Ok(()),
-            (node, Access::Provisional) => Err(refused(
+            (node, Access::Provisional) => Err(log_rejection(
                 caller,
                 Status::permission_denied(not_a_member(node)),
             )),
         }
     }
 
-    /// One message of the consensus.
+    /// Handles one consensus message.
     pub(super) async fn call(
         &self,
         request: CallRequest,
@@ -129,59 +129,60 @@ impl<H: Handle> Sessions<H> {
     ) -> Result<CallResponse, Status> {
         let (from, _) = self.check(&request.session, caller)?;
         if from != request.from {
-            let status = Status::permission_denied("the session is another node's");
-            return Err(refused(caller, status));
+            let status = Status::permission_denied("the session belongs to another node");
+            return Err(log_rejection(caller, status));
         }
         let kind = u8::try_from(request.kind)
             .ok()
             .and_then(|number| RaftCall::try_from(number).ok())
-            .ok_or_else(|| Status::invalid_argument("an unknown kind of message"))?;
+            .ok_or_else(|| Status::invalid_argument("unknown kind of consensus message"))?;
         let body = self.node.raft(kind, from, request.body).await?;
         Ok(CallResponse { body })
     }
 
     fn check(&self, name: &Bytes, caller: &Caller) -> Result<(u64, Access), Status> {
-        refuse_client(caller)?;
+        reject_client(caller)?;
         let session = lock(&self.open).get(name).cloned();
         let session = session.filter(|it| it.caller.certificate == caller.certificate);
         let Some(Session { node, access, .. }) = session else {
-            // Not a warning: every member gets this once after this node restarts.
+            // This is not a warning, because it happens once for every member after this node
+            // restarts.
             tracing::info!(
                 certificate = names(caller),
-                "a peer call without a session was refused"
+                "rejected a peer call without a session"
             );
             return Err(Status::unauthenticated(
-                "no such session; shake hands again",
+                "unknown session: repeat the handshake",
             ));
         };
         match access {
-            Access::Member => self.refuse_removed(node, caller).map(|()| (node, access)),
+            Access::Member => self.reject_removed(node, caller).map(|()| (node, access)),
             // The membership may have arrived since the handshake.
             Access::Provisional => self.access_of(node, caller).map(|access| (node, access)),
         }
     }
 
-    /// Its vote is gone by Raft's own rules; this ends everything else it might ask.
-    fn refuse_removed(&self, node: u64, caller: &Caller) -> Result<(), Status> {
+    /// Rejects all calls from a removed node. Raft has already taken away its vote.
+    fn reject_removed(&self, node: u64, caller: &Caller) -> Result<(), Status> {
         if self.node.is_removed(node)? {
-            let problem = format!("node {node} was removed from this cluster");
-            let status = ApiError::new(ErrorCode::PeerRefused, problem).into();
-            return Err(refused(caller, status));
+            let message = format!("node {node} was removed from this cluster");
+            let status = ApiError::new(ErrorCode::PeerRefused, message).into();
+            return Err(log_rejection(caller, status));
         }
         Ok(())
     }
 }
 
-/// Refuses a caller with a client certificate.
-pub(super) fn refuse_client(caller: &Caller) -> Result<(), Status> {
-    need_node_certificate(caller.certificate.as_deref())
-        .map_err(|problem| refused(caller, Status::permission_denied(problem)))
+/// Rejects a caller with a client certificate.
+pub(super) fn reject_client(caller: &Caller) -> Result<(), Status> {
+    require_node_certificate(caller.certificate.as_deref())
+        .map_err(|error| log_rejection(caller, Status::permission_denied(error)))
 }
 
-/// Logs a refusal.
-pub(super) fn refused(caller: &Caller, status: Status) -> Status {
+/// Logs a rejection and returns its status.
+pub(super) fn log_rejection(caller: &Caller, status: Status) -> Status {
     let (certificate, problem) = (names(caller), status.message());
-    tracing::warn!(certificate, problem, "a peer was refused");
+    tracing::warn!(certificate, problem, "rejected a peer");
     status
 }
 

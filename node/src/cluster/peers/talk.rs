@@ -1,6 +1,7 @@
-//! One long call to a peer, in which requests and answers take turns.
+//! A long-lived bidirectional stream to a peer, on which requests and responses alternate.
 //!
-//! Appends travel so: a call for each takes more packets, and both ends wake up more often.
+//! Raft appends use it, because a separate call for each needs more packets and more wake-ups at
+//! both ends.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -13,75 +14,80 @@ use tonic::{Code, Response, Status, Streaming};
 
 use super::MESSAGE_LEN_MAX;
 
-/// What is said on one link.
-pub(super) struct Talk {
+/// The append stream of one connection.
+pub(super) struct AppendStream {
     channel: Channel,
-    /// Taken out for a turn: whoever gives up halfway leaves none behind, whose next answer would be the former one's.
-    idle: Mutex<Option<Turns>>,
+    /// Taken out during an exchange. A cancelled exchange thus drops the stream, so the next
+    /// request cannot receive a stale response.
+    idle: Mutex<Option<OpenStream>>,
 }
 
-struct Turns {
+struct OpenStream {
     requests: mpsc::Sender<CallRequest>,
-    answers: Streaming<CallResponse>,
+    responses: Streaming<CallResponse>,
 }
 
-impl Talk {
-    /// Nothing is sent before the first request.
-    pub(super) fn on(channel: Channel) -> Self {
+impl AppendStream {
+    /// Creates the stream lazily. Nothing is sent before the first request.
+    pub(super) fn new(channel: Channel) -> Self {
         Self {
             channel,
             idle: Mutex::default(),
         }
     }
 
-    /// The peer's answer, or `None` from an older release that takes no part in this.
+    /// Sends a request and returns the response, or `None` if the peer runs an older release
+    /// without streaming.
     ///
-    /// It may get the request twice.
-    pub(super) async fn ask(
+    /// The peer may receive the request twice.
+    pub(super) async fn send(
         &self,
         request: &CallRequest,
     ) -> Result<Option<Response<CallResponse>>, Status> {
         let idle = self.idle().take();
-        if let Some(mut turns) = idle
-            // It may have ended long ago, with the peer's process.
-            && let Ok(answer) = turns.take(request).await
+        if let Some(mut stream) = idle
+            // The stream may have ended long ago, when the peer's process exited.
+            && let Ok(response) = stream.exchange(request).await
         {
-            *self.idle() = Some(turns);
-            return Ok(Some(answer));
+            *self.idle() = Some(stream);
+            return Ok(Some(response));
         }
-        let mut turns = match self.begin().await {
+        let mut stream = match self.open().await {
             Err(status) if status.code() == Code::Unimplemented => return Ok(None),
-            begun => begun?,
+            opened => opened?,
         };
-        let answer = turns.take(request).await?;
-        *self.idle() = Some(turns);
-        Ok(Some(answer))
+        let response = stream.exchange(request).await?;
+        *self.idle() = Some(stream);
+        Ok(Some(response))
     }
 
-    async fn begin(&self) -> Result<Turns, Status> {
-        let (requests, taken) = mpsc::channel(1);
-        let answers = PeerServiceClient::new(self.channel.clone())
+    async fn open(&self) -> Result<OpenStream, Status> {
+        let (requests, receiver) = mpsc::channel(1);
+        let responses = PeerServiceClient::new(self.channel.clone())
             .max_decoding_message_size(MESSAGE_LEN_MAX)
             .max_encoding_message_size(MESSAGE_LEN_MAX)
-            .talk(ReceiverStream::new(taken))
+            .talk(ReceiverStream::new(receiver))
             .await?
             .into_inner();
-        Ok(Turns { requests, answers })
+        Ok(OpenStream {
+            requests,
+            responses,
+        })
     }
 
-    fn idle(&self) -> std::sync::MutexGuard<'_, Option<Turns>> {
+    fn idle(&self) -> std::sync::MutexGuard<'_, Option<OpenStream>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Turns {
-    async fn take(&mut self, request: &CallRequest) -> Result<Response<CallResponse>, Status> {
-        let ended = || Status::unavailable("the peer ended the talk");
+impl OpenStream {
+    async fn exchange(&mut self, request: &CallRequest) -> Result<Response<CallResponse>, Status> {
+        let ended = || Status::unavailable("the peer closed the append stream");
         let sent = self.requests.send(request.clone()).await;
-        // Why it ended is among the answers.
-        let answer = self.answers.message().await?;
+        // If the stream has ended, the response side reports why.
+        let response = self.responses.message().await?;
         sent.map_err(|_| ended())?;
-        answer.map(Response::new).ok_or_else(ended)
+        response.map(Response::new).ok_or_else(ended)
     }
 }
 
@@ -95,7 +101,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_peer_that_does_not_know_such_a_call_takes_no_part_and_is_no_failure() {
+    async fn a_peer_without_streaming_support_is_not_an_error() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (_, another_service) = tonic_health::server::health_reporter();
@@ -103,12 +109,12 @@ mod tests {
             .add_service(another_service)
             .serve_with_incoming(TcpListenerStream::new(listener));
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-        let talk = Talk::on(endpoint.connect_lazy());
+        let talk = AppendStream::new(endpoint.connect_lazy());
         let request = CallRequest::default();
-        let answer = tokio::select! {
-            answer = talk.ask(&request) => answer.unwrap(),
+        let response = tokio::select! {
+            response = talk.send(&request) => response.unwrap(),
             ended = serving => panic!("the server ended: {ended:?}"),
         };
-        assert!(answer.is_none());
+        assert!(response.is_none());
     }
 }

@@ -1,47 +1,48 @@
-//! Having the Raft log forget what was erased.
+//! Removes erased values from the Raft log.
 //!
-//! The commands that brought the bytes are still in it. So it goes on in a new segment, and is purged up to there as
-//! soon as a snapshot allows it, whatever its length.
+//! The commands that carried the values are still in the log. So the log switches to a new segment,
+//! and the old segments are purged as soon as a snapshot allows it, regardless of the log's size.
 
 use crate::cluster::members::Cluster;
 use crate::data::store::ERASED;
 use crate::env::{Disk, Env};
 
-/// The same file once the log has left the segments that it speaks of. What is erased after that makes a new one.
-const LEFT: &str = "erased-left";
+/// The name of the marker file after the log has switched segments. A later erasure creates a new
+/// marker under the original name.
+const ROTATED_FILE: &str = "erased-left";
 
-/// How far it is.
+/// The progress of removing erased values.
 #[derive(Debug, Default)]
-pub(super) struct Erased {
-    /// The log has gone on in a new segment since this process began.
-    has_left: bool,
+pub(super) struct ErasurePurge {
+    /// Whether this process has switched the log to a new segment.
+    has_rotated: bool,
 }
 
-impl Erased {
-    /// Does what can be done next.
-    pub(super) async fn look<E: Env>(&mut self, cluster: &Cluster<E>) {
-        if let Err(problem) = self.step(cluster).await {
-            tracing::warn!(%problem, "the raft log may still hold what was erased");
+impl ErasurePurge {
+    /// Performs the next step, if one is due.
+    pub(super) async fn advance<E: Env>(&mut self, cluster: &Cluster<E>) {
+        if let Err(error) = self.step(cluster).await {
+            tracing::warn!(problem = %error, "the Raft log may still contain erased values");
         }
     }
 
     async fn step<E: Env>(&mut self, cluster: &Cluster<E>) -> std::io::Result<()> {
         let (disk, wal) = (cluster.env.disk(), &cluster.log.wal);
-        let is_there = |path| disk.stat(path).map(|found| found.is_some());
-        if self.has_left {
+        let exists = |path| disk.stat(path).map(|stat| stat.is_some());
+        if self.has_rotated {
             if wal.left().is_none() {
-                disk.remove_file(LEFT)?;
-                self.has_left = false;
+                disk.remove_file(ROTATED_FILE)?;
+                self.has_rotated = false;
             }
             return Ok(());
         }
-        if is_there(ERASED)? {
-            disk.rename(ERASED, LEFT)?;
-        } else if !is_there(LEFT)? {
+        if exists(ERASED)? {
+            disk.rename(ERASED, ROTATED_FILE)?;
+        } else if !exists(ROTATED_FILE)? {
             return Ok(());
         }
         wal.leave(u64::MAX).await?;
-        self.has_left = true;
+        self.has_rotated = true;
         Ok(())
     }
 }

@@ -1,9 +1,8 @@
-//! Fetching what a snapshot stands for, from whoever has it, believing nobody.
+//! Fetches the data of a snapshot from any peer, without trusting it.
 //!
-//! The root at s is signed; each page comes with the path from the tree that it ends to that root.
-//! So a page that is not the ledger's is known before it is kept, and with it which source sent it:
-//! that one is named in the log and not asked again for a while. Nobody is waited for longer than
-//! [`ASK_MAX`], and there is no bound on the whole.
+//! The snapshot's root is signed, and each page includes a consistency proof to that root. A bad
+//! page is therefore detected before it is stored, and its source is logged and avoided for a
+//! while. Each request times out after [`FETCH_TIMEOUT`], but the fetch as a whole has no time limit.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,8 +19,8 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::incoming::{INSTALL, Incoming};
-use super::roster::{NotVouched, Roster};
-use crate::cluster::peers::{ASK_MAX, Page, Peers, Source, addresses};
+use super::roster::{NoteError, Roster};
+use crate::cluster::peers::{FETCH_TIMEOUT, Page, Peers, Source, addresses};
 use crate::commit::applied::Replica;
 use crate::commit::apply::log_keys;
 use crate::commit::consensus::members_of;
@@ -29,18 +28,23 @@ use crate::commit::shelf::{Offer, Shelf, Stage};
 use crate::data::store::{LedgerReader, StoreError};
 use crate::env::{Disk, Env};
 
-/// A source that sent what is not the ledger's is not asked again for this long.
-const REFUSED_FOR: Duration = Duration::from_mins(10);
-/// One that could not answer, or is behind.
-const AVOIDED_FOR: Duration = Duration::from_secs(2);
-/// A path without entries is a few hashes: a source that takes longer for it may be gone.
-const PATH_MAX: Duration = Duration::from_secs(2);
-/// Pause when nobody is left to ask.
-const PAUSE: Duration = Duration::from_millis(500);
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{RosterProvider as Known, roster_provider as known};
 
-/// Where entries and notes come from: peers, or in a test whatever it likes.
+/// How long to avoid a source that sent invalid data.
+const INVALID_SOURCE_PENALTY: Duration = Duration::from_mins(10);
+/// How long to avoid a source that is unreachable or behind.
+const UNAVAILABLE_SOURCE_PENALTY: Duration = Duration::from_secs(2);
+/// Timeout for a proof without entries. It is only a few hashes, so a slower source is probably
+/// down.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay when no source is available.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The providers of entries and notes: peers, or a test double.
 pub trait Sources: Send + Sync + 'static {
-    /// A page from the front of `range`, with its path to the tree of `proof` entries.
+    /// Fetches the first page of `range`, with its consistency path to the tree of `proof` entries.
     fn page(
         &self,
         node: u64,
@@ -48,7 +52,7 @@ pub trait Sources: Send + Sync + 'static {
         range: Range<Seq>,
         proof: TreeSize,
     ) -> impl Future<Output = Result<Page, Status>> + Send;
-    /// The note of a size.
+    /// Fetches the note of a size.
     fn note(
         &self,
         node: u64,
@@ -66,7 +70,7 @@ impl<E: Env> Sources for Peers<E> {
         proof: TreeSize,
     ) -> Result<Page, Status> {
         let address = Some(address);
-        self.entries(Source { node, address }, range, proof, ASK_MAX)
+        self.entries(Source { node, address }, range, proof, FETCH_TIMEOUT)
             .await
     }
 
@@ -77,34 +81,37 @@ impl<E: Env> Sources for Peers<E> {
         size: TreeSize,
     ) -> Result<Option<String>, Status> {
         let address = Some(address);
-        Peers::note(self, Source { node, address }, size, ASK_MAX).await
+        Peers::note(self, Source { node, address }, size, FETCH_TIMEOUT).await
     }
 }
 
-/// Receives one snapshot after another, until one is whole.
+/// The background task that fetches offered snapshots until one is complete.
 pub struct Fetcher<E: Env, S> {
-    /// The node's seams.
+    /// The node's environment.
     pub env: E,
-    /// This node's number.
+    /// This node's ID.
     pub node: u64,
-    /// What is offered, and where progress is told.
+    /// Provides the offers and receives progress updates.
     pub shelf: Shelf,
-    /// The ledger there is.
+    /// The local ledger.
     pub reader: LedgerReader<E::Disk>,
-    /// Whom it names; see [`known`].
-    pub roster: Known,
+    /// Provides the known keys and members. See [`roster_provider`].
+    pub roster: RosterProvider,
     /// The peers.
     pub sources: S,
 }
 
-/// Keys and members as far as a node knows them; `None` before it was given a genesis.
-pub type Known = Box<dyn Fn() -> Option<Roster> + Send + Sync>;
+/// Returns the keys and members that a node knows, or `None` before it has a genesis.
+pub type RosterProvider = Box<dyn Fn() -> Option<Roster> + Send + Sync>;
 
-/// What the operator gave, and what the node's own ledger says beyond it.
-pub fn known<D: Disk>(genesis: watch::Receiver<Option<Arc<Genesis>>>, ledger: Replica<D>) -> Known {
+/// Builds the roster from the operator's genesis and the node's own ledger.
+pub fn roster_provider<D: Disk>(
+    genesis: watch::Receiver<Option<Arc<Genesis>>>,
+    ledger: Replica<D>,
+) -> RosterProvider {
     Box::new(move || {
         let genesis = genesis.borrow().clone()?;
-        let roster = Roster::of_genesis(&genesis);
+        let roster = Roster::from_genesis(&genesis);
         let Ok(Some(log)) = rules::log(&*ledger.state.read()) else {
             return Some(roster);
         };
@@ -113,46 +120,46 @@ pub fn known<D: Disk>(genesis: watch::Receiver<Option<Arc<Genesis>>>, ledger: Re
             let keys = log_keys(&ledger.reader, &log.origin, name.seq);
             keys.ok().map(Arc::new)
         });
-        Some(roster.folded(&log.members, keys.collect()))
+        Some(roster.with_state(&log.members, keys.collect()))
     })
 }
 
-/// Who may be asked, and who not for now.
-struct Pool {
+/// The sources of a snapshot, including those that are temporarily avoided.
+struct SourcePool {
     addresses: BTreeMap<u64, String>,
     avoided: BTreeMap<u64, Instant>,
     current: Option<u64>,
 }
 
-/// Why this try is over.
-enum Over {
-    /// A newer offer replaces it, or nothing can be done now.
-    Again,
+/// The reason why an attempt was abandoned.
+enum Abort {
+    /// A newer offer replaced this one, or no progress is possible now.
+    Retry,
     /// This node's own files failed.
     Store(StoreError),
 }
 
-/// What became of the search for a note.
-enum Found {
+/// The result of fetching a note.
+enum NoteLookup {
     Note(String),
     Dropped,
     NotYet,
 }
 
-impl From<StoreError> for Over {
+impl From<StoreError> for Abort {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
 }
 
-impl From<std::io::Error> for Over {
+impl From<std::io::Error> for Abort {
     fn from(error: std::io::Error) -> Self {
         Self::Store(error.into())
     }
 }
 
 impl<E: Env, S: Sources> Fetcher<E, S> {
-    /// Runs until a snapshot is whole, or the node stops.
+    /// Runs until a snapshot is complete or the node stops.
     pub async fn run(self) {
         let mut offers = self.shelf.offers();
         loop {
@@ -165,23 +172,23 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             };
             match self.receive(&offer).await {
                 Ok(()) => return,
-                Err(Over::Again) => {}
-                Err(Over::Store(problem)) => {
-                    tracing::error!(%problem, "a snapshot cannot be received");
+                Err(Abort::Retry) => {}
+                Err(Abort::Store(error)) => {
+                    tracing::error!(problem = %error, "cannot receive a snapshot");
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn receive(&self, offer: &Arc<Offer>) -> Result<(), Over> {
+    async fn receive(&self, offer: &Arc<Offer>) -> Result<(), Abort> {
         let manifest = &offer.manifest;
-        let Some(sealed) = self.judge_early(offer) else {
+        let Some(sealed) = self.precheck(offer) else {
             self.shelf.forget(offer);
-            return Err(Over::Again);
+            return Err(Abort::Retry);
         };
         let (base, mut incoming) = self.open()?;
-        let mut pool = Pool::of(offer, self.node);
+        let mut pool = SourcePool::of(offer, self.node);
         let (from, node, size) = (incoming.size(), offer.from, manifest.size);
         tracing::info!(%base, %from, to = %size, node, "a snapshot is offered; fetching");
         self.shelf.tell(|progress| {
@@ -192,23 +199,24 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             progress.since.get_or_insert(self.env.wall().0);
         });
         if from.0 > 0 && from < size {
-            self.join(offer, &mut incoming, base, &sealed, &mut pool)
+            self.verify_prefix(offer, &mut incoming, base, &sealed, &mut pool)
                 .await?;
         }
         while incoming.size() < size {
-            self.still(offer)?;
+            self.ensure_current(offer)?;
             self.next_page(&mut incoming, &sealed, &mut pool).await?;
         }
         let roster = self.roster(&incoming, size);
-        if let Err(problem) = roster.vouched(&manifest.note) {
+        if let Err(error) = roster.verify_quorum(&manifest.note) {
             let from = offer.from;
-            tracing::error!(from, %problem, "the snapshot's checkpoint is not vouched for; refused");
-            self.refuse(&mut pool, from);
+            tracing::error!(from, problem = %error, "rejected a snapshot whose checkpoint fails verification");
+            self.reject_source(&mut pool, from);
             self.shelf.forget(offer);
-            return Err(Over::Again);
+            return Err(Abort::Retry);
         }
-        self.notes(offer, &incoming, &roster, &mut pool).await?;
-        self.still(offer)?;
+        self.fetch_notes(offer, &incoming, &roster, &mut pool)
+            .await?;
+        self.ensure_current(offer)?;
         incoming.sync()?;
         manifest.store(self.env.disk(), INSTALL)?;
         self.shelf
@@ -216,11 +224,10 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         Ok(())
     }
 
-    /// What is here already, and up to where it is the ledger's own.
+    /// Opens the data fetched so far. Also returns the size up to which the local ledger is used.
     ///
-    /// Damage after the newest checkpoint is healed once a later one shows what belongs there, and
-    /// to a node that is this far behind none comes but by what it fetches: so that part is fetched
-    /// as well.
+    /// Damage after the latest checkpoint can be repaired only against a later checkpoint, and a
+    /// node this far behind gets one only by fetching a snapshot. So that part is fetched too.
     fn open(&self) -> Result<(TreeSize, Incoming<E::Disk>), StoreError> {
         let disk = self.env.disk();
         let marked = self.shelf.marked();
@@ -233,46 +240,47 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         }
     }
 
-    /// Whether the offer is worth a byte: the signatures, as far as the keys are known by now.
-    fn judge_early(&self, offer: &Offer) -> Option<Checkpoint> {
+    /// Verifies an offer's signatures before fetching anything, as far as the keys are known.
+    fn precheck(&self, offer: &Offer) -> Option<Checkpoint> {
         let manifest = &offer.manifest;
         let claimed = manifest.checkpoint()?;
-        match (self.roster)()?.signed(&manifest.note) {
+        match (self.roster)()?.verify_signatures(&manifest.note) {
             Ok((checkpoint, _)) => Some(checkpoint),
-            // They changed since: the entries tell, and the end is judged again.
-            Err(NotVouched::KeysUnknown) => Some(claimed),
-            Err(problem) => {
+            // The keys have changed. The fetched entries will contain them, and the note is
+            // verified again at the end.
+            Err(NoteError::KeysUnknown) => Some(claimed),
+            Err(error) => {
                 let from = offer.from;
-                tracing::error!(from, %problem, "the offer of a snapshot is refused");
+                tracing::error!(from, problem = %error, "rejected a snapshot offer");
                 None
             }
         }
     }
 
     fn roster(&self, incoming: &Incoming<E::Disk>, below: TreeSize) -> Roster {
-        let so_far = (self.roster)();
-        so_far
-            .expect("invariant: an offer is judged only with a genesis")
-            .read(incoming.of_the_log(), below)
+        let known = (self.roster)();
+        known
+            .expect("invariant: an offer is accepted only after genesis")
+            .with_entries(incoming.admin_entries(), below)
     }
 
-    /// Whether what is here already belongs to the ledger that was sealed. One source that shows it
-    /// is enough; when none does, what was fetched is given up, and with nothing of it left this
-    /// node's own ledger is another one.
-    async fn join(
+    /// Checks that the data already present is a prefix of the sealed ledger. One source's proof is
+    /// enough. If all proofs fail, the previously fetched data is discarded. If there was none,
+    /// this node's own ledger has diverged.
+    async fn verify_prefix(
         &self,
         offer: &Arc<Offer>,
         incoming: &mut Incoming<E::Disk>,
         base: TreeSize,
         sealed: &Checkpoint,
-        pool: &mut Pool,
-    ) -> Result<(), Over> {
+        pool: &mut SourcePool,
+    ) -> Result<(), Abort> {
         let mut differ = 0_u32;
         for (node, address) in pool.addresses.clone() {
             let at = Seq(incoming.size().0);
-            let asked = self.page(node, &address, at..at, sealed.size);
-            let Ok(Ok(page)) = tokio::time::timeout(PATH_MAX, asked).await else {
-                pool.avoid(node, AVOIDED_FOR);
+            let request = self.page(node, &address, at..at, sealed.size);
+            let Ok(Ok(page)) = tokio::time::timeout(PROOF_TIMEOUT, request).await else {
+                pool.avoid(node, UNAVAILABLE_SOURCE_PENALTY);
                 continue;
             };
             let (size, root) = (incoming.size(), incoming.root());
@@ -284,29 +292,30 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                 Err(_) => differ += 1,
             }
         }
-        self.still(offer)?;
+        self.ensure_current(offer)?;
         if differ == 0 {
-            return Err(Over::Again);
+            return Err(Abort::Retry);
         }
         if incoming.size() > base {
             tracing::warn!(
-                "what was fetched before does not join what was sealed; fetching it anew"
+                "the previously fetched entries do not match the signed checkpoint; \
+                     fetching them again"
             );
             super::incoming::clear(self.env.disk())?;
-            return Err(Over::Again);
+            return Err(Abort::Retry);
         }
-        tracing::error!(size = %base, differ, "no peer shows this node's own ledger to be part of what was sealed");
-        Err(Over::Again)
+        tracing::error!(size = %base, differ, "no peer can prove that the local ledger is a prefix of the sealed ledger");
+        Err(Abort::Retry)
     }
 
     async fn next_page(
         &self,
         incoming: &mut Incoming<E::Disk>,
         sealed: &Checkpoint,
-        pool: &mut Pool,
-    ) -> Result<(), Over> {
+        pool: &mut SourcePool,
+    ) -> Result<(), Abort> {
         let Some((node, address)) = pool.next() else {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             return Ok(());
         };
         self.shelf.tell(|progress| progress.source = Some(node));
@@ -314,17 +323,17 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         let page = match self.page(node, &address, range, sealed.size).await {
             Ok(page) => page,
             Err(status) => {
-                self.failed(pool, node, &status);
+                self.handle_failure(pool, node, &status);
                 return Ok(());
             }
         };
-        let (size, root) = incoming.tried(&page.entries);
+        let (size, root) = incoming.root_after(&page.entries);
         let grown = size > incoming.size() && size <= sealed.size;
         let proof = verify_consistency(size, &root, sealed.size, &sealed.root, &page.path);
         if !grown || proof.is_err() {
             let from = incoming.size();
-            tracing::error!(node, %from, "a peer sent entries that are not those that were sealed");
-            self.refuse(pool, node);
+            tracing::error!(node, %from, "a peer sent entries that do not match the signed checkpoint");
+            self.reject_source(pool, node);
             return Ok(());
         }
         incoming.append(&page.entries)?;
@@ -336,31 +345,35 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         Ok(())
     }
 
-    /// The notes kept at j that are not here. One that nobody has any more is left out.
-    async fn notes(
+    /// Fetches the notes that the manifest lists and this node lacks. Skips those that the peers
+    /// have pruned.
+    async fn fetch_notes(
         &self,
         offer: &Arc<Offer>,
         incoming: &Incoming<E::Disk>,
         roster: &Roster,
-        pool: &mut Pool,
-    ) -> Result<(), Over> {
+        pool: &mut SourcePool,
+    ) -> Result<(), Abort> {
         for (size, crc) in &offer.manifest.kept {
             let size = TreeSize(*size);
-            let fits = |note: &String| crc32c::crc32c(note.as_bytes()) == *crc;
+            let matches_crc = |note: &String| crc32c::crc32c(note.as_bytes()) == *crc;
             let own = self.reader.checkpoint(size).unwrap_or_default();
-            let held = match own {
+            let current = match own {
                 Some(own) => Some(own),
                 None => incoming.note(size)?,
             };
-            while !held.as_ref().is_some_and(fits) {
-                self.still(offer)?;
-                match self.one_note(offer.from, (size, *crc), roster, pool).await {
-                    Found::Note(note) => {
+            while !current.as_ref().is_some_and(matches_crc) {
+                self.ensure_current(offer)?;
+                match self
+                    .fetch_note(offer.from, (size, *crc), roster, pool)
+                    .await
+                {
+                    NoteLookup::Note(note) => {
                         incoming.put_note(size, &note)?;
                         break;
                     }
-                    Found::Dropped => break,
-                    Found::NotYet => tokio::time::sleep(PAUSE).await,
+                    NoteLookup::Dropped => break,
+                    NoteLookup::NotYet => tokio::time::sleep(RETRY_DELAY).await,
                 }
             }
             self.shelf.tell(|progress| progress.notes += 1);
@@ -368,41 +381,40 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         Ok(())
     }
 
-    /// Asks one source after another. Whoever has applied j once kept the note: when the leader
-    /// that offered the snapshot has it no more, or a majority has not, a later command has dropped
-    /// it.
-    async fn one_note(
+    /// Tries one source after another. Every node that applied the snapshot's command once stored
+    /// the note. So if the offering leader or a majority lacks it, a later command has pruned it.
+    async fn fetch_note(
         &self,
         leader: u64,
         (size, crc): (TreeSize, u32),
         roster: &Roster,
-        pool: &mut Pool,
-    ) -> Found {
-        let (mut asked, mut without) = (Vec::new(), Vec::new());
-        while let Some((node, address)) = pool.next_but(&asked) {
+        pool: &mut SourcePool,
+    ) -> NoteLookup {
+        let (mut tried, mut lacking) = (Vec::new(), Vec::new());
+        while let Some((node, address)) = pool.next_except(&tried) {
             let note = self.sources.note(node, &address, size);
-            match within(note).await {
+            match with_timeout(note).await {
                 Ok(Some(note)) => {
-                    let signed = roster.signed(&note);
-                    let right = signed.is_ok_and(|(checkpoint, _)| checkpoint.size == size);
-                    if right && crc32c::crc32c(note.as_bytes()) == crc {
+                    let signed = roster.verify_signatures(&note);
+                    let is_valid = signed.is_ok_and(|(checkpoint, _)| checkpoint.size == size);
+                    if is_valid && crc32c::crc32c(note.as_bytes()) == crc {
                         let bytes = u64::try_from(note.len()).unwrap_or(0);
                         self.shelf.tell(|progress| progress.bytes += bytes);
-                        return Found::Note(note);
+                        return NoteLookup::Note(note);
                     }
-                    tracing::error!(node, %size, "a peer sent a note that is not the one kept");
-                    self.refuse(pool, node);
+                    tracing::error!(node, %size, "a peer sent a checkpoint note that does not match the manifest");
+                    self.reject_source(pool, node);
                 }
-                Ok(None) => without.push(node),
-                Err(status) => self.failed(pool, node, &status),
+                Ok(None) => lacking.push(node),
+                Err(status) => self.handle_failure(pool, node, &status),
             }
-            asked.push(node);
+            tried.push(node);
         }
-        if without.contains(&leader) || without.len() > pool.addresses.len() / 2 {
-            tracing::info!(%size, "a checkpoint is not kept by the others any more");
-            return Found::Dropped;
+        if lacking.contains(&leader) || lacking.len() > pool.addresses.len() / 2 {
+            tracing::info!(%size, "the other nodes have pruned a checkpoint; skipping it");
+            return NoteLookup::Dropped;
         }
-        Found::NotYet
+        NoteLookup::NotYet
     }
 
     async fn page(
@@ -412,55 +424,55 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         range: Range<Seq>,
         proof: TreeSize,
     ) -> Result<Page, Status> {
-        within(self.sources.page(node, address, range, proof)).await
+        with_timeout(self.sources.page(node, address, range, proof)).await
     }
 
-    fn failed(&self, pool: &mut Pool, node: u64, status: &Status) {
-        let problem = status.message();
+    fn handle_failure(&self, pool: &mut SourcePool, node: u64, status: &Status) {
+        let message = status.message();
         match status.code() {
-            // Its own ledger is shorter than the snapshot.
-            Code::OutOfRange => tracing::debug!(node, problem, "a source is behind"),
+            // The source's ledger is shorter than the snapshot.
+            Code::OutOfRange => tracing::debug!(node, problem = message, "a source is behind"),
             Code::DataLoss => {
-                tracing::error!(node, problem, "a source's files are damaged");
-                return self.refuse(pool, node);
+                tracing::error!(node, problem = message, "a source's files are damaged");
+                return self.reject_source(pool, node);
             }
-            _ => tracing::warn!(node, problem, "a source does not answer"),
+            _ => tracing::warn!(node, problem = message, "a source is unreachable"),
         }
-        pool.avoid(node, AVOIDED_FOR);
+        pool.avoid(node, UNAVAILABLE_SOURCE_PENALTY);
     }
 
-    fn refuse(&self, pool: &mut Pool, node: u64) {
+    fn reject_source(&self, pool: &mut SourcePool, node: u64) {
         self.shelf.tell(|progress| progress.refused += 1);
-        pool.avoid(node, REFUSED_FOR);
+        pool.avoid(node, INVALID_SOURCE_PENALTY);
     }
 
-    /// Whether it is still this one that is wanted: neither is a later one offered, nor has the
-    /// node come past it by its log.
-    fn still(&self, offer: &Arc<Offer>) -> Result<(), Over> {
-        // Entries after a sealed size are of commands after the one that closed it.
+    /// Checks that this offer is still needed: no later one has replaced it, and the node has not
+    /// passed it by replaying the Raft log.
+    fn ensure_current(&self, offer: &Arc<Offer>) -> Result<(), Abort> {
+        // Entries beyond a sealed size come from commands after the one that closed it.
         if self.shelf.marked() > offer.manifest.size {
-            tracing::info!(at = %offer.manifest.at, "the log was faster than the snapshot");
+            tracing::info!(at = %offer.manifest.at, "the Raft log has overtaken the snapshot; dropping the offer");
             self.shelf.tell(|progress| progress.stage = Stage::Idle);
             self.shelf.forget(offer);
-            return Err(Over::Again);
+            return Err(Abort::Retry);
         }
         let offers = self.shelf.offers();
-        let held = offers.borrow();
-        match held.as_ref() {
-            Some(held) if Arc::ptr_eq(held, offer) => Ok(()),
-            _ => Err(Over::Again),
+        let current = offers.borrow();
+        match current.as_ref() {
+            Some(current) if Arc::ptr_eq(current, offer) => Ok(()),
+            _ => Err(Abort::Retry),
         }
     }
 }
 
-/// Whoever stalls is left, whatever the transport thinks of it.
-async fn within<T>(asked: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let answered = tokio::time::timeout(ASK_MAX, asked).await;
-    answered.unwrap_or_else(|_| Err(Status::deadline_exceeded("it stalls")))
+/// Applies the fetch timeout, independently of the transport's own timeouts.
+async fn with_timeout<T>(request: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let result = tokio::time::timeout(FETCH_TIMEOUT, request).await;
+    result.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")))
 }
 
-impl Pool {
-    /// The members the manifest names.
+impl SourcePool {
+    /// Creates a pool of the other members in the manifest.
     fn of(offer: &Offer, own: u64) -> Self {
         let members = members_of(offer.manifest.membership.clone()).unwrap_or_default();
         let others = members.into_iter().filter(|(node, _)| *node != own);
@@ -472,15 +484,15 @@ impl Pool {
         }
     }
 
-    /// The source that answered last, as long as it does; else another.
+    /// Returns the current source as long as it works, and otherwise another.
     fn next(&mut self) -> Option<(u64, String)> {
-        self.next_but(&[])
+        self.next_except(&[])
     }
 
-    fn next_but(&mut self, asked: &[u64]) -> Option<(u64, String)> {
+    fn next_except(&mut self, tried: &[u64]) -> Option<(u64, String)> {
         let now = Instant::now();
         self.avoided.retain(|_, until| *until > now);
-        let free = |node: &u64| !self.avoided.contains_key(node) && !asked.contains(node);
+        let free = |node: &u64| !self.avoided.contains_key(node) && !tried.contains(node);
         let chosen = self.current.filter(|node| free(node));
         let chosen = chosen.or_else(|| self.addresses.keys().copied().find(|node| free(node)))?;
         self.current = Some(chosen);

@@ -1,12 +1,13 @@
-//! What was fetched and is not installed: lines after the node's own ledger, and notes.
+//! The staging area for a snapshot that is not installed yet: the entries after the local ledger,
+//! and notes.
 //!
 //! ```text
-//! incoming/000000012345.jsonl            entries from this seq on, one a line
+//! incoming/000000012345.jsonl            entries starting at this seq, one per line
 //! incoming/notes/0000000000000042        notes by size
-//! incoming/install                       the manifest, once all is here and was checked
+//! incoming/install                       the manifest, written once everything is fetched and verified
 //! ```
-//! Kept across retries, leaders and restarts. Nothing but `install` is synced before the end: after
-//! a crash the lines are hashed again, and what does not join is cut off.
+//! It survives retries, leader changes and restarts. Entries are not synced until the fetch is
+//! complete. After a crash they are hashed again, and whatever does not match is discarded.
 
 use std::io;
 
@@ -26,25 +27,26 @@ pub(super) const INSTALL: &str = "incoming/install";
 /// Bytes read at once.
 const READ_BYTES: usize = 1 << 20;
 
-/// Entries of the log itself are the only ones that a note's keys and members come from.
-const OF_THE_LOG: &[u8] = b"\"op\":\"ledger.";
+/// Identifies the log's administrative entries, the only ones that change keys and members.
+const ADMIN_OP_PREFIX: &[u8] = b"\"op\":\"ledger.";
 
-/// The lines after a ledger of its own, and the tree that both make together.
+/// The fetched entries that follow the local ledger, and the Merkle tree over both.
 pub struct Incoming<D: Disk> {
     disk: D,
     file: D::File,
     bytes: u64,
     frontier: Frontier,
     head: ChainHash,
-    /// Entries of the log itself among them: genesis, members, keys.
-    of_the_log: Vec<Entry>,
+    /// The administrative entries among them: genesis, membership changes and key changes.
+    admin_entries: Vec<Entry>,
 }
 
 impl<D: Disk> Incoming<D> {
-    /// Goes on after what is there, if that joins the ledger, which is durable up to `base`.
+    /// Opens the staging area. Resumes from its contents if they continue the ledger, which is
+    /// durable up to `base`.
     ///
     /// # Errors
-    /// The disk's; damage in the ledger.
+    /// If the disk fails or the ledger is damaged.
     pub fn open(disk: &D, ledger: &LedgerReader<D>, base: TreeSize) -> Result<Self, StoreError> {
         disk.create_dir_all(FOLDER)?;
         disk.create_dir_all(NOTES)?;
@@ -62,14 +64,14 @@ impl<D: Disk> Incoming<D> {
             bytes: 0,
             frontier: ledger.frontier(TreeSize(first))?,
             head: ledger.head_at(TreeSize(first))?,
-            of_the_log: Vec::new(),
+            admin_entries: Vec::new(),
         };
         for line in Lines::of(disk, first)? {
-            this.took(&[line?]);
+            this.track(&[line?]);
         }
         this.file.set_len(this.bytes)?;
         if this.size() < base {
-            // The ledger has grown past it by the log.
+            // The ledger has overtaken the staged entries by replaying the Raft log.
             drop(this);
             clear(disk)?;
             return Self::open(disk, ledger, base);
@@ -77,29 +79,29 @@ impl<D: Disk> Incoming<D> {
         Ok(this)
     }
 
-    /// Entries, the ledger's own included.
+    /// Returns the number of entries, including those of the local ledger.
     pub fn size(&self) -> TreeSize {
         self.frontier.size()
     }
 
-    /// Root of the tree that ends here.
+    /// Returns the root of the tree over all entries.
     pub fn root(&self) -> NodeHash {
         self.frontier.root()
     }
 
-    /// The chain head here.
+    /// Returns the chain head after the last entry.
     pub fn head(&self) -> ChainHash {
         self.head
     }
 
-    /// Root and head after these entries as well; nothing is kept.
-    pub fn tried(&self, entries: &[Bytes]) -> (TreeSize, NodeHash) {
+    /// Returns the size and root that appending these entries would give, without storing them.
+    pub fn root_after(&self, entries: &[Bytes]) -> (TreeSize, NodeHash) {
         let mut frontier = self.frontier.clone();
         frontier.extend(leaf_hashes(entries));
         (frontier.size(), frontier.root())
     }
 
-    /// Keeps entries that follow.
+    /// Appends entries.
     pub fn append(&mut self, entries: &[Bytes]) -> io::Result<()> {
         let mut lines = Vec::new();
         for entry in entries {
@@ -107,21 +109,21 @@ impl<D: Disk> Incoming<D> {
             lines.push(b'\n');
         }
         self.file.write_all_at(&lines, self.bytes)?;
-        self.took(entries);
+        self.track(entries);
         Ok(())
     }
 
-    /// Entries of the log itself, in order.
-    pub fn of_the_log(&self) -> &[Entry] {
-        &self.of_the_log
+    /// Returns the staged administrative entries, in order.
+    pub fn admin_entries(&self) -> &[Entry] {
+        &self.admin_entries
     }
 
-    /// Whether a note is here.
+    /// Reads a staged note.
     pub fn note(&self, size: TreeSize) -> io::Result<Option<String>> {
         note(&self.disk, size)
     }
 
-    /// Keeps a note.
+    /// Stages a note.
     pub fn put_note(&self, size: TreeSize, text: &str) -> io::Result<()> {
         let file = self.disk.open(&note_path(size), OpenMode::Create)?;
         file.set_len(0)?;
@@ -129,7 +131,7 @@ impl<D: Disk> Incoming<D> {
         file.sync_data()
     }
 
-    /// Makes all of it durable.
+    /// Makes the staging area durable.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync_data()?;
         self.disk.sync_dir(NOTES)?;
@@ -137,30 +139,30 @@ impl<D: Disk> Incoming<D> {
         self.disk.sync_dir("")
     }
 
-    fn took(&mut self, entries: &[impl AsRef<[u8]>]) {
+    fn track(&mut self, entries: &[impl AsRef<[u8]>]) {
         self.frontier.extend(leaf_hashes(entries));
         if let Some(last) = entries.last() {
             self.head = ChainHash::of(last.as_ref());
         }
         for entry in entries.iter().map(AsRef::as_ref) {
             self.bytes += u64::try_from(entry.len()).unwrap_or(u64::MAX) + 1;
-            let of_the_log = memchr::memmem::find(entry, OF_THE_LOG).is_some();
-            if of_the_log && let Ok(entry) = Entry::parse(entry) {
-                self.of_the_log.push(entry);
+            let is_admin = memchr::memmem::find(entry, ADMIN_OP_PREFIX).is_some();
+            if is_admin && let Ok(entry) = Entry::parse(entry) {
+                self.admin_entries.push(entry);
             }
         }
     }
 }
 
-/// Removes everything; what says that it is whole goes last, so that a start which finds it half
-/// done does it again.
+/// Deletes the staging area. The manifest that marks it complete goes last, so that a start after
+/// an interruption repeats the deletion.
 pub(super) fn clear<D: Disk>(disk: &D) -> io::Result<()> {
     if disk.stat(FOLDER)?.is_none() {
         return Ok(());
     }
-    for found in disk.list(FOLDER)? {
-        let path = format!("{FOLDER}/{}", found.name);
-        if found.is_dir {
+    for entry in disk.list(FOLDER)? {
+        let path = format!("{FOLDER}/{}", entry.name);
+        if entry.is_dir {
             disk.remove_dir_all(&path)?;
         } else if path != INSTALL {
             disk.remove_file(&path)?;
@@ -171,7 +173,7 @@ pub(super) fn clear<D: Disk>(disk: &D) -> io::Result<()> {
     disk.sync_dir("")
 }
 
-/// The lines from entry `from` on; none when they begin later or there are none.
+/// Returns the staged lines starting at entry `from`. Empty if there are none or they start later.
 pub(super) fn lines_from<D: Disk>(
     disk: &D,
     from: Seq,
@@ -198,17 +200,17 @@ fn path(first: u64) -> String {
     format!("{FOLDER}/{first:012}.jsonl")
 }
 
-/// The first seq of the lines that are there.
+/// Returns the sequence number of the first staged entry.
 fn lines_file<D: Disk>(disk: &D) -> io::Result<Option<u64>> {
     if disk.stat(FOLDER)?.is_none() {
         return Ok(None);
     }
     let names = disk.list(FOLDER)?.into_iter();
-    let mut firsts = names.filter_map(|found| found.name.strip_suffix(".jsonl")?.parse().ok());
+    let mut firsts = names.filter_map(|entry| entry.name.strip_suffix(".jsonl")?.parse().ok());
     Ok(firsts.next())
 }
 
-/// Reads whole lines, without their LF, until the last LF of the file.
+/// An iterator over the complete lines of a file, without their LF.
 struct Lines<F> {
     file: F,
     offset: u64,
@@ -226,14 +228,14 @@ impl<F: DiskFile> Lines<F> {
         })
     }
 
-    /// The rest of the buffer and one more piece of the file; `false` at its end.
+    /// Reads more of the file into the buffer. Returns `false` at the end of the file.
     fn fill(&mut self) -> io::Result<bool> {
         self.buffer.drain(..self.at);
         self.at = 0;
-        let mut piece = vec![0; READ_BYTES];
-        let read = self.file.read_at(&mut piece, self.offset)?;
-        piece.truncate(read);
-        self.buffer.append(&mut piece);
+        let mut chunk = vec![0; READ_BYTES];
+        let read = self.file.read_at(&mut chunk, self.offset)?;
+        chunk.truncate(read);
+        self.buffer.append(&mut chunk);
         self.offset += u64::try_from(read).unwrap_or(0);
         Ok(read > 0)
     }

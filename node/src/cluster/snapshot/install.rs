@@ -1,4 +1,5 @@
-//! The last step, at a start: the node's ledger grows to the snapshot, or stays as it was.
+//! Installs a fetched snapshot at startup. The ledger is either extended to the snapshot or left
+//! unchanged.
 
 use super::incoming;
 use super::values::WANTED;
@@ -8,14 +9,18 @@ use crate::data::store::{InstallError, Ledger, Opened, StoreError, Target};
 use crate::data::wal::{Recovered, Wal};
 use crate::env::{Disk, Env, MODE_PUBLIC};
 
-/// Grows a ledger that was just opened to the snapshot that waits, if one does.
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{apply_staged as grow, finish as settle};
+
+/// Extends a freshly opened ledger to the staged snapshot, if there is one.
 ///
-/// The one step that counts is the marker at (j, s); before it a start begins here again, after it
-/// what is left to do is [`settle`].
+/// The commit point is the marker at the snapshot's position. After a crash before it, the next
+/// start repeats the installation. After it, only [`finish`] remains.
 ///
 /// # Errors
-/// The disk's. What was fetched and turns out not to be what was sealed is thrown away instead.
-pub fn grow<D: Disk>(
+/// If the disk fails. Staged data that does not match the checkpoint is discarded without an error.
+pub fn apply_staged<D: Disk>(
     disk: &D,
     opened: Opened<D>,
 ) -> Result<(Opened<D>, Option<Manifest>), StoreError> {
@@ -28,8 +33,8 @@ pub fn grow<D: Disk>(
     if opened.marker.last_applied >= Some(manifest.at) {
         return Ok((opened, Some(manifest)));
     }
-    // It may be the word of a process that died before it was durable; lost after the marker,
-    // nobody would know that the log must begin anew.
+    // The previous process may have crashed before the manifest was durable. If it were lost after
+    // the marker is written, nothing would show that the Raft log must be reset.
     disk.sync_dir(incoming::FOLDER)?;
     disk.sync_dir("")?;
     let target = Target {
@@ -49,9 +54,9 @@ pub fn grow<D: Disk>(
             tracing::info!(%from, to = %manifest.size, at = %manifest.at, "a snapshot is installed");
             Ok((opened, Some(manifest)))
         }
-        Err(InstallError::Store(problem)) => Err(problem),
-        Err(problem @ InstallError::Differs(_)) => {
-            tracing::error!(%problem, "a snapshot is not installed; it will be fetched again");
+        Err(InstallError::Store(error)) => Err(error),
+        Err(error @ InstallError::Differs(_)) => {
+            tracing::error!(problem = %error, "cannot install the snapshot; it will be fetched again");
             drop(lines);
             incoming::clear(disk)?;
             Ok((Ledger::open(disk.clone())?, None))
@@ -59,15 +64,16 @@ pub fn grow<D: Disk>(
     }
 }
 
-/// Puts the Raft log after an installed snapshot and forgets what was fetched.
-pub async fn settle<E: Env>(
+/// Resets the Raft log to start after an installed snapshot, and deletes the staged data.
+pub async fn finish<E: Env>(
     env: &E,
     wal: &Wal<E::Disk>,
     recovered: &mut Recovered,
     manifest: &Manifest,
 ) -> std::io::Result<()> {
-    // It may have gone on by its log while it fetched, and purged up to a later one.
-    if Manifest::load(env.disk(), FILE)?.is_none_or(|held| held.at < manifest.at) {
+    // During the fetch, the node may have advanced through its log and purged up to a later
+    // snapshot.
+    if Manifest::load(env.disk(), FILE)?.is_none_or(|stored| stored.at < manifest.at) {
         manifest.store(env.disk(), FILE)?;
     }
     begin_log_after(wal, recovered, manifest.at).await?;

@@ -1,11 +1,11 @@
-//! Snapshots by verified files: how the Raft log gets an end, and how a node that needs what is
-//! gone gets the ledger nevertheless.
+//! Snapshots made of verified ledger files. They allow the Raft log to be purged, and let a node
+//! that needs purged entries catch up.
 //!
-//! A snapshot is (j, s): s a sealed size, j the log id of the closing command that made it. Its
-//! [`Manifest`] travels through Raft; entries and notes are asked of any peer, checked and put
-//! aside ([`fetch`], [`incoming`]); then the upper half of the node starts again, grows its ledger
-//! to s, writes its own marker at (j, s) and begins its Raft log after j ([`install`]). State never
-//! travels: it is folded.
+//! A snapshot is a pair (j, s), where s is a sealed size and j is the log ID of the command that
+//! closed it. Raft delivers its [`Manifest`]. Entries and notes are fetched from any peer, verified
+//! and staged ([`fetch`], [`incoming`]). The node then restarts in-process, extends its ledger to
+//! s, writes a marker at (j, s) and starts its Raft log after j ([`install`]). The state is never
+//! transferred, because it is derived from the ledger.
 //!
 //! ```text
 //! apply:  seal at j ........ checkpoint s            -> Shelf::sealed
@@ -13,10 +13,10 @@
 //! purge:  the log has grown: `snapshot` file, then openraft purges up to an older j   (purge.rs)
 //! ```
 //!
-//! What is kept of checkpoints at j is a function of the Raft log, so it stands in the manifest. A
-//! note of that list which peers have dropped since is not fetched and not kept: only a command
-//! after j can have dropped it, the receiver applies that command too, and it never asks for more
-//! than that the list be thinned: an element that would go goes whether others are there or not.
+//! The set of checkpoints stored at j is a function of the Raft log, so the manifest lists it. A
+//! listed note that the peers have since pruned is skipped. That is safe: only a command after j
+//! can have pruned it, the receiver applies that command too, and pruning removes a checkpoint
+//! regardless of whether the others are present.
 
 mod erased;
 pub mod fetch;

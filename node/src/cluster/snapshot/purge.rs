@@ -1,4 +1,4 @@
-//! Purging the Raft log: what a snapshot stands for need not be replayed.
+//! Purges the part of the Raft log that a snapshot covers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,70 +6,74 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::cluster::members::Cluster;
-use crate::cluster::snapshot::erased::Erased;
+use crate::cluster::snapshot::erased::ErasurePurge;
 use crate::commit::manifest::FILE;
 use crate::config::RaftSection;
 use crate::env::Env;
 
-/// The log is looked at this often.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What the lane owns.
+/// The background task that purges the Raft log.
 pub struct Purger<E: Env> {
-    /// Raft, which alone drops entries, its log, and the snapshots it may be purged up to.
+    /// Provides Raft, which alone may drop entries, its log, and the available snapshots.
     pub cluster: Arc<Cluster<E>>,
-    /// `purge_bytes` and `hold_bytes`.
+    /// The purge interval and the catch-up retention limit.
     pub limits: RaftSection,
-    /// Ends it.
+    /// Stops the task.
     pub stopping: watch::Receiver<bool>,
 }
 
-/// When to purge, and up to where: each time the log has grown by so many bytes, up to the snapshot
-/// that was the newest the time before. So a member that was away for less than that takes the rest
-/// from the log, and what lies on disk is between one and two times that, and a segment.
+/// Decides when and how far to purge. Each time the log has grown by a fixed number of bytes, it is
+/// purged up to the snapshot that was newest at the previous purge. A member that is behind by less
+/// than that can catch up from the log, whose size stays between one and two times that number,
+/// plus a segment.
 #[derive(Debug)]
 pub struct Schedule {
-    every: u64,
+    interval_bytes: u64,
     at: u64,
     before: Option<u64>,
 }
 
 impl Schedule {
-    /// A log that holds `kept` bytes at the start.
-    pub fn new(every: u64, kept: u64) -> Self {
-        // What earlier starts left is old enough.
-        let before = (kept >= every.saturating_mul(2)).then_some(u64::MAX);
-        let at = every.saturating_sub(kept);
-        Self { every, at, before }
+    /// Creates a schedule for a log that holds `log_bytes` bytes at startup.
+    pub fn new(interval_bytes: u64, log_bytes: u64) -> Self {
+        // A log that is already this large contains entries old enough to purge.
+        let before = (log_bytes >= interval_bytes.saturating_mul(2)).then_some(u64::MAX);
+        let at = interval_bytes.saturating_sub(log_bytes);
+        Self {
+            interval_bytes,
+            at,
+            before,
+        }
     }
 
-    /// The index up to which to purge, now that `written` bytes were written since the start and
-    /// the newest snapshot stands at `newest`.
+    /// Returns the index to purge up to, if a purge is due. `written` counts the bytes since
+    /// startup, and `newest` is the index of the newest snapshot.
     pub fn due(&mut self, written: u64, newest: u64) -> Option<u64> {
         if written < self.at {
             return None;
         }
-        self.at = written.saturating_add(self.every);
+        self.at = written.saturating_add(self.interval_bytes);
         let upto = self.before.replace(newest);
         upto.map(|upto| upto.min(newest))
     }
 }
 
 impl<E: Env> Purger<E> {
-    /// Runs on a lane of its own, until the node drains.
+    /// Runs on its own lane until the node drains.
     pub async fn run(mut self) {
-        let kept = self.cluster.log.wal.kept_bytes().unwrap_or_default();
-        let mut schedule = Schedule::new(self.limits.purge_bytes, kept);
-        let mut erased = Erased::default();
+        let log_bytes = self.cluster.log.wal.kept_bytes().unwrap_or_default();
+        let mut schedule = Schedule::new(self.limits.purge_bytes, log_bytes);
+        let mut erased = ErasurePurge::default();
         loop {
             tokio::select! {
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
                 _ = self.stopping.changed() => {}
             }
             if *self.stopping.borrow() {
                 return;
             }
-            erased.look(&self.cluster).await;
+            erased.advance(&self.cluster).await;
             let Some(newest) = self.cluster.log.shelf.newest_manifest() else {
                 continue;
             };
@@ -82,13 +86,14 @@ impl<E: Env> Purger<E> {
                 .filter(|left| *left <= newest.at.index);
             let due = schedule
                 .due(written, newest.at.index)
-                .map(|upto| self.spared(upto));
+                .map(|upto| self.limit_for_catch_up(upto));
             let Some(upto) = damaged.max(due) else {
                 continue;
             };
-            // A start whose log begins after an index needs a snapshot at or above it.
-            if let Err(problem) = newest.store(self.cluster.env.disk(), FILE) {
-                tracing::error!(%problem, "the snapshot's manifest cannot be written; nothing is purged");
+            // Store the manifest first: a purged log can only be opened with a snapshot at or after
+            // its start.
+            if let Err(error) = newest.store(self.cluster.env.disk(), FILE) {
+                tracing::error!(problem = %error, "cannot write the snapshot manifest; skipping the purge");
                 continue;
             }
             if self.cluster.consensus.purge(upto).await.is_err() {
@@ -99,7 +104,8 @@ impl<E: Env> Purger<E> {
         }
     }
 
-    /// Removes damaged segments that hold nothing but what was purged: Raft does not purge twice.
+    /// Deletes damaged segments whose entries are all purged, because Raft does not purge the same
+    /// range twice.
     async fn remove_damaged(&self) {
         let purged = self.cluster.consensus.status().purged.map(|at| at.index);
         if let Some(left) = self
@@ -109,20 +115,22 @@ impl<E: Env> Purger<E> {
             .left()
             .filter(|left| Some(*left) <= purged)
         {
-            // An error is a log that was closed: the node ends.
+            // An error means that the log is closed because the node is stopping.
             let _ = self.cluster.log.wal.purge(left).await;
         }
     }
 
-    /// Less, while a member receives a snapshot and will need what follows it; but not for ever.
-    fn spared(&self, upto: u64) -> u64 {
+    /// Lowers the purge index to keep the entries that a member needs after the snapshot it is
+    /// receiving, up to the retention limit.
+    fn limit_for_catch_up(&self, upto: u64) -> u64 {
         let Some(held) = self.cluster.log.shelf.held().filter(|held| *held < upto) else {
             return upto;
         };
         if self.cluster.log.wal.kept_bytes().unwrap_or_default() > self.limits.hold_bytes {
             tracing::warn!(
                 held,
-                "the raft log is too long to wait for a member any more"
+                "the Raft log exceeds `raft.catch_up_retention_bytes`; purging entries that \
+                     a member still needs"
             );
             return upto;
         }

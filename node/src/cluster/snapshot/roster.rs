@@ -1,4 +1,4 @@
-//! Who may have signed: keys and members as the ledger's own entries name them.
+//! The keys and members that may sign checkpoints, according to the ledger's own entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,6 +9,10 @@ use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::note::Note;
 use candor_ledger::signature::KeySet;
 
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::NoteError as NotVouched;
+
 /// The log's key sets and members, as of some size.
 #[derive(Clone)]
 pub struct Roster {
@@ -17,28 +21,28 @@ pub struct Roster {
     members: BTreeMap<NodeId, Member>,
 }
 
-/// Why a note is not believed.
+/// The reason why a checkpoint note fails verification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotVouched {
-    /// It names keys that no entry known so far holds.
-    #[error("it names keys that the entries known so far do not")]
+pub enum NoteError {
+    /// The note refers to keys that are in none of the known entries.
+    #[error("the note refers to unknown log keys")]
     KeysUnknown,
-    /// A signature, or its form.
+    /// The note is malformed, or a signature is invalid.
     #[error("{0}")]
     Bad(String),
-    /// Too few of the members recomputed it.
-    #[error("{have} of the {members} members vouch for it")]
+    /// Too few members have cosigned the note.
+    #[error("only {have} of {members} members cosigned the note")]
     TooFew {
         /// Members whose cosignature verifies.
         have: usize,
-        /// Members.
+        /// The total number of members.
         members: usize,
     },
 }
 
 impl Roster {
-    /// As the stored genesis has it, which the operator gave this node.
-    pub fn of_genesis(genesis: &Genesis) -> Self {
+    /// Creates the roster from the genesis that the operator gave this node.
+    pub fn from_genesis(genesis: &Genesis) -> Self {
         let keys = genesis.keys.key_set(&genesis.origin).ok().map(Arc::new);
         let members = genesis.members.iter();
         Self {
@@ -50,18 +54,19 @@ impl Roster {
         }
     }
 
-    /// Goes on from what the node has folded of its own ledger.
+    /// Updates the roster with the members and keys in the node's state.
     #[must_use]
-    pub fn folded(mut self, members: &[Member], keys: Vec<Arc<KeySet>>) -> Self {
+    pub fn with_state(mut self, members: &[Member], keys: Vec<Arc<KeySet>>) -> Self {
         let named = members.iter().map(|member| (member.node, member.clone()));
         self.members = named.collect();
         self.keys.extend(keys);
         self
     }
 
-    /// Takes in entries of the log itself below a size, in order; one taken in twice does no harm.
+    /// Applies the administrative entries below a size, in order. Applying an entry twice is
+    /// harmless.
     #[must_use]
-    pub fn read(mut self, entries: &[Entry], below: TreeSize) -> Self {
+    pub fn with_entries(mut self, entries: &[Entry], below: TreeSize) -> Self {
         for entry in entries.iter().filter(|entry| entry.seq.0 < below.0) {
             match &entry.body {
                 Body::Member(MemberChange::Join(member)) => {
@@ -80,13 +85,14 @@ impl Roster {
         self
     }
 
-    /// Checks the three log signatures of a note and whatever cosignatures of members it has.
-    pub fn signed(&self, text: &str) -> Result<(Checkpoint, usize), NotVouched> {
-        let bad = |problem: &dyn std::fmt::Display| NotVouched::Bad(problem.to_string());
+    /// Verifies a note's three log signatures and any member cosignatures. Returns the checkpoint
+    /// and the number of cosigners.
+    pub fn verify_signatures(&self, text: &str) -> Result<(Checkpoint, usize), NoteError> {
+        let bad = |error: &dyn std::fmt::Display| NoteError::Bad(error.to_string());
         let note = Note::parse(text.as_bytes()).map_err(|e| bad(&e))?;
         let claimed = Checkpoint::parse(&note.text).map_err(|e| bad(&e))?;
         let keys = self.keys.iter().find(|keys| keys.id() == claimed.keyset);
-        let keys = keys.ok_or(NotVouched::KeysUnknown)?;
+        let keys = keys.ok_or(NoteError::KeysUnknown)?;
         let public =
             |member: &Member| CosignerPublic::new(&self.origin, member.node, member.cosigner);
         let cosigners: Vec<CosignerPublic> = self.members.values().map(public).collect();
@@ -94,12 +100,12 @@ impl Roster {
         Ok((verified.checkpoint, verified.vouched.len()))
     }
 
-    /// Checks a note in full: three log signatures, and the cosignatures of a majority.
-    pub fn vouched(&self, text: &str) -> Result<Checkpoint, NotVouched> {
-        let (checkpoint, have) = self.signed(text)?;
+    /// Verifies a note's three log signatures and requires cosignatures from a majority.
+    pub fn verify_quorum(&self, text: &str) -> Result<Checkpoint, NoteError> {
+        let (checkpoint, have) = self.verify_signatures(text)?;
         let members = self.members.len();
         if have < majority(members) {
-            return Err(NotVouched::TooFew { have, members });
+            return Err(NoteError::TooFew { have, members });
         }
         Ok(checkpoint)
     }

@@ -51,7 +51,7 @@ fn checkpoint(size: u64) -> Checkpoint {
     }
 }
 
-/// The note of a size; nobody signed it.
+/// Returns a note for this size with a dummy signature.
 fn note(size: u64) -> String {
     let line = NoteSignature {
         name: "candor.example/log".to_owned(),
@@ -85,7 +85,7 @@ fn manifest(size: u64) -> Manifest {
 }
 
 #[test]
-fn a_manifest_is_read_as_it_was_written_and_no_changed_byte_of_it() {
+fn a_manifest_round_trips_and_any_corruption_is_detected() {
     let manifest = manifest(40);
     let bytes = manifest.encode();
     assert_eq!(Manifest::decode(&bytes), Some(manifest));
@@ -97,7 +97,7 @@ fn a_manifest_is_read_as_it_was_written_and_no_changed_byte_of_it() {
     }
 }
 
-/// Neither marker may be the one that a start finds, below the snapshot that the log begins after.
+/// A start may use either marker, so neither may be behind the snapshot that the log starts after.
 #[test]
 fn a_snapshot_is_offered_once_both_markers_have_reached_it() {
     let disk = SimDisk::new();
@@ -116,16 +116,16 @@ fn a_snapshot_is_offered_once_both_markers_have_reached_it() {
         shelf.durable(older.map(pos), TreeSize(40));
         assert_eq!(newest(), offered.map(pos), "older marker at {older:?}");
     }
-    // A start finds what was written down, unless its marker is behind it.
+    // A start loads the stored manifest, unless its marker is behind it.
     manifest(24).store(&disk, FILE).unwrap();
-    for (applied, found) in [(23, false), (24, true)] {
+    for (applied, is_loaded) in [(23, false), (24, true)] {
         let shelf = Shelf::load(&disk, Some(pos(applied)), TreeSize(40)).unwrap();
-        assert_eq!(shelf.newest_manifest().is_some(), found);
+        assert_eq!(shelf.newest_manifest().is_some(), is_loaded);
     }
 }
 
 #[test]
-fn the_log_is_purged_to_where_it_stood_when_it_was_purged_before() {
+fn the_log_is_purged_up_to_the_snapshot_of_the_previous_purge() {
     let mut pace = Schedule::new(100, 0);
     assert_eq!(pace.due(99, 5), None);
     assert_eq!(pace.due(100, 6), None, "nothing is that old yet");
@@ -133,7 +133,7 @@ fn the_log_is_purged_to_where_it_stood_when_it_was_purged_before() {
     assert_eq!(pace.due(230, 9), Some(6));
     assert_eq!(pace.due(329, 11), None);
     assert_eq!(pace.due(330, 12), Some(9));
-    // What starts leave behind does not add up.
+    // Repeated restarts do not let the log grow without bound.
     assert_eq!(Schedule::new(100, 200).due(0, 3), Some(3));
     assert_eq!(Schedule::new(100, 150).due(0, 3), None);
     assert_eq!(Schedule::new(100, 60).due(39, 3), None);
@@ -141,7 +141,7 @@ fn the_log_is_purged_to_where_it_stood_when_it_was_purged_before() {
 
 /// The log after the snapshot is kept for a member that receives it, and a while longer.
 #[tokio::test(start_paused = true)]
-async fn the_log_is_held_for_a_member_until_it_has_had_time_to_go_on_from_it() {
+async fn the_log_is_retained_until_a_member_has_had_time_to_catch_up() {
     let disk = SimDisk::new();
     let shelf = Shelf::load(&disk, None, TreeSize(0)).unwrap();
     let fetching = Some(Receiving::Fetching { done: 0, total: 9 });
@@ -155,51 +155,54 @@ async fn the_log_is_held_for_a_member_until_it_has_had_time_to_go_on_from_it() {
     assert_eq!(shelf.held(), Some(30));
 }
 
-/// Whoever goes away without a word is taken for dead after a minute, however long the install
-/// takes.
+/// A node that restarts without notice is considered dead after a minute, however long the
+/// installation takes.
 #[tokio::test(start_paused = true)]
-async fn a_node_goes_away_to_install_only_once_the_leader_knows_or_when_none_asks() {
+async fn a_node_restarts_to_install_only_after_the_leader_knows_or_stops_polling() {
     let disk = SimDisk::new();
-    for asked in [true, false] {
+    for leader_polls in [true, false] {
         let shelf = Shelf::load(&disk, None, TreeSize(0)).unwrap();
         let offer = manifest(40);
         shelf.offered(1, offer.at, Some(Bytes::from(offer.encode())));
         shelf.tell(|progress| progress.stage = Stage::Installing);
         let early = tokio::time::timeout(TOLD_WITHIN / 2, shelf.ready()).await;
-        assert!(early.is_err(), "it went away without a word");
+        assert!(
+            early.is_err(),
+            "the node restarted without notifying the leader"
+        );
         let before = Instant::now();
-        if asked {
+        if leader_polls {
             assert_eq!(shelf.offered(1, offer.at, None), Receiving::Installing);
         }
         shelf.ready().await;
-        assert_eq!(before.elapsed() < TOLD_WITHIN, asked);
+        assert_eq!(before.elapsed() < TOLD_WITHIN, leader_polls);
     }
 }
 
 #[test]
-fn a_receiver_tells_how_far_it_is_with_the_snapshot_asked_after() {
+fn a_receiver_reports_its_progress_on_the_polled_snapshot() {
     let disk = SimDisk::new();
     let shelf = Shelf::load(&disk, None, TreeSize(0)).unwrap();
-    let ask = |size: u64, offer: bool| {
+    let poll = |size: u64, offer: bool| {
         let manifest = manifest(size);
         let bytes = offer.then(|| Bytes::from(manifest.encode()));
         shelf.offered(1, manifest.at, bytes)
     };
     let fetching = Receiving::Fetching { done: 0, total: 0 };
-    assert_eq!(ask(40, false), Receiving::Unknown);
+    assert_eq!(poll(40, false), Receiving::Unknown);
     assert_eq!(
         shelf.offered(1, pos(40), Some(Bytes::from_static(b"?"))),
         Receiving::Unknown
     );
-    assert_eq!(ask(40, true), fetching);
-    assert_eq!(ask(40, false), fetching);
-    // A later leader has a later one; an earlier one is on the way to it.
-    assert_eq!(ask(80, false), Receiving::Unknown);
-    assert_eq!(ask(80, true), fetching);
-    assert_eq!(ask(40, true), fetching);
-    // Notes follow the entries, and are no stall.
+    assert_eq!(poll(40, true), fetching);
+    assert_eq!(poll(40, false), fetching);
+    // A later snapshot from a new leader replaces the offer. An earlier one does not.
+    assert_eq!(poll(80, false), Receiving::Unknown);
+    assert_eq!(poll(80, true), fetching);
+    assert_eq!(poll(40, true), fetching);
+    // Fetching notes after the entries counts as progress.
     shelf.tell(|progress| progress.notes = 1);
-    assert_ne!(ask(40, true), fetching);
+    assert_ne!(poll(40, true), fetching);
     assert_eq!(
         shelf.offers().borrow().as_ref().unwrap().manifest.size,
         TreeSize(80)
@@ -207,7 +210,7 @@ fn a_receiver_tells_how_far_it_is_with_the_snapshot_asked_after() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_snapshot_that_came_late_does_not_replace_the_one_that_the_log_rests_on() {
+async fn a_late_older_snapshot_does_not_replace_a_newer_one() {
     let env = SimEnv::new(SimDisk::new(), 1);
     let (wal, mut recovered) = Wal::open(&env, "raft", Limits::default()).unwrap();
     for (held, late, left) in [(None, 10, 10), (Some(20), 10, 20), (Some(20), 30, 30)] {
@@ -215,7 +218,7 @@ async fn an_old_snapshot_that_came_late_does_not_replace_the_one_that_the_log_re
             manifest(held).store(env.disk(), FILE).unwrap();
         }
         let late = manifest(late);
-        install::settle(&env, &wal, &mut recovered, &late)
+        install::finish(&env, &wal, &mut recovered, &late)
             .await
             .unwrap();
         assert_eq!(

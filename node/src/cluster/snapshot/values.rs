@@ -1,7 +1,7 @@
-//! The values of a ledger that came as entries: fetched by hash, after everything else.
+//! Fetches values by hash after a snapshot has been installed.
 //!
-//! Until one is here, a lookup on this node withholds it and is answered elsewhere, as it is with a
-//! value that was lost.
+//! Until a value has arrived, this node withholds it, as it does a lost value, and another node
+//! serves the lookup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,59 +14,62 @@ use crate::cluster::peers::ValueKey;
 use crate::data::store::{Repairer, StoreError};
 use crate::env::{Disk, Env};
 
-/// Written by an install; removed by a start that finds every value.
+/// The marker file that an installation writes. A start that finds every value deletes it.
 pub(super) const WANTED: &str = "values-wanted";
 
-/// Results looked at under one lock of the state.
+/// Number of results to scan while the state is locked.
 const PAGE: usize = 256;
-/// Pause between two rounds over what no peer had.
-const PAUSE: Duration = Duration::from_secs(2);
+/// Delay before retrying the values that no peer had.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Fetches what ACTIVE results and records need.
+/// The background task that fetches the values of ACTIVE results and of records.
 pub struct ValueFetcher<E: Env> {
-    /// Names the members and has what is here.
+    /// Provides the members and the local ledger.
     pub cluster: Arc<Cluster<E>>,
-    /// Where it goes.
+    /// Stores the fetched values.
     pub repairer: Repairer<E::Disk>,
 }
 
 impl<E: Env> ValueFetcher<E> {
-    /// Runs until every value is here, if an install asked for it.
+    /// Runs until every value is present, if an installation requested it.
     pub async fn run(self) {
         if !matches!(self.cluster.env.disk().stat(WANTED), Ok(Some(_))) {
             return;
         }
-        if let Err(problem) = self.erase() {
-            tracing::error!(%problem, "values that were erased may still be here");
+        if let Err(error) = self.erase() {
+            tracing::error!(problem = %error, "cannot delete erased values; they may still be on this node");
         }
         let mut fetched = 0_u64;
         loop {
             match self.round(&mut fetched).await {
-                // Those of this start are durable with some later marker: the next one looks again.
+                // The fetched values become durable only with a later marker, so keep the file for
+                // the next start to check again.
                 Ok(0) if fetched > 0 => {
-                    tracing::info!(fetched, "the values of ACTIVE results are here");
+                    tracing::info!(fetched, "fetched the values of all ACTIVE results");
                     return;
                 }
                 Ok(0) => {
-                    if let Err(problem) = self.cluster.env.disk().remove_file(WANTED) {
-                        tracing::warn!(%problem, "`{WANTED}` stays");
+                    if let Err(error) = self.cluster.env.disk().remove_file(WANTED) {
+                        tracing::warn!(problem = %error, "cannot delete `{WANTED}`");
                     }
                     return;
                 }
-                Ok(missing) => tracing::warn!(missing, "values are missing here and at every peer"),
-                Err(problem) => tracing::error!(%problem, "values cannot be fetched"),
+                Ok(missing) => {
+                    tracing::warn!(missing, "values are missing on this node and on every peer");
+                }
+                Err(error) => tracing::error!(problem = %error, "cannot fetch values"),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// What was erased while this node was away has to go here too.
+    /// Deletes the values that were erased while this node was behind.
     fn erase(&self) -> Result<(), StoreError> {
         let mut after = None;
         loop {
             let next = self.cluster.ledger.state.read();
             let next = next.next(&Prefix::erased(), after.as_ref());
-            let next = next.map_err(|problem| std::io::Error::other(problem.to_string()))?;
+            let next = next.map_err(|error| std::io::Error::other(error.to_string()))?;
             let Some((Key::Erased { tenant, digest }, _)) = &next else {
                 return Ok(());
             };
@@ -77,13 +80,14 @@ impl<E: Env> ValueFetcher<E> {
         }
     }
 
-    /// One look at all ACTIVE results and contents of records; returns how many values are still missing.
+    /// Makes one pass over all ACTIVE results and record contents. Returns the number of values
+    /// that are still missing.
     async fn round(&self, fetched: &mut u64) -> Result<usize, StoreError> {
         let mut missing = 0;
-        for within in [Prefix::deadlines(), Prefix::contents()] {
+        for prefix in [Prefix::deadlines(), Prefix::contents()] {
             let mut after = None;
             loop {
-                let page = self.page(&within, after.as_ref());
+                let page = self.page(&prefix, after.as_ref());
                 let (names, last) = page.map_err(|e| std::io::Error::other(e.to_string()))?;
                 missing += self.fetch(names, fetched).await?;
                 let Some(last) = last else {
@@ -96,17 +100,17 @@ impl<E: Env> ValueFetcher<E> {
         Ok(missing)
     }
 
-    /// The values that some of those after `after` need and that are not here, and the last one
-    /// looked at; `None` after the last of all.
+    /// Scans one page after `after`. Returns the missing values and the last key scanned, which is
+    /// `None` at the end.
     fn page(
         &self,
-        within: &Prefix,
+        prefix: &Prefix,
         after: Option<&Key>,
     ) -> Result<(Vec<ValueKey>, Option<Key>), ViewError> {
         let view = self.cluster.ledger.state.read();
         let (mut names, mut last) = (Vec::new(), after.cloned());
         for _ in 0..PAGE {
-            let Some((key, _)) = view.next(within, last.as_ref())? else {
+            let Some((key, _)) = view.next(prefix, last.as_ref())? else {
                 return Ok((names, None));
             };
             let needed = match &key {
@@ -125,7 +129,7 @@ impl<E: Env> ValueFetcher<E> {
         Ok((names, last))
     }
 
-    /// Asks the other members; returns how many values none of them had.
+    /// Fetches values from the other members. Returns how many none of them had.
     async fn fetch(&self, names: Vec<ValueKey>, fetched: &mut u64) -> Result<usize, StoreError> {
         let status = self.cluster.consensus.status();
         let members = status.peers.keys().copied();
@@ -134,14 +138,14 @@ impl<E: Env> ValueFetcher<E> {
         let missing = self
             .cluster
             .peers
-            .gather(&others, names, &self.repairer)
+            .fetch_missing_values(&others, names, &self.repairer)
             .await?;
         *fetched += u64::try_from(wanted - missing.len()).unwrap_or(0);
         Ok(missing.len())
     }
 }
 
-/// The output of an ACTIVE result that was not erased.
+/// Returns the output of an ACTIVE result, unless it was erased.
 fn active_output<V: StateView>(
     view: &V,
     tenant: &str,

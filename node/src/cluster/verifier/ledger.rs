@@ -1,51 +1,53 @@
-//! Entries, offsets and tree: one walk, and a peer's word only where it joins.
+//! Verifies entries, offsets and the Merkle tree. Data from peers is used only with a valid
+//! consistency proof.
 
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::{NodeHash, verify_consistency};
 
 use super::{Pass, Verifier};
-use crate::cluster::peers::{ASK_MAX, PAGE_BYTES, Source};
+use crate::cluster::peers::{FETCH_TIMEOUT, PAGE_BYTES, Source};
 use crate::data::store::{Repaired, StoreError, Walk};
 use crate::env::Env;
 
-/// Names damage of which the file is not known.
+/// The file name reported for damage whose location is unknown.
 const LEDGER: &str = "ledger";
 
-/// Whose entries a walk goes by.
+/// The source of the entries in a walk.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum By {
-    /// These files', until they differ from what they should be.
-    Own,
-    /// Peers', each page of which is shown to lead to the signed root.
+enum EntrySource {
+    /// The local files, until they are inconsistent.
+    Local,
+    /// Peers, with each page verified against the signed root.
     Peers,
 }
 
 impl<E: Env> Verifier<E> {
-    /// Walks from the first entry to the size of the pass.
+    /// Verifies the ledger from the first entry to the size of the pass.
     ///
-    /// While nothing differs the walk trusts these files, and the root at its end says whether it
-    /// was right to. If not, or if no peer's entries join what was walked so far, an earlier entry
-    /// is wrong in a way that all files agree on: nothing here is believed then.
+    /// The walk trusts the local files while they are consistent with each other, and checks the
+    /// resulting root at the end. If that root is wrong, or no peer's entries continue the walk,
+    /// then an earlier entry is wrong in a way that all local files agree on. A second walk then
+    /// uses only data from peers.
     pub(super) async fn verify_ledger(&self, pass: &mut Pass) -> Result<(), StoreError> {
         let before = pass.repaired;
-        let right = self.walk(pass, By::Own).await?
-            || self.config.heal && self.walk(pass, By::Peers).await?;
-        if !right {
+        let is_valid = self.walk(pass, EntrySource::Local).await?
+            || self.config.heal && self.walk(pass, EntrySource::Peers).await?;
+        if !is_valid {
             pass.left += 1;
         }
         if pass.repaired > before {
-            self.marker_again().await;
+            self.rewrite_marker().await;
         }
         Ok(())
     }
 
-    /// Whether the walk led to the signed root.
-    async fn walk(&self, pass: &mut Pass, by: By) -> Result<bool, StoreError> {
+    /// Returns whether the walk arrived at the signed root.
+    async fn walk(&self, pass: &mut Pass, source: EntrySource) -> Result<bool, StoreError> {
         let mut walk = Walk::default();
         while walk.size() < pass.size {
             let until = self.repairer.file_end(walk.size()).min(pass.size);
             let own = self.repairer.unchecked(walk.size(), until, PAGE_BYTES)?;
-            if let Some(entries) = own.as_ref().filter(|_| by == By::Own) {
+            if let Some(entries) = own.as_ref().filter(|_| source == EntrySource::Local) {
                 let stretch = self.repairer.stretch(&walk, entries);
                 pass.read(entries.iter().map(Vec::len).sum()).await;
                 if self.repairer.agrees(&stretch)? {
@@ -53,15 +55,16 @@ impl<E: Env> Verifier<E> {
                     continue;
                 }
             }
-            let Some(next) = self.heal_ledger(pass, &walk, until).await? else {
+            let Some(next) = self.repair_from_peers(pass, &walk, until).await? else {
                 self.repairer.note_differing(&walk, own.as_deref(), until);
                 return Ok(false);
             };
             walk = next;
         }
-        let signed = walk.root() == pass.root;
-        if !signed {
-            // Which entry it is shows only beside a peer's; until then all of them are suspect.
+        let matches_root = walk.root() == pass.root;
+        if !matches_root {
+            // Only a comparison with a peer can locate the bad entry. Until then, all entries are
+            // suspect.
             let place = Repaired {
                 file: LEDGER.to_owned(),
                 offset: 0,
@@ -69,12 +72,12 @@ impl<E: Env> Verifier<E> {
             };
             pass.found.extend(self.repairer.note(&place));
         }
-        Ok(signed)
+        Ok(matches_root)
     }
 
-    /// Writes the next stretch back as a peer has it; `None` when no peer could show one that
-    /// joins.
-    async fn heal_ledger(
+    /// Rewrites the next range with a peer's entries. Returns `None` if no peer provided entries
+    /// that verify.
+    async fn repair_from_peers(
         &self,
         pass: &mut Pass,
         walk: &Walk,
@@ -89,7 +92,7 @@ impl<E: Env> Verifier<E> {
             let page = match self
                 .cluster
                 .peers
-                .entries(from, range, pass.size, ASK_MAX)
+                .entries(from, range, pass.size, FETCH_TIMEOUT)
                 .await
             {
                 Ok(page) => page,
@@ -100,14 +103,16 @@ impl<E: Env> Verifier<E> {
             };
             let entries: Vec<Vec<u8>> = page.entries.iter().map(|entry| entry.to_vec()).collect();
             let stretch = self.repairer.stretch(walk, &entries);
-            if !joins(pass, &stretch.to, until, &page.path) || stretch.to.size() == walk.size() {
-                tracing::error!(node, from = %walk.size(), "a peer sent entries that do not join");
+            if !is_consistent(pass, &stretch.to, until, &page.path)
+                || stretch.to.size() == walk.size()
+            {
+                tracing::error!(node, from = %walk.size(), "a peer sent entries that do not match the signed checkpoint");
                 continue;
             }
             for place in self.repairer.repair(&stretch)? {
                 pass.found.extend(self.repairer.note(&place));
                 let (file, offset, seq) = (&place.file, place.offset, place.seq);
-                tracing::warn!(file, offset, %seq, node, "written anew as a peer has it");
+                tracing::warn!(file, offset, %seq, node, "repaired from a peer");
                 self.repaired(pass);
             }
             return Ok(Some(stretch.to));
@@ -116,8 +121,8 @@ impl<E: Env> Verifier<E> {
     }
 }
 
-/// Whether the tree after a stretch grows into the signed one.
-fn joins(pass: &Pass, to: &Walk, until: TreeSize, path: &[NodeHash]) -> bool {
+/// Checks that the tree after a range is consistent with the signed tree.
+fn is_consistent(pass: &Pass, to: &Walk, until: TreeSize, path: &[NodeHash]) -> bool {
     to.size() <= until
         && verify_consistency(to.size(), &to.root(), pass.size, &pass.root, path).is_ok()
 }

@@ -1,18 +1,21 @@
-//! The verifier: reads everything that this node keeps, finds what is damaged, and heals it.
+//! The background verifier, which reads all of this node's data, detects damage and repairs it.
 //!
-//! One pass walks the ledger from its first entry to the newest checkpoint, computes the tree, and
-//! holds entries, offsets and nodes against it; then the notes; then the value of every result;
-//! then what no peer has (`own`). What differs is fetched from a peer and accepted only if the tree
-//! it makes grows into the signed root: neither these files nor the peer are believed. Files that
-//! agree with each other and not with that root, as somebody leaves them who edits an entry and all
-//! hashes above it, are found at the end of the walk; a second walk then takes every entry from
-//! peers. Between two passes it rests, and a pass is no faster than its pace, so that reading for
-//! safety does not cost the node its disk; once something is known to be damaged there is no pace
-//! and no rest.
+//! A pass walks the ledger from its first entry to the latest checkpoint, recomputes the Merkle
+//! tree, and compares entries, offsets and tree nodes with it. It then checks the notes, the value
+//! of every result, and the files that no peer has (`local`). Damaged data is fetched from a peer
+//! and accepted only if it is consistent with the signed root, so neither the local files nor the
+//! peer are trusted.
 //!
-//! Meanwhile the damage stands in the register, and [`crate::cluster::duties::guard`] keeps this
-//! node from leading, sealing and cosigning. A pass that ends with everything in order takes it out
-//! again.
+//! Files that agree with each other but not with that root, as after someone edits an entry and all
+//! hashes above it, are detected at the end of the walk. A second walk then fetches every entry
+//! from peers.
+//!
+//! Passes are rate-limited and separated by a pause, so that verification does not saturate the
+//! disk. Once damage is known, the rate limit and the long pause no longer apply.
+//!
+//! Until it is repaired, damage is listed in the damage register, and
+//! [`crate::cluster::monitors::integrity`] keeps this node from leading, sealing and cosigning. A
+//! pass that ends without remaining damage clears it.
 
 mod ledger;
 mod own;
@@ -28,78 +31,85 @@ use candor_ledger::tree::NodeHash;
 use tokio::time::Instant;
 
 use crate::cluster::members::Cluster;
-use crate::cluster::peers::{ASK_MAX, Source};
+use crate::cluster::peers::{FETCH_TIMEOUT, Source};
 use crate::config::{ValuesSection, VerifierSection};
 use crate::data::store::{Damage, DamageKind, Repairer, StoreError};
 use crate::data::wal::EXIT_DISK;
 use crate::env::Env;
 
-/// Rest after a pass that left damage; twice as long after each further one.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Delay after a pass that left damage. It doubles with each further one.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Verifies and heals one node's files.
+/// Verifies and repairs one node's files.
 pub struct Verifier<E: Env> {
     /// The node.
     pub cluster: Arc<Cluster<E>>,
-    /// Writes what was damaged.
+    /// Rewrites damaged data.
     pub repairer: Repairer<E::Disk>,
-    /// How fast, how often, and whether anything is changed.
+    /// The read rate, the pause, and whether to repair.
     pub config: VerifierSection,
-    /// Which outputs must be here.
+    /// Determines which outputs must be present.
     pub values: ValuesSection,
 }
 
-/// Where a pass stands.
+/// The progress of one pass.
 struct Pass {
-    /// The signed state that everything is held against.
+    /// The size and root of the checkpoint to verify against.
     size: TreeSize,
     root: NodeHash,
-    /// Bytes a second; `None` for as fast as it goes.
-    pace: Option<u64>,
-    began: Instant,
+    /// The rate limit in bytes per second, or `None` for no limit.
+    rate_limit: Option<u64>,
+    started: Instant,
     /// Bytes read.
     read: u64,
-    /// Places written anew.
+    /// The number of locations repaired.
     repaired: u64,
-    /// Places that nobody could give back.
+    /// The number of locations that could not be repaired.
     left: u64,
-    /// What was in the register when the pass began, and what it put there itself and repaired.
+    /// The damage that was registered when the pass began, plus what the pass itself registered.
     found: Vec<Damage>,
 }
 
 impl<E: Env> Verifier<E> {
-    /// Passes follow each other for ever. May be dropped at any await.
+    /// Runs passes forever. Cancel-safe.
     pub async fn run(self) {
         let mut damages = self.cluster.ledger.reader.damages();
         let pause = Duration::from_secs(self.config.pause_s);
-        let mut again = AGAIN;
+        let mut retry_delay = RETRY_DELAY;
         loop {
             let urgent = self.config.heal && !damages.borrow_and_update().is_empty();
-            let rest = if urgent { again.min(pause) } else { pause };
+            let delay = if urgent {
+                retry_delay.min(pause)
+            } else {
+                pause
+            };
             tokio::select! {
                 _ = damages.changed(), if !urgent && self.config.heal => {}
-                () = tokio::time::sleep(rest) => {}
+                () = tokio::time::sleep(delay) => {}
             }
             let known = damages.borrow_and_update().clone();
-            again = match self.pass(&known).await {
-                Ok(0) => AGAIN,
+            retry_delay = match self.pass(&known).await {
+                Ok(0) => RETRY_DELAY,
                 Ok(left) => {
-                    tracing::error!(left, "damage is left; the next pass tries again");
-                    again.saturating_mul(2)
+                    tracing::error!(
+                        left,
+                        "some damage is not repaired; the next pass will retry"
+                    );
+                    retry_delay.saturating_mul(2)
                 }
-                // A disk that failed to write or sync is not asked again.
-                Err(problem @ StoreError::NotRepaired { .. }) => {
-                    self.cluster.env.exit(EXIT_DISK, &problem.to_string())
+                // Never retry on a disk that failed to write or sync.
+                Err(error @ StoreError::NotRepaired { .. }) => {
+                    self.cluster.env.exit(EXIT_DISK, &error.to_string())
                 }
-                Err(problem) => {
-                    tracing::error!(%problem, "a pass of the verifier ended early");
-                    again.saturating_mul(2)
+                Err(error) => {
+                    tracing::error!(problem = %error, "a verifier pass failed");
+                    retry_delay.saturating_mul(2)
                 }
             };
         }
     }
 
-    /// One pass; returns how many places are damaged still.
+    /// Runs one pass and returns the number of locations that are still damaged.
     async fn pass(&self, known: &[Damage]) -> Result<u64, StoreError> {
         let Some(mut pass) = self.begin(known).await? else {
             return Ok(0);
@@ -107,12 +117,12 @@ impl<E: Env> Verifier<E> {
         self.verify_ledger(&mut pass).await?;
         self.verify_notes(&mut pass).await?;
         self.verify_values(&mut pass).await?;
-        self.verify_own(&mut pass).await;
+        self.verify_local_files(&mut pass).await;
         self.cluster.metrics.verifier_passes.inc();
         self.cluster.metrics.verifier_size.set(pass.size.0);
         let (size, read, repaired) = (pass.size, pass.read, pass.repaired);
-        let took = pass.began.elapsed();
-        tracing::info!(%size, read, repaired, left = pass.left, ?took, "the files were verified");
+        let took = pass.started.elapsed();
+        tracing::info!(%size, read, repaired, left = pass.left, ?took, "verifier pass complete");
         if pass.left == 0 {
             let healed: Vec<Damage> = self
                 .cluster
@@ -125,22 +135,23 @@ impl<E: Env> Verifier<E> {
                 .cloned()
                 .collect();
             for damage in &healed {
-                tracing::info!(file = damage.file, place = damage.place, "healed");
+                tracing::info!(file = damage.file, place = damage.place, "repaired");
             }
             self.repairer.healed(&healed);
         }
         Ok(pass.left)
     }
 
-    /// The newest checkpoint is what a pass goes by; `None` before the first.
+    /// Starts a pass against the latest checkpoint. Returns `None` if there is none yet.
     async fn begin(&self, known: &[Damage]) -> Result<Option<Pass>, StoreError> {
         let Some(size) = self.cluster.ledger.reader.checkpoints().pop() else {
             return Ok(None);
         };
         if let Err(StoreError::Damaged { .. }) = self.cluster.ledger.reader.checkpoint(size) {
-            self.heal_note(size).await?;
+            self.repair_note(size).await?;
         }
-        // It may have been dropped meanwhile, or nobody has it: the next pass takes a later one.
+        // The note may have been pruned in the meantime, or no peer has it. The next pass uses a
+        // later one.
         let Some(text) = self.cluster.ledger.reader.checkpoint(size)? else {
             return Ok(None);
         };
@@ -149,9 +160,9 @@ impl<E: Env> Verifier<E> {
         Ok(checkpoint.map(|checkpoint| Pass {
             size,
             root: checkpoint.root,
-            pace: Some(self.config.bytes_per_second)
+            rate_limit: Some(self.config.bytes_per_second)
                 .filter(|_| known.is_empty() || !self.config.heal),
-            began: Instant::now(),
+            started: Instant::now(),
             read: 0,
             repaired: 0,
             left: 0,
@@ -163,27 +174,28 @@ impl<E: Env> Verifier<E> {
         for size in self.cluster.ledger.reader.checkpoints() {
             match self.cluster.ledger.reader.checkpoint(size) {
                 Ok(note) => pass.read(note.map_or(0, |note| note.len())).await,
-                Err(StoreError::Damaged { .. }) if self.heal_note(size).await? => {
+                Err(StoreError::Damaged { .. }) if self.repair_note(size).await? => {
                     self.repaired(pass);
                 }
                 Err(StoreError::Damaged { .. }) => pass.left += 1,
-                Err(problem) => return Err(problem),
+                Err(error) => return Err(error),
             }
         }
         Ok(())
     }
 
-    /// Fetches the note that was kept; another one of the same size is none of ours.
-    async fn heal_note(&self, size: TreeSize) -> Result<bool, StoreError> {
+    /// Repairs a note from a peer. Only the exact note that was stored is accepted, not another of
+    /// the same size.
+    async fn repair_note(&self, size: TreeSize) -> Result<bool, StoreError> {
         if !self.config.heal {
             return Ok(false);
         }
         for node in self.sources() {
             let from = Source::member(node);
-            if let Ok(Some(note)) = self.cluster.peers.note(from, size, ASK_MAX).await
+            if let Ok(Some(note)) = self.cluster.peers.note(from, size, FETCH_TIMEOUT).await
                 && self.repairer.repair_note(size, &note)?
             {
-                tracing::info!(%size, node, "a note was fetched");
+                tracing::info!(%size, node, "repaired a checkpoint note from a peer");
                 return Ok(true);
             }
         }
@@ -195,7 +207,7 @@ impl<E: Env> Verifier<E> {
         self.cluster.metrics.verifier_repairs.inc();
     }
 
-    /// Whom to ask, the leader first: it has most.
+    /// Returns the peers to fetch from, starting with the leader, which has the most data.
     fn sources(&self) -> Vec<u64> {
         let status = self.cluster.consensus.status();
         let members = status.voters.iter().chain(&status.learners).copied();
@@ -207,27 +219,30 @@ impl<E: Env> Verifier<E> {
 }
 
 impl Pass {
-    /// Counts bytes, and waits until the pace allows more.
+    /// Counts bytes read, and sleeps as needed to stay within the rate limit.
     async fn read(&mut self, bytes: usize) {
         self.read = self
             .read
             .saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
-        let due = match self.pace {
+        let due = match self.rate_limit {
             None => Duration::ZERO,
-            Some(pace) => Duration::from_millis(self.read.saturating_mul(1_000) / pace.max(1)),
+            Some(rate_limit) => {
+                Duration::from_millis(self.read.saturating_mul(1_000) / rate_limit.max(1))
+            }
         };
-        let ahead = due.saturating_sub(self.began.elapsed());
+        let ahead = due.saturating_sub(self.started.elapsed());
         if ahead > Duration::from_millis(20) {
             tokio::time::sleep(ahead).await;
         } else {
-            // Others wait for this thread as well.
+            // Let other tasks on this thread run.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Whether this pass has looked at a damaged place after it was noted.
+    /// Checks whether this pass has verified a damaged location since it was registered.
     fn has_seen(&self, damage: &Damage) -> bool {
-        // After the checkpoint nothing was looked at; a size stands for itself.
+        // Nothing after the checkpoint was verified. For a note, `place` is its size, so the bound
+        // is inclusive.
         let reached = damage.kind != DamageKind::Ledger || damage.place <= self.size.0;
         reached && self.found.contains(damage)
     }

@@ -1,7 +1,7 @@
-//! What no peer has: the Raft log, the vote, the marker, and the store of the state.
+//! Verifies the files that no peer has: the Raft log, the vote, the marker and the state store.
 //!
-//! None of it is fetched: the log is left behind once a snapshot stands for it, vote and marker are
-//! written anew from memory, the state is folded again.
+//! None of them can be fetched. A damaged log is dropped once a snapshot covers it, the vote and
+//! the marker are rewritten from memory, and the state is rebuilt from the ledger.
 
 use tokio::sync::oneshot;
 
@@ -11,18 +11,18 @@ use crate::data::wal::{WalError, Walk};
 use crate::env::Env;
 
 impl<E: Env> Verifier<E> {
-    pub(super) async fn verify_own(&self, pass: &mut Pass) {
+    pub(super) async fn verify_local_files(&self, pass: &mut Pass) {
         self.verify_log(pass).await;
         self.verify_vote(pass).await;
         self.verify_marker(pass).await;
-        // A store that cannot be read is deleted.
+        // Verifying the state deletes an unreadable store, so do it only if repair is enabled.
         if self.config.heal {
             self.verify_state(pass).await;
         }
     }
 
-    /// Reads the Raft log to its durable end. The first damaged group is left together with all
-    /// that lies before it, and stays named until those segments are gone.
+    /// Reads the Raft log up to its durable end. The first damaged group is abandoned together with
+    /// everything before it, and stays registered until those segments are deleted.
     async fn verify_log(&self, pass: &mut Pass) {
         let wal = &self.cluster.log.wal;
         let mut walk = Walk::default();
@@ -50,61 +50,62 @@ impl<E: Env> Verifier<E> {
             tracing::warn!(
                 file,
                 upto,
-                "the log goes on in a new segment; a snapshot must stand for the old"
+                "the Raft log continues in a new segment; a snapshot must replace the damaged one"
             );
         }
     }
 
     async fn verify_vote(&self, pass: &mut Pass) {
-        // An error is a log that was closed: the node ends.
+        // An error means that the log is closed because the node is stopping.
         if let Ok(false) = self.cluster.log.wal.verify_vote(self.config.heal).await {
-            self.rewritten(pass, "raft/vote");
+            self.report_damaged_file(pass, "raft/vote");
         }
     }
 
     async fn verify_marker(&self, pass: &mut Pass) {
-        let Err(problem) = self.repairer.check_marker() else {
+        let Err(error) = self.repairer.check_marker() else {
             return;
         };
         if !self.config.heal {
-            tracing::error!(%problem, "the marker is damaged");
+            tracing::error!(problem = %error, "the marker is damaged");
             pass.left += 1;
-        } else if self.marker_again().await {
-            tracing::error!(%problem, "the marker was damaged");
-            self.rewritten(pass, "marker");
+        } else if self.rewrite_marker().await {
+            tracing::error!(problem = %error, "the marker was damaged");
+            self.report_damaged_file(pass, "marker");
         }
     }
 
-    /// Has the marker written anew, and the last blocks of growing files with it: one that a marker
-    /// took when it was damaged would be put back by the next start. `false` when the node ends.
-    pub(super) async fn marker_again(&self) -> bool {
+    /// Rewrites the marker, including its copies of the last blocks of growing files. Otherwise the
+    /// next start could restore a block that was damaged when it was copied. Returns `false` if the
+    /// node is stopping.
+    pub(super) async fn rewrite_marker(&self) -> bool {
         let (reply, written) = oneshot::channel();
-        let ask = MarkerRequest::Again { reply };
-        self.cluster.log.markers.send(ask).await.is_ok() && written.await.is_ok()
+        let request = MarkerRequest::Again { reply };
+        self.cluster.log.markers.send(request).await.is_ok() && written.await.is_ok()
     }
 
-    /// Reads every record of the store that the state lies in; the first that is not what was kept
-    /// makes the next command fold the ledger again.
+    /// Reads every record in the state store. The first damaged one makes the next command rebuild
+    /// the state from the ledger.
     async fn verify_state(&self, pass: &mut Pass) {
         let mut walk = self.cluster.ledger.state.read().stored();
         loop {
             match walk.step() {
                 Ok(Some(bytes)) => pass.read(bytes).await,
                 Ok(None) => return,
-                Err(problem) => {
-                    tracing::error!(%problem, "the state's store is damaged; the ledger is folded again");
+                Err(error) => {
+                    tracing::error!(problem = %error, "the state store is damaged; rebuilding it from the ledger");
                     return self.repaired(pass);
                 }
             }
         }
     }
 
-    fn rewritten(&self, pass: &mut Pass, file: &str) {
+    fn report_damaged_file(&self, pass: &mut Pass, file: &str) {
         if self.config.heal {
-            tracing::warn!(file, "written anew from memory");
+            tracing::warn!(file, "rewrote a damaged file from memory");
             self.repaired(pass);
         } else {
-            tracing::error!(file, "it is not what was written");
+            tracing::error!(file, "the file is damaged");
             pass.left += 1;
         }
     }

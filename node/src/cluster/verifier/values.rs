@@ -1,4 +1,5 @@
-//! Values: every result's and content's bytes are here and hash to their name, or are fetched.
+//! Verifies that the value of every result and record is present and matches its hash, and fetches
+//! it otherwise.
 
 use candor_ledger::rules::{Key, Prefix, Record, StateView as _, ViewError};
 
@@ -8,25 +9,25 @@ use crate::cluster::peers::ValueKey;
 use crate::data::store::StoreError;
 use crate::env::Env;
 
-/// Results looked at under one lock of the state.
-const RESULTS: usize = 256;
+/// Number of results to scan while the state is locked.
+const PAGE: usize = 256;
 
 impl<E: Env> Verifier<E> {
     pub(super) async fn verify_values(&self, pass: &mut Pass) -> Result<(), StoreError> {
-        for within in [Prefix::all_results(), Prefix::contents()] {
-            self.verify_within(pass, &within).await?;
+        for prefix in [Prefix::all_results(), Prefix::contents()] {
+            self.verify_prefix(pass, &prefix).await?;
         }
         Ok(())
     }
 
-    async fn verify_within(&self, pass: &mut Pass, within: &Prefix) -> Result<(), StoreError> {
+    async fn verify_prefix(&self, pass: &mut Pass, prefix: &Prefix) -> Result<(), StoreError> {
         let mut after = None;
         loop {
-            let (names, last) = match self.some_values(within, after.as_ref()) {
-                Ok(found) => found,
-                Err(problem) => {
+            let (names, last) = match self.scan_page(prefix, after.as_ref()) {
+                Ok(page) => page,
+                Err(error) => {
                     pass.left += 1;
-                    tracing::error!(%problem, "the state cannot be read");
+                    tracing::error!(problem = %error, "cannot read the state");
                     return Ok(());
                 }
             };
@@ -35,7 +36,7 @@ impl<E: Env> Verifier<E> {
                 match self.cluster.ledger.reader.value(&name.0, &name.1) {
                     Ok(Some(value)) => pass.read(value.len()).await,
                     Ok(None) | Err(StoreError::ValueDamaged { .. }) => missing.push(name),
-                    Err(problem) => return Err(problem),
+                    Err(error) => return Err(error),
                 }
             }
             self.fetch_values(pass, missing).await?;
@@ -46,17 +47,18 @@ impl<E: Env> Verifier<E> {
         }
     }
 
-    /// The values of the next results or contents, and the last of these; `None` after the end.
-    fn some_values(
+    /// Scans one page of results or contents. Returns their values and the last key scanned, which
+    /// is `None` at the end.
+    fn scan_page(
         &self,
-        within: &Prefix,
+        prefix: &Prefix,
         after: Option<&Key>,
     ) -> Result<(Vec<ValueKey>, Option<Key>), ViewError> {
         let cutoff = retention::cutoff(&self.values, self.cluster.ledger.applying.borrow().time);
         let state = self.cluster.ledger.state.read();
         let (mut names, mut last) = (Vec::new(), None::<Key>);
-        for _ in 0..RESULTS {
-            let Some((key, record)) = state.next(within, last.as_ref().or(after))? else {
+        for _ in 0..PAGE {
+            let Some((key, record)) = state.next(prefix, last.as_ref().or(after))? else {
                 return Ok((names, None));
             };
             match (&key, &record) {
@@ -75,7 +77,7 @@ impl<E: Env> Verifier<E> {
         Ok((names, last))
     }
 
-    /// Fetches what is missing, unless nothing is to be changed.
+    /// Fetches the missing values, if repair is enabled.
     async fn fetch_values(
         &self,
         pass: &mut Pass,
@@ -84,7 +86,10 @@ impl<E: Env> Verifier<E> {
         let wanted = missing.len();
         let missing = if self.config.heal && wanted > 0 {
             let sources = self.sources();
-            let gathered = self.cluster.peers.gather(&sources, missing, &self.repairer);
+            let gathered =
+                self.cluster
+                    .peers
+                    .fetch_missing_values(&sources, missing, &self.repairer);
             gathered.await?
         } else {
             missing

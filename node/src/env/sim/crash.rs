@@ -1,4 +1,4 @@
-//! What a crash of a simulated disk takes, and what it leaves.
+//! The effects of a crash on a simulated disk.
 
 use std::collections::BTreeSet;
 
@@ -7,22 +7,22 @@ use rand::{RngExt, SeedableRng};
 
 use super::image::{Image, Op, Tear};
 
-/// What survives a crash of the operations that were not synced.
+/// Selects the unsynced operations that survive a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// Nothing.
+    /// None survive.
     DropAll,
-    /// The first so many.
+    /// The first `n` survive.
     Prefix(usize),
-    /// Each by the throw of a coin, every fourth write torn as well.
+    /// Each survives at random, and some writes are torn.
     Seeded(u64),
-    /// Those at these places of `SimDisk::pending`, in their order.
+    /// Those at these positions in `SimDisk::pending` survive, in order.
     Subset(BTreeSet<usize>),
-    /// The first so many, and a part of the one after them, if it is a write.
+    /// The first `kept` survive, plus part of the next one if it is a write.
     Torn {
-        /// How many survive whole.
+        /// The number of operations that survive completely.
         kept: usize,
-        /// What is left of the next.
+        /// The surviving part of the next one.
         tear: Tear,
     },
 }
@@ -30,21 +30,21 @@ pub enum Crash {
 /// An operation that is not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pending {
-    /// A file's length.
+    /// A change of a file's length.
     Length,
-    /// A name made, changed or removed.
+    /// A directory entry created, renamed or removed.
     Name,
-    /// So many bytes written at an offset.
+    /// A write.
     Write {
-        /// Where in the file.
+        /// The offset in the file.
         offset: usize,
-        /// How many bytes.
+        /// The number of bytes.
         len: usize,
     },
 }
 
 impl Crash {
-    /// Applies to an image what this crash leaves of the operations that were not synced.
+    /// Applies the unsynced operations that survive this crash to an image.
     pub(super) fn survive(&self, image: &mut Image, pending: &[Op]) {
         match self {
             Self::DropAll => {}

@@ -1,4 +1,4 @@
-//! A disk in memory that loses, tears and damages exactly what a test chooses.
+//! An in-memory disk that loses, tears and damages exactly the data that a test chooses.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,18 +10,18 @@ use super::history::{History, Step};
 use super::image::{Image, Inode, Op, ROOT};
 use super::state::{DiskState, Faults};
 use crate::env::{
-    DirEntry, Disk, DiskFile, MODE_PUBLIC, OpenMode, Stat, SyncCounts, about, parts, split,
+    DirEntry, Disk, DiskFile, MODE_PUBLIC, OpenMode, Stat, SyncCounts, parts, split, with_path,
 };
 
-/// A simulated disk; a clone is another handle on the same one, [`SimDisk::fork`] copies it.
+/// A simulated disk. Clones share the same disk, and [`SimDisk::fork`] copies it.
 ///
-/// It holds what is durable and, in order, every operation not yet synced. Content becomes durable
-/// by `sync_data` of its file and names by `sync_dir` of their directory, never one by the other.
+/// It holds the durable data and the ordered list of unsynced operations. A file's contents become
+/// durable only through its `sync_data`, and names only through their directory's `sync_dir`.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
-    /// Held for the length of one call, never across a wait but that of `released`.
+    /// Held for one call, and never across a wait other than on `released`.
     state: Arc<Mutex<DiskState>>,
-    /// Told when held syncs may go on.
+    /// Notified when held syncs may continue.
     released: Arc<Condvar>,
 }
 
@@ -34,10 +34,11 @@ impl Default for SimDisk {
 impl SimDisk {
     /// An empty disk.
     pub fn new() -> Self {
-        Self::holding(DiskState::new(Image::empty(), Image::empty(), Vec::new()))
+        Self::from_state(DiskState::new(Image::empty(), Image::empty(), Vec::new()))
     }
 
-    /// Another disk with the same content and unsynced operations, no faults and no history.
+    /// Creates an independent disk with the same contents and unsynced operations, but no faults or
+    /// history.
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = self.state();
@@ -46,10 +47,11 @@ impl SimDisk {
         fork.history = None;
         fork.faults = Faults::default();
         fork.locks = BTreeSet::new();
-        Self::holding(fork)
+        Self::from_state(fork)
     }
 
-    /// The power goes: what survives is durable now, and every open file and lock is dead.
+    /// Simulates a power failure. The surviving data becomes durable, and all open files and locks
+    /// become invalid.
     pub fn crash(&self, crash: &Crash) {
         let mut state = self.state();
         let mut image = state.durable.clone();
@@ -59,19 +61,19 @@ impl SimDisk {
         state.faults.power_for = None;
     }
 
-    /// The power lasts for so many more steps: changes and syncs. From then on each fails and does nothing, until
-    /// [`SimDisk::crash`] tells what is left.
+    /// Cuts the power after this many more changes and syncs. Later ones fail without effect, until
+    /// [`SimDisk::crash`] decides what survives.
     pub fn cut_power_after(&self, steps: u64) {
         self.state().faults.power_for = Some(steps);
     }
 
-    /// Whether the power went so.
+    /// Checks whether the scheduled power cut has happened.
     pub fn is_without_power(&self) -> bool {
         self.state().faults.power_for == Some(0)
     }
 
-    /// The process dies and the machine does not: what was written stays visible and unsynced,
-    /// and every open file and lock is dead.
+    /// Simulates a process crash. Written data stays visible but unsynced, and all open files and
+    /// locks become invalid.
     pub fn kill(&self) {
         let mut state = self.state();
         state.locks.clear();
@@ -79,8 +81,8 @@ impl SimDisk {
         state.faults = Faults::default();
     }
 
-    /// Somebody put what another disk holds in the place of all that this one held: a new disk, or an older copy
-    /// of itself. Every open file and lock is dead.
+    /// Replaces this disk's contents with another's, such as a new disk or an older copy. All open
+    /// files and locks become invalid.
     pub fn replace_by(&self, other: &Self) {
         let (image, inode_next) = {
             let other = other.state();
@@ -96,11 +98,12 @@ impl SimDisk {
         self.state().pending.iter().map(Pending::of).collect()
     }
 
-    /// Whether a file of this directory has bytes that no sync has reached, and that a process may take for durable:
-    /// one that was told of a failed sync may not, but one that tries again and succeeds, or starts after it, does.
+    /// Checks whether a file in this directory has unsynced bytes that a process might believe to
+    /// be durable. A process that saw the sync fail knows better, unless a retry succeeds. A later
+    /// process does not.
     ///
     /// # Errors
-    /// When there is no such directory.
+    /// If there is no such directory.
     pub fn has_unsynced(&self, dir: &str) -> io::Result<bool> {
         let state = self.state();
         let dir = state.live.dir(dir)?;
@@ -108,7 +111,7 @@ impl SimDisk {
         Ok(files.any(|(_, file)| state.is_unsynced(*file)))
     }
 
-    /// Starts the history anew, here.
+    /// Starts recording a new history.
     pub fn record(&self) {
         let mut state = self.state();
         state.history = Some(History {
@@ -129,8 +132,9 @@ impl SimDisk {
         self.state().history.as_ref().map_or(0, History::len)
     }
 
-    /// Lets `successes` more syncs succeed and the one after fail. The content that one should have made
-    /// durable stays visible to the process and is forgotten by the disk, as Linux does; names stay at risk.
+    /// Lets `successes` more syncs succeed and makes the next one fail. As on Linux, the affected
+    /// data stays visible to the process but never reaches the disk. Directory entries stay
+    /// pending.
     pub fn fail_sync_after(&self, successes: u64) {
         self.state().faults.sync_fails_after = Some(successes);
     }
@@ -140,14 +144,14 @@ impl SimDisk {
         self.state().faults.syncs_held = true;
     }
 
-    /// Lets held syncs go on.
+    /// Lets held syncs continue.
     pub fn release_syncs(&self) {
         self.state().faults.syncs_held = false;
         self.released.notify_all();
     }
 
-    /// Lets files grow by so many more bytes in all; a write that does not fit is cut short and
-    /// fails with [`io::ErrorKind::StorageFull`]. `None` frees the disk.
+    /// Limits the total growth of all files. A write that does not fit is cut short and fails with
+    /// [`io::ErrorKind::StorageFull`]. `None` removes the limit.
     pub fn limit_space(&self, bytes: Option<usize>) {
         self.state().faults.space_left = bytes;
     }
@@ -155,7 +159,7 @@ impl SimDisk {
     /// Makes reads that touch this byte fail.
     ///
     /// # Errors
-    /// When there is no such file.
+    /// If there is no such file.
     pub fn damage_read(&self, path: &str, offset: usize) -> io::Result<()> {
         let mut state = self.state();
         let inode = state.live.file(path)?;
@@ -166,22 +170,22 @@ impl SimDisk {
     /// Inverts one bit of a byte, in the durable bytes too: silent damage.
     ///
     /// # Errors
-    /// When there is no such file, or it is shorter.
+    /// If there is no such file, or it is shorter.
     pub fn flip_bit(&self, path: &str, offset: usize, bit: u8) -> io::Result<()> {
-        self.spoil(path, offset, |_, byte| byte ^ 1 << (bit % 8), 1)
+        self.corrupt(path, offset, |_, byte| byte ^ 1 << (bit % 8), 1)
     }
 
-    /// Puts other bytes in the place of some, in the durable bytes too: silent damage, as by a sector that was
-    /// written elsewhere, or never. What lies after the end of the file is left out.
+    /// Silently overwrites bytes, in the durable image too, like a misdirected or lost sector
+    /// write. Bytes beyond the end of the file are ignored.
     ///
     /// # Errors
-    /// When there is no such file, or it ends before the first byte.
+    /// If there is no such file, or it ends before the first byte.
     pub fn overwrite(&self, path: &str, offset: usize, bytes: &[u8]) -> io::Result<()> {
         let other = |at: usize, byte| bytes.get(at).copied().unwrap_or(byte);
-        self.spoil(path, offset, other, bytes.len())
+        self.corrupt(path, offset, other, bytes.len())
     }
 
-    fn spoil(
+    fn corrupt(
         &self,
         path: &str,
         offset: usize,
@@ -204,7 +208,7 @@ impl SimDisk {
         Ok(())
     }
 
-    fn holding(state: DiskState) -> Self {
+    fn from_state(state: DiskState) -> Self {
         Self {
             state: Arc::new(Mutex::new(state)),
             released: Arc::default(),
@@ -212,11 +216,11 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, DiskState> {
-        // No call leaves the state half changed, so a panic elsewhere does not spoil it.
+        // No call leaves the state half changed, so a poisoned lock is safe to use.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state, once no sync is held.
+    /// Locks the state, waiting while syncs are held.
     fn state_for_sync(&self) -> MutexGuard<'_, DiskState> {
         let held = |state: &mut DiskState| state.faults.syncs_held;
         let waited = self.released.wait_while(self.state(), held);
@@ -248,7 +252,7 @@ impl Disk for SimDisk {
         let mut state = self.state();
         let inode = match (state.live.find(path)?, mode) {
             (Some(_), OpenMode::CreateNew) => {
-                return Err(about(path, &io::ErrorKind::AlreadyExists.into()));
+                return Err(with_path(path, &io::ErrorKind::AlreadyExists.into()));
             }
             (None, OpenMode::Create | OpenMode::CreateNew) => state.make_file(path, MODE_PUBLIC)?,
             _ => state.live.file(path)?,
@@ -262,10 +266,10 @@ impl Disk for SimDisk {
         for part in parts(path)? {
             dir = match state.live.entry(dir, part) {
                 Some(found) if state.live.dirs.contains_key(&found) => found,
-                Some(_) => return Err(about(path, &io::ErrorKind::NotADirectory.into())),
+                Some(_) => return Err(with_path(path, &io::ErrorKind::NotADirectory.into())),
                 None => {
                     let inode = state.inode();
-                    state.does(Op::MakeDir {
+                    state.perform(Op::MakeDir {
                         dir,
                         name: part.to_owned(),
                         inode,
@@ -282,7 +286,7 @@ impl Disk for SimDisk {
         let inode = state.live.present(from)?;
         let (from, to) = (state.live.place(from)?, state.live.place(to)?);
         let mode = state.live.files.get(&inode).map(|file| file.mode);
-        state.does(Op::Rename {
+        state.perform(Op::Rename {
             from,
             to,
             inode,
@@ -294,25 +298,25 @@ impl Disk for SimDisk {
         let mut state = self.state();
         state.live.file(path)?;
         let (dir, name) = state.live.place(path)?;
-        state.does(Op::Unlink { dir, name })
+        state.perform(Op::Unlink { dir, name })
     }
 
     fn remove_dir_all(&self, path: &str) -> io::Result<()> {
         let mut state = self.state();
         let top = state.live.dir(path)?;
         let mut open = vec![top];
-        // As on a real disk, a crash in the middle leaves some of it.
+        // As on a real disk, a crash in the middle leaves part of the tree.
         while let Some(dir) = open.pop() {
             for (name, inode) in state.live.dirs.get(&dir).cloned().unwrap_or_default() {
                 if state.live.dirs.contains_key(&inode) {
                     open.push(inode);
                 }
-                state.does(Op::Unlink { dir, name })?;
+                state.perform(Op::Unlink { dir, name })?;
             }
         }
         if top != ROOT {
             let (dir, name) = state.live.place(path)?;
-            state.does(Op::Unlink { dir, name })?;
+            state.perform(Op::Unlink { dir, name })?;
         }
         Ok(())
     }
@@ -338,7 +342,8 @@ impl Disk for SimDisk {
         let inode = state.live.dir(dir)?;
         state.syncs.dirs += 1;
         let synced = |op: &Op| op.touches_dir(inode);
-        // Names are metadata: a journal keeps them, or goes down with the whole file system.
+        // A failed directory sync loses nothing: the journal keeps metadata, or the whole file
+        // system fails.
         state.sync(Step::SyncedDir(inode), None, synced)
     }
 
@@ -362,8 +367,8 @@ impl Disk for SimDisk {
     }
 
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
-        let found = self.state().live.find(path)?;
-        if found.is_none() {
+        let inode = self.state().live.find(path)?;
+        if inode.is_none() {
             return Ok(None);
         }
         let file = self.open(path, OpenMode::Read)?;
@@ -388,7 +393,7 @@ impl Disk for SimDisk {
         self.open(path, OpenMode::Create)?;
         let mut state = self.state();
         if !state.locks.insert(path.to_owned()) {
-            return Err(about(path, &io::ErrorKind::WouldBlock.into()));
+            return Err(with_path(path, &io::ErrorKind::WouldBlock.into()));
         }
         let (disk, path) = (self.clone(), path.to_owned());
         Ok(SimLock {
@@ -413,13 +418,13 @@ impl Disk for SimDisk {
 }
 
 impl History {
-    /// The disk as it was after the first so many steps, unsynced operations included.
+    /// Returns the disk as it was after the first `steps` steps, including unsynced operations.
     pub fn disk_after(&self, steps: usize) -> SimDisk {
-        SimDisk::holding(DiskState::after(self, steps))
+        SimDisk::from_state(DiskState::after(self, steps))
     }
 }
 
-/// Holds a simulated folder until dropped, or until the crash of its disk.
+/// A lock on a simulated directory, released on drop or when the disk crashes.
 #[derive(Debug)]
 pub struct SimLock {
     disk: SimDisk,
@@ -446,7 +451,10 @@ pub struct SimFile {
 }
 
 impl SimFile {
-    fn alive<'a>(&self, state: MutexGuard<'a, DiskState>) -> io::Result<MutexGuard<'a, DiskState>> {
+    fn check_alive<'a>(
+        &self,
+        state: MutexGuard<'a, DiskState>,
+    ) -> io::Result<MutexGuard<'a, DiskState>> {
         if state.incarnation == self.incarnation {
             return Ok(state);
         }
@@ -459,7 +467,7 @@ impl SimFile {
 
 impl DiskFile for SimFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let state = self.alive(self.disk.state())?;
+        let state = self.check_alive(self.disk.state())?;
         let offset = position(offset)?;
         let held = state.live.bytes(self.inode);
         let held = held.get(offset..).unwrap_or_default();
@@ -481,26 +489,26 @@ impl DiskFile for SimFile {
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
-        let mut state = self.alive(self.disk.state())?;
+        let mut state = self.check_alive(self.disk.state())?;
         let offset = position(offset)?;
         let held = state.live.bytes(self.inode).len();
         let fits = state.take_space(offset, buf.len(), held);
         let bytes = buf.get(..fits).unwrap_or_default().to_vec();
         if !bytes.is_empty() {
-            state.does(Op::Write {
+            state.perform(Op::Write {
                 inode: self.inode,
                 offset,
                 bytes,
             })?;
         }
         if fits < buf.len() {
-            return Err(about(&self.path, &io::ErrorKind::StorageFull.into()));
+            return Err(with_path(&self.path, &io::ErrorKind::StorageFull.into()));
         }
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut state = self.alive(self.disk.state_for_sync())?;
+        let mut state = self.check_alive(self.disk.state_for_sync())?;
         state.syncs.files += 1;
         let inode = self.inode;
         let synced = |op: &Op| op.touches_file(inode);
@@ -508,16 +516,16 @@ impl DiskFile for SimFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let mut state = self.alive(self.disk.state())?;
+        let mut state = self.check_alive(self.disk.state())?;
         let len = position(len)?;
-        state.does(Op::SetLen {
+        state.perform(Op::SetLen {
             inode: self.inode,
             len,
         })
     }
 
     fn len(&self) -> io::Result<u64> {
-        let state = self.alive(self.disk.state())?;
+        let state = self.check_alive(self.disk.state())?;
         Ok(length(state.live.bytes(self.inode).len()))
     }
 }

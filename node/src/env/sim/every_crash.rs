@@ -8,53 +8,53 @@ use rand::{RngExt, SeedableRng};
 
 use super::{Crash, History, Pending, SECTOR_BYTES, SimDisk, Tear};
 
-/// Where a story was cut off.
+/// The point at which a history was interrupted.
 #[derive(Clone, Debug)]
 pub(crate) struct At {
-    /// Steps of the story that were done.
+    /// The number of completed steps.
     pub(crate) step: usize,
-    /// How it ended there.
+    /// The kind of crash.
     pub(crate) end: End,
-    /// After so many steps of the recovery another crash came.
+    /// A second crash, after this many steps of the recovery.
     pub(crate) again: Option<(usize, Crash)>,
 }
 
 /// How a process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// With the machine.
+    /// The machine crashed.
     Crash(Crash),
-    /// Alone: what it wrote is still seen, and on no disk.
+    /// Only the process crashed, so its writes are visible but not durable.
     Killed,
 }
 
-/// How thorough to be: the cost is that of `look`, which differs from protocol to protocol.
+/// The sampling rates of a crash test. The cost of `check` differs between protocols.
 #[derive(Clone, Debug)]
 pub(crate) struct Pace {
-    /// The recovery is crashed at its steps too for one in so many crashes.
+    /// For one in this many machine crashes, the recovery is crashed at its steps too.
     pub(crate) again: usize,
-    /// And for one in so many deaths of the process alone, of which each is followed by a crash at the
-    /// end of the recovery.
+    /// The same for process crashes. Each of those is always followed by a machine crash at the end
+    /// of the recovery.
     pub(crate) again_killed: usize,
-    /// At these steps of the story it is crashed whatever came before.
+    /// At these steps of the history, the recovery is always crashed.
     pub(crate) closely: Range<usize>,
-    /// Writes of a step that are torn, at most: the last, and others by throw of a coin.
+    /// Maximum number of writes to tear at each step: the last one, and others at random.
     pub(crate) torn: usize,
 }
 
-/// Steps of a recovery that are tried, about, when there are more.
-const STEPS_AGAIN: usize = 40;
+/// The approximate maximum number of recovery steps to crash at.
+const RECOVERY_STEPS_MAX: usize = 40;
 
-/// Looks at the disk after every crash at each step of a history, and after every crash at each step
-/// of what looking did. Returns how many states that were.
+/// Calls `check` after every crash at each step of a history, and after crashes at the steps of
+/// that recovery. Returns the number of states checked.
 ///
-/// `look` recovers, checks and says what it found. Once the recovery has ended nothing may change
-/// that any more: a process goes by what it found, also when its predecessor had died alone and what
-/// it found was on no disk.
+/// `check` recovers the disk, verifies it and returns what it found. After a completed recovery, no
+/// crash may change that result, because a process acts on what it recovered, even if that was not
+/// durable when its predecessor died.
 pub(crate) async fn every_crash<T: Debug + PartialEq>(
     history: &History,
     pace: Pace,
-    mut look: impl AsyncFnMut(&SimDisk, &At) -> T,
+    mut check: impl AsyncFnMut(&SimDisk, &At) -> T,
 ) -> usize {
     let mut states = 0_usize;
     for step in 0..=history.len() {
@@ -72,28 +72,28 @@ pub(crate) async fn every_crash<T: Debug + PartialEq>(
                 end,
                 again: None,
             };
-            let found = look(&disk, &at).await;
+            let result = check(&disk, &at).await;
             states += 1;
             let (count, of) = match at.end {
                 End::Killed => (step, pace.again_killed),
                 End::Crash(_) => (states, pace.again),
             };
             let recovery = disk.history().expect("invariant: it is being recorded");
-            let stride = recovery.len() / STEPS_AGAIN + 1;
+            let stride = recovery.len() / RECOVERY_STEPS_MAX + 1;
             let again = count.is_multiple_of(of) || pace.closely.contains(&step);
             let steps = if again { 0..recovery.len() } else { 0..0 };
-            // Behind the last step what was found counts, so it must be on disk.
+            // After the last step, the recovered result must be durable.
             let end = (at.end == End::Killed || !steps.is_empty()).then_some(recovery.len());
             for inner in steps.step_by(stride).chain(end) {
                 let half = recovery.disk_after(inner);
-                for crash in few(&half.pending(), states + inner) {
+                for crash in recovery_crashes(&half.pending(), states + inner) {
                     let disk = half.fork();
                     disk.crash(&crash);
                     at.again = Some((inner, crash));
-                    let twice = look(&disk, &at).await;
+                    let second_result = check(&disk, &at).await;
                     assert!(
-                        twice == found || inner < recovery.len(),
-                        "{at:?}: {twice:?}, and before the second crash {found:?}"
+                        second_result == result || inner < recovery.len(),
+                        "{at:?}: {second_result:?}, and before the second crash {result:?}"
                     );
                     states += 1;
                 }
@@ -103,8 +103,9 @@ pub(crate) async fn every_crash<T: Debug + PartialEq>(
     states
 }
 
-/// What may be left of these operations: of a few every subset; of more all, none, names without
-/// content and the other way round, and some by throw of a coin; of the writes also parts.
+/// Returns the crashes to try. For a few operations, that is every subset. For more, it is all,
+/// none, names without contents, contents without names, and some random subsets. Torn writes are
+/// added in both cases.
 fn crashes(pending: &[Pending], seed: usize, torn: usize) -> Vec<Crash> {
     let count = pending.len();
     let mut crashes = vec![Crash::DropAll];
@@ -136,8 +137,8 @@ fn crashes(pending: &[Pending], seed: usize, torn: usize) -> Vec<Crash> {
     crashes
 }
 
-/// The crashes of a recovery: those that found something once, in any protocol.
-fn few(pending: &[Pending], seed: usize) -> Vec<Crash> {
+/// Returns the crashes to try during a recovery: the kinds that have exposed bugs in some protocol.
+fn recovery_crashes(pending: &[Pending], seed: usize) -> Vec<Crash> {
     let count = pending.len();
     let mut crashes = vec![Crash::DropAll];
     if count > 0 {
@@ -158,9 +159,9 @@ fn write((at, pending): (usize, &Pending)) -> Option<(usize, usize, usize)> {
     }
 }
 
-/// The tears of a write in its first, a middle and its last sector, and at their borders.
+/// Returns tears in the first, a middle and the last sector of a write, and at their boundaries.
 fn tears(offset: usize, len: usize) -> Vec<Tear> {
-    // Sectors are the disk's, and a write may begin inside one.
+    // A write may start in the middle of a sector.
     let border = |sector: usize| (sector * SECTOR_BYTES).saturating_sub(offset).min(len);
     let first = offset / SECTOR_BYTES;
     let last = (offset + len.saturating_sub(1)) / SECTOR_BYTES;

@@ -1,8 +1,8 @@
-//! Every step of a simulated disk, to crash it at each.
+//! The recorded steps of a simulated disk, so that a test can crash it at each one.
 
 use super::image::{Image, Inode, Op};
 
-/// All that was done to a disk since `SimDisk::record`: the disk as of every step can be had back.
+/// Every operation on a disk since `SimDisk::record`. The disk can be reconstructed at any step.
 #[derive(Clone, Debug)]
 pub struct History {
     pub(super) durable: Image,
@@ -13,7 +13,7 @@ pub struct History {
 
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    /// A sync failed, and what it should have written is forgotten.
+    /// A sync failed, and the data that it should have written is lost.
     Forgot(Inode),
     Op(Op),
     SyncedDir(Inode),
@@ -21,12 +21,12 @@ pub(super) enum Step {
 }
 
 impl History {
-    /// How many steps there were.
+    /// Returns the number of steps.
     pub fn len(&self) -> usize {
         self.steps.len()
     }
 
-    /// Whether nothing was done.
+    /// Checks whether there are no steps.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }

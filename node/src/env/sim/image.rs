@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::SECTOR_BYTES;
-use crate::env::{about, parts, split};
+use crate::env::{parts, split, with_path};
 
-/// What a name stands for, for as long as the disk exists; never used twice.
+/// Identifies a file or directory for the lifetime of the disk. Never reused.
 pub(super) type Inode = u64;
 
-/// The folder itself.
+/// The root directory.
 pub(super) const ROOT: Inode = 0;
 
-/// Files and directories by inode, names apart from content as on a real disk: content may be
-/// durable under a name that is not, and the other way round.
+/// Files and directories by inode. As on a real disk, names are separate from contents, so either
+/// may be durable without the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Image {
     pub(super) files: BTreeMap<Inode, File>,
@@ -44,7 +44,8 @@ pub(super) enum Op {
         from: (Inode, String),
         to: (Inode, String),
         inode: Inode,
-        /// Of a file; a directory has none. A crash may keep this and lose the making.
+        /// The file's mode, or `None` for a directory. A crash may keep the rename and lose the
+        /// creation.
         mode: Option<u32>,
     },
     SetLen {
@@ -62,7 +63,7 @@ pub(super) enum Op {
     },
 }
 
-/// Which part of a write reached the disk when the power went.
+/// The part of a write that reached the disk before a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tear {
     /// The first bytes are new, the rest of their sector is garbage, and so is what that sector
@@ -126,7 +127,7 @@ impl Image {
         }
     }
 
-    /// Applies the part of a write that a tear leaves; other operations are lost whole.
+    /// Applies the part of a write that survives a tear. Other operations are lost completely.
     pub(super) fn apply_torn(&mut self, op: &Op, tear: Tear) {
         let Op::Write {
             inode,
@@ -156,7 +157,7 @@ impl Image {
         }
     }
 
-    /// Forgets what no name leads to.
+    /// Drops the inodes that no name refers to.
     pub(super) fn drop_unreachable(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
         let mut open = vec![ROOT];
@@ -207,7 +208,7 @@ impl Image {
         }
     }
 
-    /// Garbage over the sector that holds `at`, up to the end of file or write.
+    /// Fills the sector that contains `at` with garbage, up to the end of the file or the write.
     fn garble_sector(&mut self, inode: Inode, at: usize, write_end: usize) {
         let start = at - at % SECTOR_BYTES;
         let held = self.files.get(&inode).map_or(0, |file| file.bytes.len());
@@ -232,20 +233,20 @@ impl Image {
     }
 
     pub(super) fn present(&self, path: &str) -> io::Result<Inode> {
-        let found = self.find(path)?;
-        found.ok_or_else(|| about(path, &io::ErrorKind::NotFound.into()))
+        let inode = self.find(path)?;
+        inode.ok_or_else(|| with_path(path, &io::ErrorKind::NotFound.into()))
     }
 
     pub(super) fn file(&self, path: &str) -> io::Result<Inode> {
-        let found = self.present(path)?;
-        let is_file = self.files.contains_key(&found).then_some(found);
-        is_file.ok_or_else(|| about(path, &io::ErrorKind::IsADirectory.into()))
+        let inode = self.present(path)?;
+        let is_file = self.files.contains_key(&inode).then_some(inode);
+        is_file.ok_or_else(|| with_path(path, &io::ErrorKind::IsADirectory.into()))
     }
 
     pub(super) fn dir(&self, path: &str) -> io::Result<Inode> {
-        let found = self.present(path)?;
-        let is_dir = self.dirs.contains_key(&found).then_some(found);
-        is_dir.ok_or_else(|| about(path, &io::ErrorKind::NotADirectory.into()))
+        let inode = self.present(path)?;
+        let is_dir = self.dirs.contains_key(&inode).then_some(inode);
+        is_dir.ok_or_else(|| with_path(path, &io::ErrorKind::NotADirectory.into()))
     }
 
     pub(super) fn bytes(&self, file: Inode) -> &[u8] {
@@ -256,7 +257,7 @@ impl Image {
     pub(super) fn place(&self, path: &str) -> io::Result<(Inode, String)> {
         let (dir, name) = split(path);
         if name.is_empty() {
-            return Err(about(path, &io::ErrorKind::InvalidInput.into()));
+            return Err(with_path(path, &io::ErrorKind::InvalidInput.into()));
         }
         parts(path)?;
         Ok((self.dir(dir)?, name.to_owned()))
@@ -268,7 +269,7 @@ impl Image {
 }
 
 impl File {
-    /// As `Vec::resize`, which goes byte by byte in the unoptimised builds that do this most.
+    /// Like `Vec::resize`, which is slow in the unoptimized builds that call this most.
     fn set_len(&mut self, len: usize) {
         self.bytes.truncate(len);
         let zeros = vec![0; len - self.bytes.len()];
@@ -310,7 +311,7 @@ fn sectors(offset: usize, len: usize) -> impl Iterator<Item = (usize, usize)> {
     })
 }
 
-/// A byte that looks like nothing the node writes, the same at every run.
+/// Returns a deterministic byte that does not resemble the node's data.
 fn garbage_at(offset: usize) -> u8 {
     let [.., byte] = (offset.wrapping_mul(0x9e37) ^ 0xa5).to_be_bytes();
     byte | 1

@@ -1,4 +1,4 @@
-//! A world that a test decides: seeded, in memory, no thread and no file behind it.
+//! A simulated environment that a test controls: seeded, in memory, and without threads or files.
 
 mod crash;
 mod disk;
@@ -29,18 +29,18 @@ pub use disk::{SimDisk, SimFile, SimLock};
 pub use history::History;
 pub use image::Tear;
 
-/// What a simulated disk writes in one piece.
+/// The sector size of a simulated disk.
 pub const SECTOR_BYTES: usize = 512;
 
-/// A simulated world: [`SimDisk`], a wall clock that moves when told to, seeded randomness, tasks
-/// for lanes. It has no network.
+/// A simulated environment with a [`SimDisk`], a manually set wall clock and seeded randomness.
+/// Lanes are ordinary tasks. It has no network.
 #[derive(Clone, Debug)]
 pub struct SimEnv {
     disk: SimDisk,
     wall: Arc<AtomicU64>,
     /// Held while bytes are drawn.
     rng: Arc<Mutex<Xoshiro256PlusPlus>>,
-    /// Why the process ended, if it did; set once.
+    /// The first call of `exit`, if any.
     exit: Arc<OnceLock<Exit>>,
 }
 
@@ -54,7 +54,7 @@ pub struct Exit {
 }
 
 impl SimEnv {
-    /// A world on a disk; equal seeds give equal random bytes.
+    /// Creates an environment on a disk. Equal seeds give equal random bytes.
     pub fn new(disk: SimDisk, seed: u64) -> Self {
         Self {
             disk,
@@ -64,12 +64,12 @@ impl SimEnv {
         }
     }
 
-    /// Moves the wall clock, either way.
+    /// Sets the wall clock, forwards or backwards.
     pub fn set_wall(&self, wall: Micros) {
         self.wall.store(wall.0, Ordering::SeqCst);
     }
 
-    /// Why the process ended, if it did.
+    /// Returns the first call of [`Env::exit`], if any.
     pub fn exited(&self) -> Option<Exit> {
         self.exit.get().cloned()
     }
@@ -108,19 +108,19 @@ impl Env for SimEnv {
         self.spawn(name, async move { make().await })
     }
 
-    /// Notes the call and unwinds: the task that called ends, and a test reads [`SimEnv::exited`].
+    /// Records the call and unwinds the calling task. A test then reads [`SimEnv::exited`].
     fn exit(&self, code: i32, why: &str) -> ! {
         let exit = Exit {
             code,
             why: why.to_owned(),
         };
         self.exit.get_or_init(|| exit);
-        // Not a panic of the code under test, so none is printed.
+        // `resume_unwind` prints no panic message, since this is not a failure of the tested code.
         std::panic::resume_unwind(Box::new("simulated process exit"))
     }
 }
 
-/// A socket of a world without a network: there is none.
+/// An uninhabited listener type, because the simulated environment has no network.
 #[derive(Debug)]
 pub enum SimListener {}
 

@@ -1,4 +1,4 @@
-//! What a simulated disk knows between two calls.
+//! The internal state of a simulated disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,19 +9,19 @@ use crate::env::SyncCounts;
 
 #[derive(Clone, Debug)]
 pub(super) struct DiskState {
-    /// What a running process sees.
+    /// The image that a running process sees.
     pub(super) live: Image,
-    /// What surely survives a crash.
+    /// The image that is guaranteed to survive a crash.
     pub(super) durable: Image,
-    /// What may survive one, in order.
+    /// The operations that may survive a crash, in order.
     pub(super) pending: Vec<Op>,
     /// Everything since the recording began, and the two images it began with.
     pub(super) history: Option<History>,
     pub(super) faults: Faults,
-    /// Files of which a failed sync lost bytes that are still seen, each with the process that was told so; without
-    /// one from the next sync on that succeeds.
+    /// Files whose visible bytes a failed sync has lost, each with the process that saw the
+    /// failure. The process is cleared by the next successful sync.
     pub(super) lost: BTreeMap<Inode, Option<u64>>,
-    /// Files and locks of an earlier incarnation are dead.
+    /// Files and locks from an earlier incarnation are invalid.
     pub(super) incarnation: u64,
     pub(super) inode_next: Inode,
     pub(super) locks: BTreeSet<String>,
@@ -57,7 +57,7 @@ impl DiskState {
         }
     }
 
-    /// What the first so many steps of a history made.
+    /// Returns the state after the first `steps` steps of a history.
     pub(super) fn after(history: &History, steps: usize) -> Self {
         let (durable, live) = (history.durable.clone(), history.live.clone());
         let mut state = Self::new(durable, live, history.pending.clone());
@@ -69,11 +69,11 @@ impl DiskState {
                 Step::SyncedFile(file) => state.settle(|op| op.touches_file(*file)),
             }
         }
-        // Again, for the inodes that the steps have used.
+        // Rebuild the state, so that the next inode accounts for those that the steps used.
         Self::new(state.durable, state.live, state.pending)
     }
 
-    /// The disk holds this, all of it durable, and every open file and lock is dead.
+    /// Resets the disk to a fully durable image and invalidates all open files and locks.
     pub(super) fn begin_with(&mut self, image: Image) {
         self.live = image.clone();
         self.durable = image;
@@ -93,7 +93,7 @@ impl DiskState {
     pub(super) fn make_file(&mut self, path: &str, mode: u32) -> io::Result<Inode> {
         let (dir, name) = self.live.place(path)?;
         let inode = self.inode();
-        self.does(Op::MakeFile {
+        self.perform(Op::MakeFile {
             dir,
             name,
             inode,
@@ -103,8 +103,8 @@ impl DiskState {
     }
 
     /// # Errors
-    /// Without power.
-    pub(super) fn does(&mut self, op: Op) -> io::Result<()> {
+    /// If the power has been cut.
+    pub(super) fn perform(&mut self, op: Op) -> io::Result<()> {
         self.take_power()?;
         self.put(op);
         Ok(())
@@ -116,7 +116,7 @@ impl DiskState {
         self.pending.push(op);
     }
 
-    /// Of one change or sync.
+    /// Counts one change or sync towards a scheduled power cut.
     fn take_power(&mut self) -> io::Result<()> {
         match &mut self.faults.power_for {
             Some(0) => return Err(io::Error::other("simulated power cut")),
@@ -132,7 +132,7 @@ impl DiskState {
         }
     }
 
-    /// Makes the chosen operations durable, or fails; `lost` says that they are then forgotten.
+    /// Makes the chosen operations durable, or fails. If `lost` is set, a failure discards them.
     pub(super) fn sync(
         &mut self,
         done: Step,
@@ -157,24 +157,28 @@ impl DiskState {
         }
         self.settle(chosen);
         if let Step::SyncedFile(file) = done
-            && let Some(told) = self.lost.get_mut(&file)
+            && let Some(notified) = self.lost.get_mut(&file)
         {
-            *told = None;
+            *notified = None;
         }
         self.note(done);
         Ok(())
     }
 
-    /// Whether somebody may take bytes of this file for durable that no sync has reached: all but the process that was
-    /// told that its sync failed.
+    /// Checks whether a process might believe that unsynced bytes of this file are durable. Only
+    /// the process that saw the sync fail knows better.
     pub(super) fn is_unsynced(&self, file: Inode) -> bool {
-        let [seen, kept] = [&self.live, &self.durable].map(|image| {
+        let [live_bytes, durable_bytes] = [&self.live, &self.durable].map(|image| {
             let file = image.files.get(&file);
             file.map(|file| &file.bytes)
         });
-        let told = |process: &Option<u64>| *process == Some(self.incarnation);
-        let may_be_believed = self.lost.get(&file).is_some_and(|process| !told(process));
-        self.pending.iter().any(|op| op.touches_file(file)) || may_be_believed && seen != kept
+        let notified = |process: &Option<u64>| *process == Some(self.incarnation);
+        let may_be_believed = self
+            .lost
+            .get(&file)
+            .is_some_and(|process| !notified(process));
+        self.pending.iter().any(|op| op.touches_file(file))
+            || may_be_believed && live_bytes != durable_bytes
     }
 
     fn settle(&mut self, chosen: impl Fn(&Op) -> bool) {
@@ -192,7 +196,7 @@ impl DiskState {
         self.pending.retain(|op| !chosen(op));
     }
 
-    /// How many of the bytes fit; takes their growth from what is left.
+    /// Returns how many of the bytes fit, and subtracts the file's growth from the free space.
     pub(super) fn take_space(&mut self, offset: usize, len: usize, held: usize) -> usize {
         let Some(left) = &mut self.faults.space_left else {
             return len;

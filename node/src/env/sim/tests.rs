@@ -23,7 +23,7 @@ fn after(disk: &SimDisk, crash: &Crash) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn content_and_names_become_durable_apart() {
+fn contents_and_names_become_durable_separately() {
     let disk = SimDisk::new();
     disk.create_dir_all("dir").unwrap();
     let file = disk.open("dir/file", OpenMode::Create).unwrap();
@@ -50,12 +50,12 @@ fn content_and_names_become_durable_apart() {
     assert_eq!(disk.read("dir/other").unwrap().unwrap(), b"bytes");
     assert!(
         file.sync_data().is_err(),
-        "a file opened before the crash is dead"
+        "a file opened before the crash is invalid"
     );
 }
 
 #[test]
-fn a_crash_keeps_what_it_is_told_to() {
+fn a_crash_keeps_the_selected_operations() {
     let (disk, file) = disk_holding(b"......");
     file.write_all_at(b"a", 0).unwrap();
     file.write_all_at(b"b", 1).unwrap();
@@ -113,13 +113,14 @@ fn a_torn_write_leaves_the_part_chosen() {
 }
 
 #[test]
-fn a_failed_sync_forgets_what_the_process_still_sees() {
+fn a_failed_sync_loses_data_that_stays_visible() {
     let (disk, file) = disk_holding(b"old");
     file.write_all_at(b"new", 0).unwrap();
     disk.fail_sync_after(0);
     assert!(file.sync_data().is_err());
     assert_eq!(disk.read("file").unwrap().unwrap(), b"new");
-    // Who was told knows better; who believes the next sync, or starts after it, does not.
+    // The process that saw the failure knows that the data is lost. After a successful retry or a
+    // restart, it does not.
     assert!(!disk.has_unsynced("").unwrap());
     file.sync_data().unwrap();
     assert!(disk.has_unsynced("").unwrap());
@@ -130,7 +131,7 @@ fn a_failed_sync_forgets_what_the_process_still_sees() {
 }
 
 #[test]
-fn faults_hit_the_place_they_are_set_on() {
+fn injected_faults_affect_only_their_target() {
     let (disk, file) = disk_holding(b"abcdef");
     disk.limit_space(Some(2));
     let full = file.write_all_at(b"DEFGHIJ", 3).unwrap_err();
@@ -147,7 +148,7 @@ fn faults_hit_the_place_they_are_set_on() {
 }
 
 #[test]
-fn history_gives_back_the_disk_of_every_step() {
+fn the_history_reconstructs_the_disk_at_every_step() {
     let (disk, file) = disk_holding(b"0");
     disk.record();
     for byte in [b"1", b"2", b"3"] {
@@ -164,7 +165,7 @@ fn history_gives_back_the_disk_of_every_step() {
 }
 
 #[test]
-fn a_folder_has_one_holder_until_the_crash() {
+fn a_lock_is_exclusive_until_the_disk_crashes() {
     let disk = SimDisk::new();
     let held = disk.lock("lock").unwrap();
     assert_eq!(
@@ -176,14 +177,14 @@ fn a_folder_has_one_holder_until_the_crash() {
     drop(held);
     assert!(
         disk.lock("lock").is_err(),
-        "the dead holder let go of what it no longer held"
+        "a stale lock released the new one"
     );
     drop(again);
     disk.lock("lock").unwrap();
 }
 
 #[tokio::test]
-async fn an_exit_ends_the_task_and_is_noted() {
+async fn an_exit_ends_the_task_and_is_recorded() {
     let env = SimEnv::new(SimDisk::new(), 1);
     let inside = env.clone();
     let lane = env.lane("exits", move || async move { inside.exit(3, "on purpose") });

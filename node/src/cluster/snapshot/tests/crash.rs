@@ -1,5 +1,5 @@
-//! Every crash of an install, from the first page that is fetched until the log goes on after it:
-//! the old ledger or the new one, and a start that goes on.
+//! Crashes a snapshot installation at every step, from the first fetched page until the log
+//! continues after it. Each crash must leave the old or the new ledger, and a node that can start.
 
 use std::collections::BTreeSet;
 
@@ -16,28 +16,28 @@ use crate::env::testing::dump;
 
 const OLD: u64 = 12;
 const NEW: u64 = 40;
-/// Where the log takes the ledger after the snapshot.
+/// The ledger's size after the log has been replayed past the snapshot.
 const END: u64 = 43;
 /// Entries that a peer sends at once.
 const PAGE: u64 = 11;
 
-/// What had come to the disk by which step.
+/// The steps at which data became durable.
 #[derive(Default)]
-struct Story {
-    /// All is here and was checked.
-    whole: Option<usize>,
+struct Timeline {
+    /// The snapshot is completely staged and verified.
+    complete: Option<usize>,
     /// Commands in the log after the snapshot.
     appended: Vec<(usize, u64)>,
     /// Sizes of the ledger under a marker.
     marked: Vec<(usize, u64)>,
 }
 
-/// A node with a ledger and a log of its own.
-async fn behind() -> SimDisk {
+/// Returns the disk of a lagging node with its own ledger and log.
+async fn lagging_disk() -> SimDisk {
     let disk = SimDisk::new();
     let mut opened = Ledger::open(disk.clone()).unwrap();
     opened.ledger.append(&entries(0..OLD)).unwrap();
-    // A note of its own that is not kept at the snapshot any more.
+    // A local note that the snapshot no longer includes.
     opened
         .ledger
         .put_checkpoint(&checkpoint(6), &note(6))
@@ -52,15 +52,14 @@ async fn behind() -> SimDisk {
         log.append(pos(index), vec![b'x'; 40].into()).await;
     }
     for index in OLD + 1..=NEW + 2 {
-        log.append(foreign(index), vec![b'x'; 40].into()).await;
+        log.append(divergent(index), vec![b'x'; 40].into()).await;
     }
     log.wal.close().await;
     disk
 }
 
-/// Where a log of another history goes on after the old ledger, beyond the snapshot: nothing of it
-/// is committed.
-fn foreign(index: u64) -> LogPos {
+/// Returns a position in a divergent, uncommitted log that extends beyond the snapshot.
+fn divergent(index: u64) -> LogPos {
     LogPos {
         leader: 0,
         ..pos(index)
@@ -72,8 +71,8 @@ fn log_of(disk: &SimDisk) -> (Wal<SimDisk>, crate::data::wal::Recovered) {
     Wal::open(&env, "raft", Limits::default()).unwrap()
 }
 
-/// Fetches, from what is here on, as `fetch.rs` does.
-fn fetch(disk: &SimDisk, story: &mut Story) {
+/// Stages the missing entries and notes, as `fetch.rs` does.
+fn fetch(disk: &SimDisk, timeline: &mut Timeline) {
     let opened = Ledger::open(disk.clone()).unwrap();
     let (reader, base) = (opened.ledger.reader(), opened.marker.size);
     let mut incoming = Incoming::open(disk, &reader, base).unwrap();
@@ -89,24 +88,24 @@ fn fetch(disk: &SimDisk, story: &mut Story) {
     }
     let manifest = manifest(NEW);
     for (size, crc) in &manifest.kept {
-        let held = incoming.note(TreeSize(*size)).unwrap();
-        if held.is_none_or(|held| crc32c::crc32c(held.as_bytes()) != *crc) {
+        let stored = incoming.note(TreeSize(*size)).unwrap();
+        if stored.is_none_or(|stored| crc32c::crc32c(stored.as_bytes()) != *crc) {
             incoming.put_note(TreeSize(*size), &note(*size)).unwrap();
         }
     }
     incoming.sync().unwrap();
     manifest.store(disk, incoming::INSTALL).unwrap();
-    story.whole = Some(disk.history_len());
+    timeline.complete = Some(disk.history_len());
 }
 
-/// A start, up to where consensus has the log.
+/// Runs a start up to the point where consensus opens the log.
 async fn start(disk: &SimDisk) -> (Opened<SimDisk>, LogOnDisk) {
     let env = SimEnv::new(disk.clone(), 1);
     let opened = Ledger::open(disk.clone()).unwrap();
-    let (opened, received) = install::grow(disk, opened).unwrap();
+    let (opened, received) = install::apply_staged(disk, opened).unwrap();
     let (wal, mut recovered) = log_of(disk);
     if let Some(manifest) = received {
-        install::settle(&env, &wal, &mut recovered, &manifest)
+        install::finish(&env, &wal, &mut recovered, &manifest)
             .await
             .unwrap();
     }
@@ -114,14 +113,15 @@ async fn start(disk: &SimDisk) -> (Opened<SimDisk>, LogOnDisk) {
     (opened, log)
 }
 
-/// What follows an install: the log goes on, a value is fetched, and a later start finds it.
-async fn go_on(disk: &SimDisk, story: &mut Story) {
+/// Continues after an installation: appends to the log and fetches a value, which a later start
+/// finds.
+async fn resume(disk: &SimDisk, timeline: &mut Timeline) {
     let (mut opened, mut log) = start(disk).await;
-    let (size, held) = (opened.ledger.size().0, log.from(NEW + 1).len());
+    let (size, stored) = (opened.ledger.size().0, log.from(NEW + 1).len());
     for index in size + 1..=END {
-        if index > NEW + u64::try_from(held).unwrap() {
+        if index > NEW + u64::try_from(stored).unwrap() {
             log.append(pos(index), vec![b'y'; 40].into()).await;
-            story.appended.push((disk.history_len(), index));
+            timeline.appended.push((disk.history_len(), index));
         }
         opened.ledger.append(&entries(index - 1..index)).unwrap();
     }
@@ -135,7 +135,7 @@ async fn go_on(disk: &SimDisk, story: &mut Story) {
         .ledger
         .draft_marker(Some(pos(END)), members, TreeSize(NEW / 2));
     opened.markers.write(draft).unwrap();
-    story.marked.push((disk.history_len(), END));
+    timeline.marked.push((disk.history_len(), END));
     if !fetched && disk.stat(values::WANTED).unwrap().is_some() {
         disk.remove_file(values::WANTED).unwrap();
     }
@@ -157,53 +157,62 @@ impl Value {
     }
 }
 
-/// One of the ledgers of the story, whole, with a log that goes on where it ends; what is said
-/// about the values is true. Returns the sizes before and after what the start installs.
-async fn check(disk: &SimDisk, story: &Story, at: &At) -> (u64, u64) {
+/// Checks that the disk holds one of the expected ledgers, complete, with a log that continues it
+/// and a correct marker for missing values. Returns the sizes before and after the start's
+/// installation.
+async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, u64) {
     let by = |done: &[(usize, u64)]| {
         let done = done.iter().rev().find(|(step, _)| *step <= at.step);
         done.map(|(_, index)| *index)
     };
-    // What a program without the install would find.
+    // The ledger as it is before any installation.
     let plain = disk.fork();
     plain.kill();
-    let found = Ledger::open(plain).unwrap().marker;
-    let size = found.size.0;
+    let result = Ledger::open(plain).unwrap().marker;
+    let size = result.size.0;
     assert!([OLD, NEW, END].contains(&size), "{size} {at:?}");
-    assert_eq!(found.last_applied, Some(pos(size)), "{at:?}");
+    assert_eq!(result.last_applied, Some(pos(size)), "{at:?}");
 
     let (opened, log) = start(disk).await;
     let grown = opened.marker.size.0;
-    let whole = story.whole.is_some_and(|whole| whole <= at.step);
-    let floor = by(&story.marked).unwrap_or(if whole { NEW } else { OLD });
+    let complete = timeline
+        .complete
+        .is_some_and(|complete| complete <= at.step);
+    let floor = by(&timeline.marked).unwrap_or(if complete { NEW } else { OLD });
     assert!(grown >= floor.max(size), "{grown}, not {floor} {at:?}");
     let tip = opened.ledger.reader().tip();
     assert_eq!(tip.root, root_at(&nodes(grown), TreeSize(grown)).unwrap());
-    let kept = opened.ledger.reader().checkpoints();
+    let checkpoints = opened.ledger.reader().checkpoints();
     let expected = if grown == OLD {
         vec![6]
     } else {
         vec![NEW / 4, NEW / 2]
     };
-    assert!(kept.iter().map(|size| size.0).eq(expected), "{at:?}");
-    for size in kept {
+    assert!(checkpoints.iter().map(|size| size.0).eq(expected), "{at:?}");
+    for size in checkpoints {
         let text = opened.ledger.reader().checkpoint(size).unwrap();
         assert_eq!(text, Some(note(size.0)), "{at:?}");
     }
 
-    let held = log.from(grown + 1);
+    let stored = log.from(grown + 1);
     let first = grown + 1;
-    let last = first + u64::try_from(held.len()).unwrap();
-    let place = if grown == OLD { foreign } else { pos };
-    assert!(held.into_iter().eq((first..last).map(place)), "{at:?}");
-    assert!(by(&story.appended).is_none_or(|end| last > end), "{at:?}");
+    let last = first + u64::try_from(stored.len()).unwrap();
+    let place = if grown == OLD { divergent } else { pos };
+    assert!(stored.into_iter().eq((first..last).map(place)), "{at:?}");
+    assert!(
+        by(&timeline.appended).is_none_or(|end| last > end),
+        "{at:?}"
+    );
     if grown >= NEW {
         assert!(log.purged() <= Some(pos(NEW)), "{at:?}");
         let left = disk.list(incoming::FOLDER).unwrap_or_default();
         assert!(left.is_empty(), "{left:?} {at:?}");
         let has = opened.ledger.reader().has_value("acme", &VALUE.hash());
         let wanted = disk.stat(values::WANTED).unwrap().is_some();
-        assert!(has || wanted, "nobody asks for the value {at:?}");
+        assert!(
+            has || wanted,
+            "the missing value would never be fetched {at:?}"
+        );
         let shelf = Shelf::load(disk, opened.marker.last_applied, TreeSize(grown)).unwrap();
         assert!(shelf.newest_manifest().is_some(), "{at:?}");
     }
@@ -214,40 +223,40 @@ async fn check(disk: &SimDisk, story: &Story, at: &At) -> (u64, u64) {
 /// INV-1, INV-3.
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_step_of_an_install_leaves_the_old_ledger_or_the_new_one() {
-    let disk = behind().await;
+    let disk = lagging_disk().await;
     disk.kill();
     disk.record();
-    let mut story = Story::default();
-    fetch(&disk, &mut story);
+    let mut timeline = Timeline::default();
+    fetch(&disk, &mut timeline);
     for _ in 0..2 {
         disk.kill();
-        go_on(&disk, &mut story).await;
+        resume(&disk, &mut timeline).await;
     }
     let (history, reference) = (disk.history().unwrap(), dump(&disk, "ledger"));
     let mut seen = BTreeMap::new();
     let mut tried = 0_usize;
-    let whole = story.whole.unwrap();
+    let complete = timeline.complete.unwrap();
     let pace = Pace {
         again: 200,
         again_killed: 40,
-        // A process that died alone may have said that all is here, and it is on no disk.
-        closely: whole - 3..whole + 1,
+        // After a process crash, the manifest may be visible but not durable.
+        closely: complete - 3..complete + 1,
         torn: 1,
     };
     let states = every_crash(&history, pace, async |disk, at| {
-        let found = check(disk, &story, at).await;
-        *seen.entry(found).or_insert(0) += 1;
+        let result = check(disk, &timeline, at).await;
+        *seen.entry(result).or_insert(0) += 1;
         tried += 1;
         if tried.is_multiple_of(20) {
             let disk = disk.fork();
             disk.kill();
-            if found.1 == OLD {
-                fetch(&disk, &mut Story::default());
+            if result.1 == OLD {
+                fetch(&disk, &mut Timeline::default());
             }
-            go_on(&disk, &mut Story::default()).await;
+            resume(&disk, &mut Timeline::default()).await;
             assert_eq!(dump(&disk, "ledger"), reference, "{at:?}");
         }
-        found.1
+        result.1
     })
     .await;
     println!(
@@ -260,23 +269,23 @@ async fn a_crash_at_any_step_of_an_install_leaves_the_old_ledger_or_the_new_one(
     assert!(states > 1_000, "only {states} states");
 }
 
-/// A bad byte in what was put aside costs the fetch, never the ledger.
+/// A corrupt byte in the staged data causes a refetch and never damages the ledger.
 #[tokio::test]
-async fn what_was_put_aside_and_went_bad_is_thrown_away() {
-    let disk = behind().await;
-    fetch(&disk, &mut Story::default());
+async fn corrupt_staged_data_is_discarded() {
+    let disk = lagging_disk().await;
+    fetch(&disk, &mut Timeline::default());
     disk.kill();
     let file = format!("{}/{OLD:012}.jsonl", incoming::FOLDER);
     disk.flip_bit(&file, 300, 0).unwrap();
-    let opened = start_without(&disk);
+    let opened = start_without_snapshot(&disk);
     assert_eq!(opened.marker.size, TreeSize(OLD));
     assert_eq!(opened.ledger.size(), TreeSize(OLD));
     assert_eq!(disk.stat(incoming::FOLDER).unwrap(), None);
 }
 
-fn start_without(disk: &SimDisk) -> Opened<SimDisk> {
+fn start_without_snapshot(disk: &SimDisk) -> Opened<SimDisk> {
     let opened = Ledger::open(disk.clone()).unwrap();
-    let (opened, received) = install::grow(disk, opened).unwrap();
+    let (opened, received) = install::apply_staged(disk, opened).unwrap();
     assert_eq!(received, None);
     opened
 }

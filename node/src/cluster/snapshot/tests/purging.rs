@@ -1,4 +1,4 @@
-//! Every crash while the Raft log is purged beside the markers that allow it.
+//! Crashes at every step while markers are written and the Raft log is purged.
 
 use super::*;
 use crate::commit::consensus::testing::LogOnDisk;
@@ -7,7 +7,7 @@ use crate::data::wal::{Limits, Wal};
 use crate::env::sim::every_crash::{At, Pace, every_crash};
 use crate::env::sim::{SimDisk, SimEnv};
 
-/// Commands of the story; each makes one entry.
+/// The number of commands in the test. Each appends one entry.
 const COMMANDS: u64 = 12;
 
 /// Two commands fill a segment.
@@ -19,9 +19,9 @@ fn small() -> Limits {
     }
 }
 
-/// What had come to the disk by which step.
+/// The steps at which data became durable.
 #[derive(Default)]
-struct Story {
+struct Timeline {
     appended: Vec<(usize, u64)>,
     marked: Vec<(usize, u64)>,
 }
@@ -32,9 +32,9 @@ async fn log_of(disk: &SimDisk) -> LogOnDisk {
     LogOnDisk::open(wal, &recovered).await
 }
 
-/// One life: what the log has and the ledger has not is applied; then commands come, markers are
-/// written, and after every second one the log is purged as far as it may.
-async fn live(disk: &SimDisk, until: u64, story: &mut Story) {
+/// Runs the node once: applies the log entries that the ledger lacks, then appends commands and
+/// writes markers. After every second marker, purges the log as far as allowed.
+async fn run_node(disk: &SimDisk, until: u64, timeline: &mut Timeline) {
     let Opened {
         mut ledger,
         mut markers,
@@ -44,11 +44,11 @@ async fn live(disk: &SimDisk, until: u64, story: &mut Story) {
     let mut log = log_of(disk).await;
     let shelf = Shelf::load(disk, marker.last_applied, marker.size).unwrap();
     let next = ledger.size().0 + 1;
-    let held = log.from(next).last().map_or(next - 1, |last| last.index);
+    let stored = log.from(next).last().map_or(next - 1, |last| last.index);
     for index in next..=until {
-        if index > held {
+        if index > stored {
             log.append(pos(index), vec![b'x'; 700].into()).await;
-            story.appended.push((disk.history_len(), index));
+            timeline.appended.push((disk.history_len(), index));
         }
         ledger.append(&entries(index - 1..index)).unwrap();
         if index > 4 {
@@ -57,12 +57,12 @@ async fn live(disk: &SimDisk, until: u64, story: &mut Story) {
         if index % 2 == 0 {
             let draft = ledger.draft_marker(Some(pos(index)), None, TreeSize(0));
             markers.write(draft).unwrap();
-            story.marked.push((disk.history_len(), index));
+            timeline.marked.push((disk.history_len(), index));
             shelf.durable(markers.purgeable(), markers.newest().size);
         }
         let newest = shelf.newest_manifest().filter(|_| index % 4 == 0);
         if let Some(newest) = newest {
-            // As `purge.rs` does it.
+            // The same order as in `purge.rs`.
             newest.store(disk, FILE).unwrap();
             log.purge(newest.at).await;
         }
@@ -70,26 +70,32 @@ async fn live(disk: &SimDisk, until: u64, story: &mut Story) {
     log.wal.close().await;
 }
 
-/// The log goes on where the ledger ends, whichever marker a start can read, and holds all that was
-/// acknowledged; where it begins after something, a snapshot stands for that.
-async fn check(disk: &SimDisk, story: &Story, at: &At) -> (u64, Option<u64>) {
+/// Checks that the log continues the ledger with either marker, holds everything acknowledged, and
+/// has a snapshot that covers its purged part.
+async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, Option<u64>) {
     let by = |done: &[(usize, u64)]| {
         let done = done.iter().rev().find(|(step, _)| *step <= at.step);
         done.map_or(0, |(_, index)| *index)
     };
     let marker = Ledger::open(disk.clone()).unwrap().marker;
     let applied = marker.last_applied.map_or(0, |at| at.index);
-    assert!(applied >= by(&story.marked), "{at:?}: marker at {applied}");
+    assert!(
+        applied >= by(&timeline.marked),
+        "{at:?}: marker at {applied}"
+    );
     let log = log_of(disk).await;
     let purged = log.purged();
     assert!(
         purged <= marker.last_applied,
         "{at:?}: {purged:?} > {applied}"
     );
-    let held = log.from(applied + 1);
-    let end = applied + u64::try_from(held.len()).unwrap();
-    assert!(end >= by(&story.appended), "{at:?}: the log ends at {end}");
-    assert!(held.into_iter().eq((applied + 1..=end).map(pos)), "{at:?}");
+    let stored = log.from(applied + 1);
+    let end = applied + u64::try_from(stored.len()).unwrap();
+    assert!(
+        end >= by(&timeline.appended),
+        "{at:?}: the log ends at {end}"
+    );
+    assert!(stored.into_iter().eq((applied + 1..=end).map(pos)), "{at:?}");
     if purged.is_some() {
         let shelf = Shelf::load(disk, marker.last_applied, marker.size).unwrap();
         let newest = shelf.newest_manifest().map(|newest| newest.at);
@@ -97,7 +103,7 @@ async fn check(disk: &SimDisk, story: &Story, at: &At) -> (u64, Option<u64>) {
     }
     log.wal.close().await;
 
-    // The newest slot goes bad too: the older one must do.
+    // Damage the newest marker slot too. The older one must suffice.
     let older = disk.fork();
     older.kill();
     let newest = format!("marker.{}", marker.generation % 2);
@@ -107,7 +113,7 @@ async fn check(disk: &SimDisk, story: &Story, at: &At) -> (u64, Option<u64>) {
             let older = opened.marker.last_applied;
             assert!(purged <= older, "{at:?}: {purged:?}, marker at {older:?}");
         }
-        // In the first start there is no other.
+        // At the first start there is no older slot.
         Err(StoreError::MarkerLost { .. }) => assert_eq!(marker.generation, 1, "{at:?}"),
         Err(other) => panic!("{at:?}: {other}"),
     }
@@ -116,13 +122,13 @@ async fn check(disk: &SimDisk, story: &Story, at: &At) -> (u64, Option<u64>) {
 
 /// INV-1.
 #[tokio::test(start_paused = true)]
-async fn a_crash_at_any_step_of_a_purge_leaves_a_log_that_goes_on_where_either_marker_ends() {
+async fn a_crash_at_any_step_of_a_purge_leaves_a_log_that_continues_from_either_marker() {
     let disk = SimDisk::new();
     disk.record();
-    let mut story = Story::default();
-    live(&disk, COMMANDS - 4, &mut story).await;
+    let mut timeline = Timeline::default();
+    run_node(&disk, COMMANDS - 4, &mut timeline).await;
     disk.kill();
-    live(&disk, COMMANDS, &mut story).await;
+    run_node(&disk, COMMANDS, &mut timeline).await;
     let history = disk.history().unwrap();
     let (mut seen, mut tried) = (std::collections::BTreeSet::new(), 0_usize);
     let pace = Pace {
@@ -132,20 +138,20 @@ async fn a_crash_at_any_step_of_a_purge_leaves_a_log_that_goes_on_where_either_m
         torn: 1,
     };
     let states = every_crash(&history, pace, async |disk, at| {
-        let found = check(disk, &story, at).await;
-        seen.insert(found.1);
+        let result = check(disk, &timeline, at).await;
+        seen.insert(result.1);
         tried += 1;
         if tried.is_multiple_of(25) {
             let disk = disk.fork();
             disk.kill();
-            live(&disk, COMMANDS, &mut Story::default()).await;
+            run_node(&disk, COMMANDS, &mut Timeline::default()).await;
             let tip = Ledger::open(disk).unwrap().ledger.reader().tip();
             assert_eq!(
                 tip.root,
                 root_at(&nodes(COMMANDS), TreeSize(COMMANDS)).unwrap()
             );
         }
-        found
+        result
     })
     .await;
     println!(

@@ -1,4 +1,4 @@
-//! Fetching from sources that lie, stall, lag and die.
+//! Fetches from sources that send bad data, stall, lag or crash.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const NEW: u64 = 90;
 /// Entries a source sends at once.
 const PAGE: u64 = 7;
 
-/// A log that signs, and its members, who vouch.
+/// The signing keys of a log and of its members.
 struct Log {
     keys: SigningKeys,
     cosigners: Vec<CosignerKey>,
@@ -58,7 +58,7 @@ impl Log {
             node: key.public().node,
             cosigner: key.public().key,
         };
-        Roster::of_genesis(&Genesis {
+        Roster::from_genesis(&Genesis {
             origin: ORIGIN.to_owned(),
             cluster_id: ClusterId([1; 16]),
             keys: LogKeys::of(raw),
@@ -69,7 +69,7 @@ impl Log {
         })
     }
 
-    fn note(&self, size: u64, vouching: usize) -> String {
+    fn note(&self, size: u64, cosigner_count: usize) -> String {
         let checkpoint = Checkpoint {
             origin: ORIGIN.to_owned(),
             size: TreeSize(size),
@@ -81,14 +81,14 @@ impl Log {
         let text = checkpoint.text();
         let mut fill = |bytes: &mut [u8]| bytes.fill(9);
         let lines = self.keys.sign(text.as_bytes(), &mut fill).unwrap();
-        let vouched = self.cosigners.iter().take(vouching).map(|key| {
+        let vouched = self.cosigners.iter().take(cosigner_count).map(|key| {
             let line = key.sign(text.as_bytes(), 1_700_000_000).unwrap();
             (key.public().node, line)
         });
         assemble_note(&text, &lines, &vouched.collect()).encode()
     }
 
-    fn manifest(&self, size: u64, vouching: usize) -> Manifest {
+    fn manifest(&self, size: u64, cosigner_count: usize) -> Manifest {
         let kept = [size / 4, size / 2].map(|size| {
             let note = self.note(size, 3);
             (size, crc32c::crc32c(note.as_bytes()))
@@ -96,44 +96,44 @@ impl Log {
         let members = (1..=8).map(|node| (node, format!("node-{node}:1 node-{node}:2")));
         Manifest {
             membership: membership_of(members.collect()),
-            note: self.note(size, vouching),
+            note: self.note(size, cosigner_count),
             kept: BTreeMap::from(kept),
             ..manifest(size)
         }
     }
 }
 
-/// What a source does with a question.
+/// How a source responds to requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Nature {
+enum Behaviour {
     Honest,
-    /// One bit of one entry is another.
+    /// Flips one bit in one entry.
     WrongByte,
-    /// Nothing, where there is something.
+    /// Returns nothing although the data exists.
     Short,
-    /// Entries of another place.
+    /// Returns entries from another position.
     Stale,
     Stalls,
     Behind,
-    /// Answers so many questions, and none after them.
+    /// Responds to this many requests, then fails.
     DiesAfter(usize),
 }
 
-struct Crowd {
-    natures: BTreeMap<u64, Nature>,
+struct FakeSources {
+    behaviours: BTreeMap<u64, Behaviour>,
     notes: BTreeMap<u64, String>,
-    asked: BTreeMap<u64, AtomicUsize>,
+    requests: BTreeMap<u64, AtomicUsize>,
     first: AtomicU64,
 }
 
-impl Crowd {
-    fn of(log: &Log, natures: &[(u64, Nature)]) -> Arc<Self> {
+impl FakeSources {
+    fn of(log: &Log, behaviours: &[(u64, Behaviour)]) -> Arc<Self> {
         Arc::new(Self {
-            natures: natures.iter().copied().collect(),
+            behaviours: behaviours.iter().copied().collect(),
             notes: [NEW / 4, NEW / 2, NEW]
                 .map(|size| (size, log.note(size, 3)))
                 .into(),
-            asked: natures
+            requests: behaviours
                 .iter()
                 .map(|(node, _)| (*node, AtomicUsize::new(0)))
                 .collect(),
@@ -141,26 +141,26 @@ impl Crowd {
         })
     }
 
-    fn asked(&self, node: u64) -> usize {
-        self.asked[&node].load(Ordering::SeqCst)
+    fn requests(&self, node: u64) -> usize {
+        self.requests[&node].load(Ordering::SeqCst)
     }
 
-    async fn nature(&self, node: u64, address: &str) -> Result<Nature, Status> {
+    async fn behaviour(&self, node: u64, address: &str) -> Result<Behaviour, Status> {
         assert_eq!(address, format!("node-{node}:1"));
-        let Some(nature) = self.natures.get(&node).copied() else {
+        let Some(behaviour) = self.behaviours.get(&node).copied() else {
             return Err(Status::unavailable("down"));
         };
-        let before = self.asked[&node].fetch_add(1, Ordering::SeqCst);
-        match nature {
-            Nature::Stalls => std::future::pending().await,
-            Nature::Behind => Err(Status::out_of_range("shorter")),
-            Nature::DiesAfter(most) if before >= most => Err(Status::unavailable("dead")),
+        let before = self.requests[&node].fetch_add(1, Ordering::SeqCst);
+        match behaviour {
+            Behaviour::Stalls => std::future::pending().await,
+            Behaviour::Behind => Err(Status::out_of_range("shorter")),
+            Behaviour::DiesAfter(limit) if before >= limit => Err(Status::unavailable("dead")),
             other => Ok(other),
         }
     }
 }
 
-impl Sources for Arc<Crowd> {
+impl Sources for Arc<FakeSources> {
     async fn page(
         &self,
         node: u64,
@@ -168,14 +168,14 @@ impl Sources for Arc<Crowd> {
         range: Range<Seq>,
         proof: TreeSize,
     ) -> Result<Page, Status> {
-        let nature = self.nature(node, address).await?;
+        let behaviour = self.behaviour(node, address).await?;
         if range.start < range.end {
             self.first.fetch_min(range.start.0, Ordering::SeqCst);
         }
         let end = range.end.0.min(range.start.0 + PAGE);
         let mut sent = entries(range.start.0..end);
-        match nature {
-            Nature::WrongByte => {
+        match behaviour {
+            Behaviour::WrongByte => {
                 let mut bytes = sent
                     .pop()
                     .unwrap_or_else(|| Bytes::from_static(b"??"))
@@ -183,8 +183,8 @@ impl Sources for Arc<Crowd> {
                 bytes[1] ^= 1;
                 sent.push(bytes.into());
             }
-            Nature::Short => sent.clear(),
-            Nature::Stale => sent = entries(0..end - range.start.0),
+            Behaviour::Short => sent.clear(),
+            Behaviour::Stale => sent = entries(0..end - range.start.0),
             _ => {}
         }
         let path = consistency_path(&nodes(proof.0), TreeSize(end), proof).unwrap_or_default();
@@ -200,12 +200,12 @@ impl Sources for Arc<Crowd> {
         address: &str,
         size: TreeSize,
     ) -> Result<Option<String>, Status> {
-        let nature = self.nature(node, address).await?;
-        let held = self.notes.get(&size.0).cloned();
-        Ok(match nature {
-            Nature::WrongByte => held.map(|text| text.replace("candor 1", "candor 2")),
-            Nature::Short => None,
-            _ => held,
+        let behaviour = self.behaviour(node, address).await?;
+        let stored = self.notes.get(&size.0).cloned();
+        Ok(match behaviour {
+            Behaviour::WrongByte => stored.map(|text| text.replace("candor 1", "candor 2")),
+            Behaviour::Short => None,
+            _ => stored,
         })
     }
 }
@@ -222,9 +222,9 @@ fn old_ledger(disk: &SimDisk) -> Opened<SimDisk> {
     opened
 }
 
-/// One life of a node that is offered a snapshot; ends when all is here.
-async fn fetch(disk: &SimDisk, log: &Log, offer: &Manifest, crowd: &Arc<Crowd>) -> Progress {
-    receive(disk, &old_ledger(disk), log, offer, crowd).await
+/// Runs a node that is offered a snapshot until the fetch is complete.
+async fn fetch(disk: &SimDisk, log: &Log, offer: &Manifest, fakes: &Arc<FakeSources>) -> Progress {
+    receive(disk, &old_ledger(disk), log, offer, fakes).await
 }
 
 async fn receive(
@@ -232,7 +232,7 @@ async fn receive(
     opened: &Opened<SimDisk>,
     log: &Log,
     offer: &Manifest,
-    crowd: &Arc<Crowd>,
+    fakes: &Arc<FakeSources>,
 ) -> Progress {
     let shelf = Shelf::load(disk, opened.marker.last_applied, TreeSize(OLD)).unwrap();
     let bytes = Bytes::from(offer.encode());
@@ -247,7 +247,7 @@ async fn receive(
         shelf: shelf.clone(),
         reader: opened.ledger.reader(),
         roster: Box::new(move || Some(roster.clone())),
-        sources: Arc::clone(crowd),
+        sources: Arc::clone(fakes),
     };
     tokio::select! {
         () = fetcher.run() => {}
@@ -258,34 +258,37 @@ async fn receive(
 
 fn installed(disk: &SimDisk) -> Opened<SimDisk> {
     let opened = Ledger::open(disk.clone()).unwrap();
-    install::grow(disk, opened).unwrap().0
+    install::apply_staged(disk, opened).unwrap().0
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_that_sends_what_was_not_sealed_or_stalls_is_left_for_another() {
+async fn a_source_that_sends_bad_data_or_stalls_is_replaced() {
     let (log, disk) = (Log::new(1), SimDisk::new());
-    let crowd = Crowd::of(
+    let fakes = FakeSources::of(
         &log,
         &[
-            (1, Nature::WrongByte),
-            (2, Nature::Short),
-            (3, Nature::Stale),
-            (4, Nature::Stalls),
-            (5, Nature::Behind),
-            (6, Nature::DiesAfter(3)),
-            (8, Nature::Honest),
+            (1, Behaviour::WrongByte),
+            (2, Behaviour::Short),
+            (3, Behaviour::Stale),
+            (4, Behaviour::Stalls),
+            (5, Behaviour::Behind),
+            (6, Behaviour::DiesAfter(3)),
+            (8, Behaviour::Honest),
         ],
     );
-    let progress = fetch(&disk, &log, &log.manifest(NEW, 2), &crowd).await;
+    let progress = fetch(&disk, &log, &log.manifest(NEW, 2), &fakes).await;
     assert_eq!(progress.stage, Stage::Installing, "{progress:?}");
     assert_eq!((progress.done, progress.total), (NEW, NEW));
     assert_eq!(progress.notes, 2, "each note is progress");
     assert_eq!(progress.refused, 3);
-    for liar in 1..=3 {
-        assert!(crowd.asked(liar) <= 3, "a liar is asked again at once");
+    for bad_source in 1..=3 {
+        assert!(
+            fakes.requests(bad_source) <= 3,
+            "a bad source was retried immediately"
+        );
     }
     assert_eq!(
-        crowd.first.load(Ordering::SeqCst),
+        fakes.first.load(Ordering::SeqCst),
         OLD,
         "its own entries are not fetched"
     );
@@ -296,18 +299,18 @@ async fn a_source_that_sends_what_was_not_sealed_or_stalls_is_left_for_another()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetch_goes_on_where_it_was_after_a_restart_and_under_another_leader() {
+async fn a_fetch_resumes_after_a_restart_and_a_leader_change() {
     let (log, disk) = (Log::new(2), SimDisk::new());
-    let dying = Crowd::of(&log, &[(1, Nature::DiesAfter(6))]);
+    let dying = FakeSources::of(&log, &[(1, Behaviour::DiesAfter(6))]);
     let offer = log.manifest(NEW, 3);
     let progress = fetch(&disk, &log, &offer, &dying).await;
     assert_eq!(progress.stage, Stage::Fetching);
     let done = progress.done;
     assert!((OLD + 1..NEW).contains(&done), "{done}");
 
-    // The process dies; the next leader's snapshot is another, of the same ledger.
+    // The process crashes. The next leader offers another snapshot of the same ledger.
     disk.kill();
-    let honest = Crowd::of(&log, &[(8, Nature::Honest)]);
+    let honest = FakeSources::of(&log, &[(8, Behaviour::Honest)]);
     let later = Manifest {
         at: pos(NEW + 5),
         ..offer
@@ -320,14 +323,14 @@ async fn a_fetch_goes_on_where_it_was_after_a_restart_and_under_another_leader()
         "nothing is fetched twice"
     );
 
-    // The same with a byte gone bad meanwhile: what does not join is fetched again, not installed.
+    // Repeat with a corrupted staged byte: the mismatching data is fetched again, not installed.
     let disk = SimDisk::new();
-    let dying = Crowd::of(&log, &[(1, Nature::DiesAfter(6))]);
+    let dying = FakeSources::of(&log, &[(1, Behaviour::DiesAfter(6))]);
     fetch(&disk, &log, &later, &dying).await;
     disk.kill();
     disk.flip_bit(&format!("{}/{OLD:012}.jsonl", incoming::FOLDER), 40, 0)
         .unwrap();
-    let honest = Crowd::of(&log, &[(1, Nature::WrongByte), (8, Nature::Honest)]);
+    let honest = FakeSources::of(&log, &[(1, Behaviour::WrongByte), (8, Behaviour::Honest)]);
     let progress = fetch(&disk, &log, &later, &honest).await;
     assert_eq!(progress.stage, Stage::Installing);
     assert_eq!(honest.first.load(Ordering::SeqCst), OLD);
@@ -335,11 +338,12 @@ async fn a_fetch_goes_on_where_it_was_after_a_restart_and_under_another_leader()
     assert_eq!(installed(&disk).marker.size, TreeSize(NEW));
 }
 
-/// Nothing else heals it: what would show what belongs there comes with the snapshot.
+/// Nothing else can repair this damage, because the checkpoint that covers it arrives with the
+/// snapshot.
 #[tokio::test(start_paused = true)]
-async fn what_is_damaged_behind_the_newest_checkpoint_is_fetched_as_well() {
+async fn damaged_entries_after_the_latest_checkpoint_are_fetched_too() {
     let (log, disk) = (Log::new(5), SimDisk::new());
-    let crowd = Crowd::of(&log, &[(8, Nature::Honest)]);
+    let fakes = FakeSources::of(&log, &[(8, Behaviour::Honest)]);
     let mut opened = old_ledger(&disk);
     let sealed = 8;
     let kept = opened
@@ -353,26 +357,26 @@ async fn what_is_damaged_behind_the_newest_checkpoint_is_fetched_as_well() {
     drop(opened);
     disk.kill();
     let opened = old_ledger(&disk);
-    // The node over entries 8 to 11.
+    // The tree node over entries 8 to 11.
     disk.flip_bit("ledger/tree/02-000000000000", 2 * 32 + 5, 0)
         .unwrap();
-    let progress = receive(&disk, &opened, &log, &log.manifest(NEW, 3), &crowd).await;
+    let progress = receive(&disk, &opened, &log, &log.manifest(NEW, 3), &fakes).await;
     assert_eq!(progress.stage, Stage::Installing, "{progress:?}");
-    assert_eq!(crowd.first.load(Ordering::SeqCst), sealed);
+    assert_eq!(fakes.first.load(Ordering::SeqCst), sealed);
     drop(opened);
     disk.kill();
     assert_eq!(installed(&disk).marker.size, TreeSize(NEW));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_offer_that_the_log_did_not_sign_or_no_majority_vouched_for_is_refused() {
+async fn an_offer_without_the_log_signatures_or_a_cosigning_majority_is_rejected() {
     let (log, disk) = (Log::new(3), SimDisk::new());
-    let crowd = Crowd::of(&log, &[(8, Nature::Honest)]);
+    let fakes = FakeSources::of(&log, &[(8, Behaviour::Honest)]);
     let foreign = Log::new(4).manifest(NEW, 3);
     let mut changed = log.manifest(NEW, 3);
     changed.note = changed.note.replace("sealed 2023", "sealed 2024");
     for refused in [foreign, changed, log.manifest(NEW, 1)] {
-        let progress = fetch(&disk, &log, &refused, &crowd).await;
+        let progress = fetch(&disk, &log, &refused, &fakes).await;
         assert_ne!(progress.stage, Stage::Installing);
         assert_eq!(disk.stat(incoming::INSTALL).unwrap(), None);
         disk.kill();
