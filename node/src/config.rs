@@ -1,9 +1,9 @@
 //! The node's configuration: one TOML file. Unknown keys are rejected, and the example lists every
 //! key.
 
-mod given;
 mod keys;
 mod network;
+mod overrides;
 #[cfg(test)]
 mod reference;
 
@@ -424,13 +424,13 @@ impl Config {
         text: &str,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let overrides = given::find(variable);
+        let overrides = overrides::find(variable);
         let config = if overrides.is_empty() {
             toml::from_str(text).map_err(|error| parse_error(text, &error))?
         } else {
             let names = overrides.iter().map(|it| it.name.clone()).collect();
             let mut table: toml::Table = text.parse().map_err(|error| parse_error(text, &error))?;
-            given::apply(overrides, &mut table);
+            overrides::apply(overrides, &mut table);
             table.try_into().map_err(|error| {
                 let message = single_line_message(&error);
                 ConfigError::Given {
@@ -745,11 +745,12 @@ mod tests {
             ("70", "90"),
             ("false", "true"),
         ];
-        for ((section, current, old), (value, other)) in given::RENAMED.into_iter().zip(values) {
+        for ((section, current, old), (value, other)) in overrides::RENAMED.into_iter().zip(values)
+        {
             let file = |key, value| format!("{minimal}[{section}]\n{key} = {value}\n");
             let parse = |text: &str, variables: &[(&str, &str)]| {
                 let variable = |name: &str| {
-                    let is_requested = |key: &str| given::variable_name(section, key) == name;
+                    let is_requested = |key: &str| overrides::variable_name(section, key) == name;
                     let entry = variables.iter().find(|(key, _)| is_requested(key));
                     entry.map(|(_, value)| (*value).to_owned())
                 };

@@ -11,7 +11,7 @@
 //! [`node`] starts and stops all of them. `ARCHITECTURE.md` describes the design.
 #![forbid(unsafe_code)]
 
-pub mod alone;
+mod aliases;
 pub mod api;
 pub mod cluster;
 pub mod commit;
@@ -19,9 +19,10 @@ pub mod config;
 pub mod data;
 pub mod env;
 pub mod error;
+pub mod force_new_cluster;
 pub mod metrics;
 pub mod node;
-mod older_names;
 pub mod process;
 
-pub use older_names::*;
+#[doc(hidden)]
+pub use aliases::*;

@@ -12,15 +12,15 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, reload};
 
-use crate::alone::{ForceNewClusterError, Survivor};
 use crate::api::tokens::{Tokens, TokensError};
 use crate::cluster::keys::{self, KeysError, encrypted};
 use crate::config::{Config, ConfigError, KeysInMemory, KeysSection, LogFormat};
-use crate::env::ask::{get, local_address};
+use crate::env::probe::{get, local_address};
 use crate::env::process::{
     on_file_change, on_hangup, read_secret_bytes, read_secret_text, read_text, stopped, variable,
 };
 use crate::env::real::RealEnv;
+use crate::force_new_cluster::{ForceNewClusterError, Survivor};
 use crate::node::NodeError;
 
 /// The allocator that a program running a node should use as its `#[global_allocator]`.

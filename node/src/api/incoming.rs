@@ -8,7 +8,7 @@ use std::time::Duration;
 use candor_proto::tls::{Door, Stream as Secure, Tls};
 use futures::stream::{BoxStream, StreamExt as _};
 
-use crate::api::cut::{Closable, ConnectionCloser};
+use crate::api::drain::{Closable, ConnectionCloser};
 use crate::env::Listener;
 
 /// Maximum number of concurrent TLS handshakes. Further connections wait.

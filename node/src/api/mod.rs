@@ -1,7 +1,7 @@
 //! The gRPC and HTTP servers, with authentication and authorization.
 
 pub mod access;
-pub mod cut;
+pub mod drain;
 pub mod grpc;
 pub mod http;
 mod incoming;
@@ -12,3 +12,7 @@ pub mod serve;
 mod token_changes;
 pub mod tokens;
 pub(crate) mod trail;
+
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::drain as cut;

@@ -14,8 +14,8 @@ use futures::StreamExt as _;
 use tokio::sync::watch;
 use tonic::transport::Server;
 
-use crate::api::cut::ConnectionCloser;
-pub use crate::api::cut::wait_for_stop;
+use crate::api::drain::ConnectionCloser;
+pub use crate::api::drain::wait_for_stop;
 use crate::api::grpc::{Api, MESSAGE_LEN_MAX as CLIENT_MESSAGE_LEN_MAX, Service};
 use crate::api::http;
 use crate::api::incoming::incoming;

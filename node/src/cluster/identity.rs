@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::copies::{self, RedundantCopy};
+use super::redundant_copy::{self, RedundantCopy};
 use crate::env::{Disk, Env};
 
 // Old names, kept for compatibility.
@@ -171,7 +171,7 @@ impl Identity {
 
     fn load<D: Disk>(disk: &D) -> Result<Option<Self>, IdentityError> {
         let file = read_json::<Self, _>(disk, IDENTITY_PATH);
-        let copy = copies::read(disk, IDENTITY_PATH);
+        let copy = redundant_copy::read(disk, IDENTITY_PATH);
         let Some(copy) = copy.and_then(|copy| parse_copy::<Self>(&copy)) else {
             return file;
         };
@@ -254,7 +254,7 @@ impl KnownPeers {
     /// has lost acknowledged entries.
     pub fn load<E: Env>(env: &E, identity: &Identity) -> Result<Self, IdentityError> {
         let file = read_json::<Self, _>(env.disk(), PEERS_PATH);
-        let copy = copies::read(env.disk(), PEERS_PATH);
+        let copy = redundant_copy::read(env.disk(), PEERS_PATH);
         let copy = copy.and_then(|copy| Some((parse_copy::<Self>(&copy)?, copy.boot_id)));
         let mut memory = match (file, copy) {
             (Ok(None), None) => Self::default(),
@@ -376,7 +376,7 @@ fn write_json<T: Serialize, D: Disk>(
         problem: e.to_string(),
     })?;
     bytes.push(b'\n');
-    copies::write(disk, path, boot_id, &bytes, FILE_MODE)
+    redundant_copy::write(disk, path, boot_id, &bytes, FILE_MODE)
         .map_err(|source| IdentityError::Disk { path, source })
 }
 

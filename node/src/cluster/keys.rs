@@ -11,7 +11,7 @@ use candor_ledger::ids::NodeId;
 use candor_ledger::signature::{CosignerKey, KeyFileError, KeySetError, SigningKeys};
 use candor_ledger::text::{self, TextError};
 
-use super::copies;
+use super::redundant_copy;
 use crate::config::KeysInMemory;
 use crate::env::{Disk, Env, MODE_SECRET};
 
@@ -227,7 +227,7 @@ fn load_or_generate_cosigner_key<E: Env>(
         }),
         Err(unreadable) => Err(unreadable),
     };
-    let copy = copies::read(env.disk(), path).and_then(|copy| {
+    let copy = redundant_copy::read(env.disk(), path).and_then(|copy| {
         let text = String::from_utf8(copy.bytes).ok()?;
         CosignerKey::parse_secret_text(&text).ok()
     });
@@ -249,7 +249,7 @@ fn load_or_generate_cosigner_key<E: Env>(
 fn store_cosigner_key<E: Env>(env: &E, key: CosignerKey) -> Result<CosignerKey, KeysError> {
     let path = COSIGNER_KEY_PATH;
     let text = key.to_secret_text();
-    copies::write(env.disk(), path, "", text.as_bytes(), MODE_SECRET)
+    redundant_copy::write(env.disk(), path, "", text.as_bytes(), MODE_SECRET)
         .map_err(|source| KeysError::Disk { path, source })?;
     Ok(key)
 }

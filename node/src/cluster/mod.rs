@@ -1,15 +1,15 @@
 //! A node as a cluster member: identity, keys, membership, peer connections, snapshots and repair.
 
-mod copies;
-pub mod duties;
 pub mod events;
 pub mod genesis;
 pub mod identity;
 pub mod invitation;
 pub mod keys;
 pub mod members;
+pub mod monitors;
 pub mod peers;
 pub mod redo;
+mod redundant_copy;
 pub mod restore;
 pub mod snapshot;
 pub mod verifier;
@@ -17,3 +17,7 @@ pub mod verifier;
 pub use members::{Cluster, NewMember};
 
 pub use crate::commit::markers::MarkerRequest;
+
+// Old names, kept for compatibility.
+#[doc(hidden)]
+pub use self::monitors as duties;

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use super::given::{self, RENAMED, variable_name};
+use super::overrides::{self, RENAMED, variable_name};
 use super::{Config, EXAMPLE};
 
 const INTRODUCTION: &str = "\
@@ -31,7 +31,7 @@ fn key_row(section: &str, line: &str, description: &str) -> String {
         format!("`{value}`")
     };
     let name = variable_name(section, key);
-    let overrides = given::find(|requested| (requested == name).then(|| "1".to_owned()));
+    let overrides = overrides::find(|requested| (requested == name).then(|| "1".to_owned()));
     let (key, variable) = if section == "peers" {
         ("<node ID>", "none".to_owned())
     } else {

@@ -15,7 +15,7 @@
     reason = "this module wraps the calls that .clippy.toml bans elsewhere"
 )]
 
-pub(crate) mod ask;
+pub(crate) mod probe;
 pub(crate) mod process;
 pub mod real;
 #[cfg(any(test, feature = "sim"))]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use candor_proto::cluster_v1::AcceptClockRequest;
 
+use crate::faults::ClockOffset;
 use crate::nodes::{TestNode, authorized, set, set_error, set_request, start_cluster};
-use crate::shifted::ClockOffset;
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 

@@ -10,11 +10,11 @@ use candor_proto::record_v1::FindRequest;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
 use tonic::{Response, Status};
 
+use crate::faults::ClockOffset;
 use crate::nodes::{
     TestNode, authorized, error_code, get_retried, leader_of, put, retried, set, set_request,
     settle, start_cluster_with_rules, until, wait_until_up,
 };
-use crate::shifted::ClockOffset;
 
 const DECISION: &str = "loan-1";
 

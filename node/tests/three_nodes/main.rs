@@ -8,12 +8,12 @@
     reason = "test"
 )]
 
+mod aliases;
 mod clock;
+mod faults;
 mod lag;
 mod members;
 mod nodes;
-mod older_names;
-mod shifted;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,13 +27,13 @@ use candor_proto::audit_v1::{
 };
 use candor_proto::cache_v1::{SetRequest, get_result, set_result};
 use candor_proto::cluster_v1::{GetStatusResponse, TransferLeadershipRequest};
+use faults::ClockOffset;
 use nodes::{
     assert_same_ledger_files, authorized, expected_checkpoints, files, fill, get, get_retried,
     leader_of, ledger_entries, put, seals_of, set, set_error, set_item, set_request, settle,
     start_cluster, start_cluster_with, stored, stored_checkpoints, until, wait_until_up,
     write_secret,
 };
-use shifted::ClockOffset;
 use tonic_types::StatusExt as _;
 
 #[tokio::test(flavor = "multi_thread")]

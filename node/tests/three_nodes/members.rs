@@ -11,11 +11,11 @@ use candor_proto::cluster_v1::{AddNodeRequest, GetStatusResponse, RemoveNodeRequ
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
+use crate::faults::ClockOffset;
 use crate::nodes::{
     authorized, error_code, leader_of, put, set, set_item, set_request, start_cluster, stored,
     until, wait_until_up,
 };
-use crate::shifted::ClockOffset;
 
 /// A removed node's stale state must never be served.
 #[tokio::test(flavor = "multi_thread")]

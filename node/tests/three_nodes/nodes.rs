@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::shifted::{ClockOffset, FreeSpace, ShiftedEnv, SyncLatency};
+use crate::faults::{ClockOffset, FaultyEnv, FreeSpace, SyncLatency};
 use candor_ledger::canonical::Value;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
@@ -97,7 +97,7 @@ impl TestNode {
         let log = self.log.clone();
         let log = tracing_subscriber::fmt().with_writer(move || log.clone());
         let running = async move {
-            let env = ShiftedEnv::open(&folder, &offset, &free, &syncs).unwrap();
+            let env = FaultyEnv::open(&folder, &offset, &free, &syncs).unwrap();
             let rights = [
                 Right::Read,
                 Right::Write,

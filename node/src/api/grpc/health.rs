@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Api;
-use crate::cluster::duties::alone;
 use crate::cluster::keys::LOG_KEY_PATH;
+use crate::cluster::monitors::recovery;
 use crate::commit::clock::ClockVerdict;
 use crate::commit::shelf::Stage;
 use crate::data::storage::{Pace, Room};
@@ -82,7 +82,7 @@ impl<E: Env> Api<E> {
             alarms.push("no leader is known".to_owned());
         } else if self.ledger.applying.borrow().sealed.0 == 0 {
             alarms.push("no checkpoint yet".to_owned());
-        } else if matches!(self.cluster.env.disk().stat(alone::FILE), Ok(Some(_))) {
+        } else if matches!(self.cluster.env.disk().stat(recovery::FILE), Ok(Some(_))) {
             alarms.push("no checkpoint yet since the single-node recovery".to_owned());
         }
         alarms.extend(self.clock_alarms());

@@ -4,7 +4,9 @@
 //! Each method is a plain function on [`Api`] that takes an authorized [`call::Call`] and a
 //! request. It does not know whether a client sent the request or another node forwarded it.
 
+mod access_trail;
 mod admission;
+mod as_of;
 mod audit;
 mod authorize;
 mod backup;
@@ -12,11 +14,9 @@ mod cache;
 pub mod call;
 mod cluster;
 mod convert;
-mod events;
 mod health;
 mod lag;
 mod pages;
-mod past;
 mod proofs;
 mod records;
 mod submission;

@@ -24,7 +24,7 @@ use candor_proto::tls::{Caller, Stream as Secure};
 use futures::StreamExt as _;
 
 use crate::api::access::METRICS;
-use crate::api::cut::Closable;
+use crate::api::drain::Closable;
 use crate::api::grpc::Api;
 use crate::api::incoming::Incoming;
 use crate::env::Env;

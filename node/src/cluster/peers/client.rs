@@ -25,7 +25,7 @@ use tonic::transport::{Endpoint, Uri};
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 
-use super::talk::AppendStream;
+use super::append_stream::AppendStream;
 use super::{HandshakeState, MESSAGE_LEN_MAX, Reports, WINDOW, lock};
 use crate::commit::consensus::{PeerError, PeerTransport, RaftCall};
 use crate::commit::sealer::{AskCosign, COSIGN_TIMEOUT, CosignAnswer};

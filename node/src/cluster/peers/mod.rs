@@ -5,14 +5,14 @@
 //! names its session, which lasts until the process that issued it exits.
 
 mod admission;
+mod append_stream;
+mod capabilities;
 mod client;
 mod files;
-mod fitness;
-mod gather;
+mod missing_values;
 mod reports;
 mod service;
 mod sessions;
-mod talk;
 
 pub use admission::ClaimedMember;
 pub use client::{Peers, Route, Source};

@@ -18,7 +18,7 @@
 //! pass that ends without remaining damage clears it.
 
 mod ledger;
-mod own;
+mod local;
 mod values;
 
 use std::sync::Arc;

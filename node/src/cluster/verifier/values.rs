@@ -4,7 +4,7 @@
 use candor_ledger::rules::{Key, Prefix, Record, StateView as _, ViewError};
 
 use super::{Pass, Verifier};
-use crate::cluster::duties::retention;
+use crate::cluster::monitors::retention;
 use crate::cluster::peers::ValueKey;
 use crate::data::store::StoreError;
 use crate::env::Env;

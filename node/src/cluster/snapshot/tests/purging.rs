@@ -95,7 +95,10 @@ async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, Option<u64
         end >= by(&timeline.appended),
         "{at:?}: the log ends at {end}"
     );
-    assert!(stored.into_iter().eq((applied + 1..=end).map(pos)), "{at:?}");
+    assert!(
+        stored.into_iter().eq((applied + 1..=end).map(pos)),
+        "{at:?}"
+    );
     if purged.is_some() {
         let shelf = Shelf::load(disk, marker.last_applied, marker.size).unwrap();
         let newest = shelf.newest_manifest().map(|newest| newest.at);

@@ -3,10 +3,10 @@
 //! They also complete single-node recovery ([`recovery`]) and delete expired outputs
 //! ([`retention`]).
 
-pub mod alone;
 pub mod clock;
 pub mod disk;
-pub mod guard;
+pub mod integrity;
+pub mod recovery;
 pub mod removal;
 pub mod retention;
 
@@ -18,7 +18,7 @@ use crate::env::Env;
 
 // Old names, kept for compatibility.
 #[doc(hidden)]
-pub use self::transfer_leadership as hand_over;
+pub use self::{integrity as guard, recovery as alone, transfer_leadership as hand_over};
 
 /// Timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);

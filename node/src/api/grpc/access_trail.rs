@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::Api;
 use super::call::Call;
-use crate::api::cut::wait_for_stop;
+use crate::api::drain::wait_for_stop;
 use crate::api::principal::{Principal, Right};
 use crate::api::token_changes;
 use crate::api::tokens::token_id;

@@ -8,9 +8,9 @@
 use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::rules::{self, LogState, ViewError};
 
-use crate::cluster::duties::alone::RemovedMembers;
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::keys::{Keys, KeysError};
+use crate::cluster::monitors::recovery::RemovedMembers;
 use crate::cluster::peers::address_text;
 use crate::cluster::restore::UnfinishedRestore;
 use crate::commit::consensus::{LogPos, Peer, end_log_alone, last_on_disk};

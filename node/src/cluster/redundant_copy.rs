@@ -55,7 +55,7 @@ pub(super) fn read<D: Disk>(disk: &D, path: &str) -> Option<RedundantCopy> {
                 file = copy,
                 problem = error,
                 "cannot read the redundant copy"
-            )
+            );
         })
         .ok()
 }

@@ -92,27 +92,27 @@ impl SyncLatency {
 
 /// [`RealEnv`] with an adjustable wall clock, free space and sync latency.
 #[derive(Clone)]
-pub(crate) struct ShiftedEnv {
+pub(crate) struct FaultyEnv {
     real: RealEnv,
-    disk: ShiftedDisk,
+    disk: FaultyDisk,
     offset: ClockOffset,
 }
 
 /// [`RealDisk`] with adjustable free space and sync latency.
 #[derive(Clone)]
-pub(crate) struct ShiftedDisk {
+pub(crate) struct FaultyDisk {
     real: RealDisk,
     free: FreeSpace,
     syncs: SyncLatency,
 }
 
 /// [`RealFile`] with adjustable sync latency.
-pub(crate) struct ShiftedFile {
+pub(crate) struct FaultyFile {
     real: RealFile,
     syncs: SyncLatency,
 }
 
-impl ShiftedEnv {
+impl FaultyEnv {
     pub(crate) fn open(
         folder: &Path,
         offset: &ClockOffset,
@@ -120,7 +120,7 @@ impl ShiftedEnv {
         syncs: &SyncLatency,
     ) -> io::Result<Self> {
         let real = RealEnv::open(folder)?;
-        let disk = ShiftedDisk {
+        let disk = FaultyDisk {
             real: real.disk().clone(),
             free: free.clone(),
             syncs: syncs.clone(),
@@ -130,8 +130,8 @@ impl ShiftedEnv {
     }
 }
 
-impl Env for ShiftedEnv {
-    type Disk = ShiftedDisk;
+impl Env for FaultyEnv {
+    type Disk = FaultyDisk;
     type Stream = <RealEnv as Env>::Stream;
     type Listener = <RealEnv as Env>::Listener;
 
@@ -150,7 +150,7 @@ impl Env for ShiftedEnv {
         self.real.fill_random(buf);
     }
 
-    fn disk(&self) -> &ShiftedDisk {
+    fn disk(&self) -> &FaultyDisk {
         &self.disk
     }
 
@@ -175,8 +175,8 @@ impl Env for ShiftedEnv {
     }
 }
 
-impl Disk for ShiftedDisk {
-    type File = ShiftedFile;
+impl Disk for FaultyDisk {
+    type File = FaultyFile;
     type Lock = <RealDisk as Disk>::Lock;
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -186,7 +186,7 @@ impl Disk for ShiftedDisk {
 
     fn open(&self, path: &str, mode: OpenMode) -> io::Result<Self::File> {
         let (real, syncs) = (self.real.open(path, mode)?, self.syncs.clone());
-        Ok(ShiftedFile { real, syncs })
+        Ok(FaultyFile { real, syncs })
     }
 
     fn create_dir_all(&self, path: &str) -> io::Result<()> {
@@ -238,7 +238,7 @@ impl Disk for ShiftedDisk {
     }
 }
 
-impl DiskFile for ShiftedFile {
+impl DiskFile for FaultyFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.real.read_at(buf, offset)
     }

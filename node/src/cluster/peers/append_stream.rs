@@ -109,10 +109,10 @@ mod tests {
             .add_service(another_service)
             .serve_with_incoming(TcpListenerStream::new(listener));
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-        let talk = AppendStream::new(endpoint.connect_lazy());
+        let stream = AppendStream::new(endpoint.connect_lazy());
         let request = CallRequest::default();
         let response = tokio::select! {
-            response = talk.send(&request) => response.unwrap(),
+            response = stream.send(&request) => response.unwrap(),
             ended = serving => panic!("the server ended: {ended:?}"),
         };
         assert!(response.is_none());

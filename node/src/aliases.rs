@@ -15,8 +15,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
 use tokio::sync::watch;
 
-use crate::alone::{ForceNewClusterError, Survivor};
-use crate::api::cut::{Closable, ConnectionCloser};
+use crate::api::drain::{Closable, ConnectionCloser};
 use crate::api::grpc::Api;
 use crate::api::principal::Principal;
 use crate::api::tokens::{Credentials, Tokens};
@@ -31,12 +30,14 @@ use crate::data::wal::Wal;
 use crate::env::real::RealDisk;
 use crate::env::{Disk, Env};
 use crate::error::ApiError;
+use crate::force_new_cluster::{ForceNewClusterError, Survivor};
 use crate::metrics::Metrics;
 
 pub use crate::api::{grpc, http};
 pub use crate::cluster::{genesis, identity, keys, peers, verifier};
 pub use crate::commit::{clock, command, outcome};
 pub use crate::data::{fold, records, state, store, wal};
+pub use crate::force_new_cluster as alone;
 
 /// Items now in [`crate::commit`].
 pub mod apply {
@@ -55,10 +56,10 @@ pub mod consensus {
     pub type Applied<R> = AppliedAt<R>;
 }
 
-/// Items now in [`crate::cluster::duties`].
+/// Items now in [`crate::cluster::monitors`].
 pub mod guard {
-    pub use crate::cluster::duties::guard::*;
-    pub use crate::cluster::duties::hand_over;
+    pub use crate::cluster::monitors::hand_over;
+    pub use crate::cluster::monitors::integrity::*;
 }
 
 /// Items now in [`crate::commit`].
@@ -94,7 +95,7 @@ pub mod snapshot {
 
 /// The old path of [`crate::data::storage`].
 pub mod storage {
-    pub use crate::cluster::duties::disk::watch_storage;
+    pub use crate::cluster::monitors::disk::watch_storage;
     pub use crate::data::storage::*;
 }
 
