@@ -11,7 +11,7 @@ use candor_ledger::rules::{LogState, Outcome};
 use candor_ledger::time::Micros;
 use tokio::sync::watch;
 
-use crate::data::fold::Fold;
+use crate::data::shared_state::Fold;
 use crate::data::store::{LedgerReader, StoreError};
 use crate::env::Disk;
 

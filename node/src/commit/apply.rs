@@ -25,13 +25,13 @@ use crate::commit::applied::{
 use crate::commit::command::{Batch, BatchItem, Command};
 use crate::commit::consensus::{Consensus, Machine, MachineError, Payload, ProposeError};
 use crate::commit::manifest::Manifest;
-use crate::commit::offers::Offers;
+use crate::commit::marker_queue::Offers;
 use crate::commit::outcome;
 use crate::commit::proposer::Propose;
-use crate::commit::shelf::Shelf;
-use crate::data::fold::Fold;
+use crate::commit::snapshots::Shelf;
 use crate::data::position::LogPos;
-use crate::data::records;
+use crate::data::queries;
+use crate::data::shared_state::Fold;
 use crate::data::state::StateError;
 use crate::data::store::{
     HashedValue, Ledger, LedgerReader, Marker, StoreError, ThinAges, ledger_damage,
@@ -462,7 +462,7 @@ impl<E: Env> LedgerMachine<E> {
             max_silence: log
                 .as_ref()
                 .map(|log| Duration::from_millis(log.params.max_silence_ms)),
-            next_work: records::next_work(&*view)?,
+            next_work: queries::next_work(&*view)?,
             rules: log.as_ref().map_or(0, |log| log.rules),
             index: self.position.map_or(0, |at| at.index),
             appended: self.appended,

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::commit::offers::Offers;
-use crate::commit::shelf::Shelf;
-use crate::data::fold::Fold;
+use crate::commit::marker_queue::Offers;
+use crate::commit::snapshots::Shelf;
+use crate::data::shared_state::Fold;
 use crate::data::store::{MarkerWriter, StoreError};
 use crate::data::wal::{EXIT_DISK, Wal};
 use crate::env::Env;

@@ -6,11 +6,14 @@ pub mod clock;
 pub mod clock_step;
 pub mod command;
 pub mod consensus;
-mod group;
 pub mod manifest;
+pub mod marker_queue;
 pub mod markers;
-pub mod offers;
 pub mod outcome;
 pub mod proposer;
+mod seal_group;
 pub mod sealer;
-pub mod shelf;
+pub mod snapshots;
+
+#[doc(hidden)]
+pub use self::{marker_queue as offers, snapshots as shelf};

@@ -19,7 +19,7 @@ use crate::commit::applied::{Applied, Applying, ItemApplied};
 use crate::commit::clock::ClockView;
 use crate::commit::command::{Batch, BatchItem, Command};
 use crate::commit::consensus::{Leadership, ProposeError};
-use crate::commit::group::Group;
+use crate::commit::seal_group::Group;
 use crate::config::{LimitsSection, SealingSection};
 use crate::data::storage::{Pace, Storage};
 use crate::data::store::{Damage, ledger_damage};

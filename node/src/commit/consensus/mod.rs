@@ -29,18 +29,18 @@ use openraft::{ChangeMembers, Config, Raft, SnapshotPolicy};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-pub use self::alone::end_log_alone;
 pub use self::codec::{
     ADDRESS_LEN_MAX, APPEND_BYTES_MAX, APPEND_ENTRIES_MAX, COMMAND_LEN_MAX, CodecError,
     MEMBERS_MAX, PEER_MESSAGE_LEN_MAX,
 };
 pub use self::error::{ChangeError, HandleError, ProposeError, StartError};
 use self::error::{change_error, not_leader};
-pub use self::glass::{Glass, Look};
+pub use self::inspector::{Glass, Look};
 use self::log_store::LogStore;
 use self::network::Links;
 pub use self::network::{APPEND_STALL_MAX, PeerError, PeerTransport, RaftCall, SNAPSHOT_STALL_MAX};
 use self::observer::{Observer, failure, status};
+pub use self::single_member::end_log_alone;
 use self::state_machine::RaftMachine;
 use self::types::{Command, LeaderId, TypeConfig};
 pub use self::types::{
@@ -50,13 +50,13 @@ pub use self::types::{
 use crate::data::wal::{Recovered, Wal};
 use crate::env::{Disk, Env, Task};
 
-mod alone;
 mod codec;
 mod error;
-mod glass;
+mod inspector;
 mod log_store;
 mod network;
 mod observer;
+mod single_member;
 mod state_machine;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -7,8 +7,8 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use candor_ledger::rules::{StateDigest, StateHasher};
 
+use super::cached_store::Kept;
 use super::filter::Place;
-use super::kept::Kept;
 use super::store::{CHECK_RECORDS, open_record};
 use super::{KeepError, StateStore};
 use crate::env::on_each_core;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use super::Claim;
-use super::fence::{CLAIM, after_claim, fenced, from_claim};
-use super::folder::Folder;
+use super::adapter::{CLAIM, after_claim, fenced, from_claim};
+use super::directory::Folder;
 use super::store::{Change, Engine, Found, KeepError, StateStore};
 use crate::env::Disk;
 

@@ -7,11 +7,11 @@ use candor_ledger::entry::Subject;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Changes, Key, Prefix, Record, StateDigest, StateView, ViewError};
 
+use super::cached_store::Kept;
 use super::check::read_all;
-use super::kept::Kept;
 use super::store::{Lookup, start};
-use super::unkept::Unkept;
 use super::windows::{Seen, Windows};
+use super::write_buffer::Unkept;
 use super::{Change, Claim, KeepError, MemoryLimits, Octets, Pair, StateStore, StoredWalk};
 
 /// Records that one look at the store brings, when more than one is wanted.

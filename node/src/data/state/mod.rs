@@ -24,23 +24,23 @@
 //! store, which is deleted, and a fold from the first entry. A running node that meets an error
 //! there asks it nothing more, and folds again.
 
+mod adapter;
 mod cache;
+mod cached_store;
 mod check;
 mod claim;
-mod fence;
+mod directory;
 mod filter;
 mod fjall;
-mod folder;
-mod kept;
 mod limits;
 mod live;
 mod memory;
 mod open;
 mod sled;
 mod store;
-mod unkept;
 mod verify;
 mod windows;
+mod write_buffer;
 
 use crate::config::{StateEngine, StateSection};
 use crate::env::Disk;

@@ -10,8 +10,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::Claim;
-use super::fence::{CLAIM, fenced, from_claim};
-use super::folder::Folder;
+use super::adapter::{CLAIM, fenced, from_claim};
+use super::directory::Folder;
 use super::store::{Change, Engine, Found, KeepError, StateStore};
 use crate::env::Disk;
 
@@ -72,7 +72,7 @@ impl StateStore for SledStore {
     }
 
     fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<Found, KeepError> {
-        let from = super::fence::after_claim(from);
+        let from = super::adapter::after_claim(from);
         let pair = |pair: ::sled::Result<(::sled::IVec, ::sled::IVec)>| {
             pair.map(|(key, record)| (key.to_vec(), record.to_vec()))
         };

@@ -22,7 +22,7 @@ mod layers;
 use super::limits::WindowLimits;
 use super::store::unreadable;
 use super::*;
-use crate::data::fold::Fold;
+use crate::data::shared_state::Fold;
 use crate::data::store::{Ledger, MarkerWriter};
 use crate::env::real::RealDisk;
 use crate::env::sim::SimDisk;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use candor_ledger::rules::ViewError;
 
-use super::kept::Kept;
+use super::cached_store::Kept;
 use super::store::{CHECK_RECORDS, Octets};
 
 /// A walk over the records that the store holds, while cuts go on arriving there.

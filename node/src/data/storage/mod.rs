@@ -20,11 +20,11 @@
 //! deadlines, each not knowing whether its operation took effect. What was proposed before stays
 //! unknown until the write ends, and is acknowledged then, or not at all.
 
-mod pace;
-mod room;
+mod space;
+mod speed;
 
-pub use pace::Pace;
-pub use room::Room;
+pub use space::Room;
+pub use speed::Pace;
 
 /// What was seen last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

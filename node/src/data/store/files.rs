@@ -11,7 +11,7 @@ use super::dirty::Dirty;
 use super::entries::{ENTRIES_PER_FILE, EntryFiles};
 use super::locks::locked;
 use super::open_files::OpenFiles;
-use super::register::Register;
+use super::registry::Register;
 use super::tree::{RecentNodes, TreeFiles};
 use super::values::{HashedValue, PACK_BYTES_MAX, PackWriter, Values};
 use crate::env::{Disk, MODE_PUBLIC, OpenMode};

@@ -23,15 +23,15 @@
 //! Calls block on the disk and are short: appends and reads go to the page cache. Only
 //! [`MarkerWriter::write`] waits for the device.
 
+mod checkpoint_index;
 mod checkpoints;
-mod damage;
+mod diagnose;
 mod dirty;
 mod entries;
 mod error;
 mod files;
 pub(crate) mod framed;
 mod install;
-mod kept;
 mod ledger;
 mod lengths;
 mod locks;
@@ -40,29 +40,29 @@ mod marker_writer;
 mod names;
 mod open_files;
 mod reader;
-mod recent;
 mod recover;
 mod redo;
-mod register;
+mod registry;
 mod repair;
 mod tails;
 mod thinning;
 mod tiles;
 mod tree;
+mod value_cache;
 mod values;
 
+pub use self::checkpoint_index::{Kept, KeptNotes};
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};
 pub use self::error::StoreError;
 pub(crate) use self::files::ERASED;
 pub use self::files::Layout;
 pub use self::install::{InstallError, Target};
-pub use self::kept::{Kept, KeptNotes};
 pub use self::ledger::Ledger;
 pub use self::marker::Marker;
 pub use self::marker_writer::{MarkerDraft, MarkerWriter};
 pub use self::reader::{LedgerReader, Tip};
 pub use self::recover::Opened;
-pub use self::register::{Damage, DamageKind, ledger_damage};
+pub use self::registry::{Damage, DamageKind, ledger_damage};
 pub use self::repair::{Repaired, Repairer, Stretch, Walk};
 pub use self::thinning::ThinAges;
 pub use self::values::{HashedValue, PACK_BYTES_MAX};

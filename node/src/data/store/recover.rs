@@ -21,7 +21,7 @@ use super::marker::{self, Slots};
 use super::open_files::OpenFiles;
 use super::reader::path_error;
 use super::redo;
-use super::register::{Damage, Register};
+use super::registry::{Damage, Register};
 use super::tails;
 use super::thinning::Thinner;
 use super::tree::{self, RecentNodes, TreeFiles, TreeWriter};

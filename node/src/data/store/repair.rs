@@ -19,7 +19,7 @@ use super::lengths::{bytes_of, u64_of};
 use super::locks::{locked, read_locked};
 use super::marker;
 use super::redo::{self, Redo};
-use super::register::{Damage, DamageKind};
+use super::registry::{Damage, DamageKind};
 use super::tails::BLOCK_BYTES;
 use super::tree::{Grown, NODE_BYTES, grow};
 use super::values::HashedValue;

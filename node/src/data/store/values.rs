@@ -26,7 +26,7 @@ use candor_ledger::digest::sha3_256;
 use super::dirty::Dirty;
 use super::lengths::bytes_of;
 use super::locks::{read_locked, write_locked};
-use super::recent::Recent;
+use super::value_cache::Recent;
 use super::{StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
 

@@ -22,12 +22,12 @@
 //! again.
 
 mod frame;
-mod live;
+mod index;
+mod latency;
 mod recover;
 mod shared;
 #[cfg(test)]
 mod tests;
-mod times;
 mod verify;
 mod vote;
 mod writer;
@@ -49,8 +49,8 @@ use shared::SharedLog;
 use writer::{Group, Job, Writer};
 
 pub use frame::RECORD_LEN_MAX;
+pub use latency::WriteTimes;
 pub use recover::Torn;
-pub use times::WriteTimes;
 pub use verify::Walk;
 pub use vote::VOTE_LEN_MAX;
 

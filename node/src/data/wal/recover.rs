@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
 use super::frame::{self, HEADER_LEN, Header, HeaderError, LogId, Previous, Record, SECTOR_LEN};
-use super::live::{Live, Location};
+use super::index::{Live, Location};
 use super::vote::{Vote, VoteFile};
 use super::{Limits, WalError};
 

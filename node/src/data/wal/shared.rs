@@ -11,8 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::env::{Disk, DiskFile};
 
 use super::frame::{self, Previous, RECORD_HEADER_LEN, Record};
-use super::live::{Live, Location};
-use super::times::WriteTimes;
+use super::index::{Live, Location};
+use super::latency::WriteTimes;
 use super::{Counters, Limits, ended};
 
 /// What handles and lane share.

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::env::{Disk, DiskFile, Env, OpenMode};
 
 use super::frame::{self, HEADER_LEN, Header, LogId, Previous, Record};
-use super::live::Location;
+use super::index::Location;
 use super::recover::{End, segment_path};
 use super::shared::{Left, SharedLog, Written};
 use super::vote::{Vote, VoteFile};

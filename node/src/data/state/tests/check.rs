@@ -1,8 +1,8 @@
 //! The check of a whole store, whose readers share its keys out between them.
 
 use super::*;
+use crate::data::state::cached_store::Kept;
 use crate::data::state::check::read_all;
-use crate::data::state::kept::Kept;
 use crate::data::state::store::seal_record;
 
 /// Several times what a reader takes before it shares.

@@ -5,7 +5,7 @@
 //! a keep whatever subset it likes; the folders are switched by the product's own code.
 
 use super::*;
-use crate::data::state::folder::Folder;
+use crate::data::state::directory::Folder;
 use crate::data::state::store::{Found, KeepError};
 use crate::env::sim::every_crash::{Pace, every_crash};
 
