@@ -1,4 +1,4 @@
-//! What is known of the ledger once commands are applied here.
+//! The results of applying commands, and read access to the ledger that they produce.
 
 use std::time::Duration;
 
@@ -11,76 +11,77 @@ use candor_ledger::rules::{LogState, Outcome};
 use candor_ledger::time::Micros;
 use tokio::sync::watch;
 
-use crate::data::shared_state::Fold;
+use crate::data::shared_state::SharedState;
 use crate::data::store::{LedgerReader, StoreError};
 use crate::env::Disk;
 
-/// What a proposer learns of its command once it is applied here.
+/// The result of a command, returned to its proposer once this node has applied it.
 #[derive(Debug)]
 pub enum Applied {
-    /// A batch, item by item.
+    /// The results of a batch.
     Batch(BatchApplied),
-    /// A checkpoint was taken, or ignored because its size was sealed already.
+    /// A checkpoint was accepted or ignored (for example, because its size was already sealed).
     Checkpoint,
-    /// Nothing of ours: a blank or a membership entry.
+    /// The Raft entry held no command: it was a blank or membership entry.
     Nothing,
 }
 
-/// What a batch did.
+/// The results of a batch.
 #[derive(Debug)]
 pub struct BatchApplied {
-    /// One per item, in order.
+    /// One result per item, in order.
     pub items: Vec<ItemApplied>,
-    /// The size to be sealed, when the command closed its group.
+    /// The ledger size to seal, if the command closed its seal group.
     pub seal: Option<TreeSize>,
 }
 
-/// What one item did.
+/// The result of one batch item.
 #[derive(Clone, Debug)]
 pub struct ItemApplied {
-    /// The rules' answer.
+    /// The outcome that the rules decided.
     pub outcome: Outcome,
-    /// The entry that the answer is about, when it was made by this very item.
+    /// The ledger entry that the outcome refers to, if this item created it.
     pub line: Option<(Seq, Bytes)>,
-    /// Ledger time when it was applied.
+    /// The ledger time at which the item was applied.
     pub ledger_time: Micros,
 }
 
-/// Where the ledger stands on this node; the waits of the API and of the sealer hang on it.
+/// The progress of apply on this node. The API and the sealer wait for changes to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Applying {
-    /// Entries applied.
+pub struct ApplyStatus {
+    /// The number of entries applied.
     pub size: TreeSize,
-    /// Size under the newest checkpoint taken.
+    /// The ledger size that the newest accepted checkpoint covers.
     pub sealed: TreeSize,
-    /// When that checkpoint was sealed.
+    /// The time at which that checkpoint was sealed.
     pub sealed_time: Micros,
-    /// The newest `ledger.seal`.
+    /// The newest `ledger.seal` entry.
     pub last_seal: Option<Seq>,
-    /// The newest entry's time.
+    /// The time of the newest entry.
     pub time: Micros,
-    /// The ledger itself asks for a seal after so long without one; `None` before genesis.
+    /// The longest interval between seals that the ledger's parameters allow; `None` before
+    /// genesis.
     pub max_silence: Option<Duration>,
-    /// When a tick next has work; at once after a model was superseded.
+    /// The time at which a tick next has work to do; immediately after a model was superseded.
     pub next_work: Option<Micros>,
-    /// Version of the rules in force; 0 before genesis.
+    /// The version of the rules in force; 0 before genesis.
     pub rules: u32,
-    /// The Raft position applied.
+    /// The last applied Raft index.
     pub index: u64,
     /// Entries appended since the process started.
     pub appended: u64,
-    /// Checkpoints taken since the process started.
+    /// Checkpoints accepted since the process started.
     pub checkpoints: u64,
 }
 
-impl Applying {
-    /// The size whose checkpoint is still awaited. There is at most one.
+impl ApplyStatus {
+    /// Returns the sealed size that is still waiting for its checkpoint. There is at most one.
     pub fn waiting_seal(&self) -> Option<TreeSize> {
         let size = self.last_seal?.size_including()?;
         (size > self.sealed).then_some(size)
     }
 
-    /// Whether an entry stands after the last seal.
+    /// Returns whether any entry follows the last seal.
     pub fn unsealed_entries(&self) -> bool {
         let closed = self
             .last_seal
@@ -90,14 +91,14 @@ impl Applying {
     }
 }
 
-/// This node's copy of the ledger, for everybody who reads it.
+/// Read access to this node's replica of the ledger.
 pub struct Replica<D: Disk> {
-    /// Its files.
+    /// The ledger files.
     pub reader: LedgerReader<D>,
-    /// What they fold to.
-    pub state: Fold,
-    /// How far both are.
-    pub applying: watch::Receiver<Applying>,
+    /// The state derived from the ledger.
+    pub state: SharedState,
+    /// The progress of apply, which covers both.
+    pub applying: watch::Receiver<ApplyStatus>,
 }
 
 impl<D: Disk> Clone for Replica<D> {
@@ -110,9 +111,9 @@ impl<D: Disk> Clone for Replica<D> {
     }
 }
 
-/// What the ledger says at a size that ends with a seal; `None` when it does not.
+/// Computes the checkpoint for `size`; `None` unless the entry that ends at `size` is a seal.
 ///
-/// Every node computes it from its own files; equal ledgers give equal text (INV-3).
+/// Every node computes it from its own files, and equal ledgers give equal text (INV-3).
 pub fn checkpoint_at<D: Disk>(
     reader: &LedgerReader<D>,
     size: TreeSize,
@@ -147,8 +148,12 @@ pub fn checkpoint_at<D: Disk>(
     }))
 }
 
-/// The members whose cosignatures count, as a verifier takes them.
+/// Returns the public keys of the members whose cosignatures count.
 pub fn cosigners(log: &LogState) -> Vec<CosignerPublic> {
     let member = |member: &Member| CosignerPublic::new(&log.origin, member.node, member.cosigner);
     log.members.iter().map(member).collect()
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::ApplyStatus as Applying;

@@ -1,9 +1,10 @@
-//! Apply: what every node does with a committed command, the same on all of them.
+//! The Raft state machine: applies committed commands deterministically on every node.
 //!
-//! `decide` makes entries and changes from the command and the state; they are appended to the
-//! ledger's files and to the state, in this order, without waiting for the disk: the Raft log is
-//! on a quorum's disks already, and after a restart it makes the same bytes again from the marker.
-//! Nothing here reads a clock, draws a random number or asks anybody (INV-8).
+//! `decide` derives entries and state changes from the command and the current state. The entries
+//! are appended to the ledger files and then the changes are applied to the state, without an
+//! fsync: the Raft log is already on a quorum's disks, and after a restart, replaying it from the
+//! marker produces the same bytes. Nothing here reads a clock, draws a random number or contacts
+//! another node (INV-8).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,110 +21,111 @@ use candor_ledger::time::Micros;
 use tokio::sync::watch;
 
 use crate::commit::applied::{
-    Applied, Applying, BatchApplied, ItemApplied, checkpoint_at, cosigners,
+    Applied, ApplyStatus, BatchApplied, ItemApplied, checkpoint_at, cosigners,
 };
 use crate::commit::command::{Batch, BatchItem, Command};
 use crate::commit::consensus::{Consensus, Machine, MachineError, Payload, ProposeError};
 use crate::commit::manifest::Manifest;
-use crate::commit::marker_queue::Offers;
+use crate::commit::marker_queue::MarkerQueue;
 use crate::commit::outcome;
 use crate::commit::proposer::Propose;
-use crate::commit::snapshots::Shelf;
+use crate::commit::snapshots::SnapshotRegistry;
 use crate::data::position::LogPos;
 use crate::data::queries;
-use crate::data::shared_state::Fold;
+use crate::data::shared_state::SharedState;
 use crate::data::state::StateError;
 use crate::data::store::{
-    HashedValue, Ledger, LedgerReader, Marker, StoreError, ThinAges, ledger_damage,
+    HashedValue, Ledger, LedgerReader, Marker, StoreError, ThinningAges, ledger_damage,
 };
 use crate::env::{Disk, Env};
 
-/// Commands between two drafts of a marker while no checkpoint comes.
+/// The number of commands after which a marker is drafted if no checkpoint has triggered one.
 const DRAFT_EVERY: u64 = 256;
 
-/// Why this node can apply nothing more. It stops; a restart or a rejoin repairs it.
+/// A fatal apply error. The node stops, and recovers by restarting or rejoining the cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// The command is not one this program understands: a newer node proposed it.
-    #[error("a command at Raft index {index} is not understood: {problem}")]
+    /// The command cannot be decoded: a newer version proposed it.
+    #[error("cannot decode the command at Raft index `{index}`: {problem}")]
     NotUnderstood {
-        /// Where in the Raft log.
+        /// The Raft index of the command.
         index: u64,
-        /// The decoder's word.
+        /// The decoding error.
         problem: String,
     },
-    /// A checkpoint that a majority vouched for differs from this node's own computation (INV-3).
+    /// A checkpoint that a majority cosigned differs from the one this node computes (INV-3).
     #[error(
-        "this node has diverged: the cluster sealed size {size} as `{sealed}`, here it is `{own}`"
+        "this node has diverged: the cluster sealed size `{size}` as `{sealed}`, but this \
+             node computes `{own}`"
     )]
     Diverged {
         /// The sealed size.
         size: TreeSize,
-        /// Root and chain of the verified note.
+        /// The root and chain head of the verified note.
         sealed: String,
-        /// Root and chain computed here.
+        /// The root and chain head that this node computes.
         own: String,
     },
-    /// A genesis other than the one agreed when the cluster was made.
-    #[error("the genesis proposed is not the one in genesis.json")]
+    /// The proposed genesis differs from the one agreed when the cluster was initialized.
+    #[error("the proposed genesis differs from the one in `genesis.json`")]
     ForeignGenesis,
-    /// An entry that must hold the log's keys does not.
-    #[error("entry {seq} holds no key set of the log")]
+    /// An entry that must contain the log keys does not.
+    #[error("entry `{seq}` does not contain a log key set")]
     NoKeys {
-        /// Which entry.
+        /// The entry's sequence number.
         seq: Seq,
     },
-    /// The ledger's files.
+    /// Reading or writing the ledger files failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The state.
+    /// Reading the state failed.
     #[error(transparent)]
     View(#[from] rules::ViewError),
-    /// The state's store failed, and the state could not be folded again.
-    #[error("the state could not be folded again: {0}")]
+    /// The state store failed, and rebuilding the state from the ledger failed too.
+    #[error("cannot rebuild the state from the ledger: {0}")]
     Refold(#[from] StateError),
-    /// The rules.
+    /// The rules could not decide the command.
     #[error(transparent)]
     Decide(#[from] rules::DecideError),
 }
 
-/// The state machine: owns the writing half of ledger and state.
+/// The state machine, and the only writer of the ledger and the state.
 pub struct LedgerMachine<E: Env> {
     ledger: Ledger<E::Disk>,
-    state: Fold,
+    state: SharedState,
     genesis: watch::Receiver<Option<Arc<Genesis>>>,
     position: Option<LogPos>,
     membership: Option<Bytes>,
     sealed: TreeSize,
     sealed_time: Micros,
-    applying: watch::Sender<Applying>,
-    offers: Offers,
-    /// Snapshots that seals make go here.
-    shelf: Shelf,
-    /// What stood when the seal that waits was applied; its checkpoint makes a snapshot of it.
-    closed: Option<Closed>,
-    /// The key set of the newest checkpoints: decoding one costs more than verifying with it.
+    status: watch::Sender<ApplyStatus>,
+    marker_queue: MarkerQueue,
+    /// Receives the snapshots that seals produce.
+    snapshots: SnapshotRegistry,
+    /// The state at the seal that is waiting for its checkpoint, which turns it into a snapshot.
+    pending_snapshot: Option<PendingSnapshot>,
+    /// The cached key set of recent checkpoints: decoding one costs more than verifying with it.
     keys: Option<Arc<KeySet>>,
-    /// Commands since the last draft.
-    undrafted: u64,
+    /// Commands applied since the last marker draft.
+    since_draft: u64,
     appended: u64,
     checkpoints: u64,
 }
 
 impl<E: Env> LedgerMachine<E> {
-    /// Continues from the marker that recovery found.
+    /// Creates a state machine that resumes from the recovered marker.
     pub fn new(
         ledger: Ledger<E::Disk>,
-        state: Fold,
+        state: SharedState,
         marker: &Marker,
         genesis: watch::Receiver<Option<Arc<Genesis>>>,
-        applying: watch::Sender<Applying>,
-        offers: Offers,
-        shelf: Shelf,
+        status: watch::Sender<ApplyStatus>,
+        marker_queue: MarkerQueue,
+        snapshots: SnapshotRegistry,
     ) -> Result<Self, ApplyError> {
-        // Not from the note itself, which may be damaged until the verifier has healed it.
+        // Use the marker, because the note itself may be damaged until the verifier repairs it.
         let newest = marker.checkpoints.by_size.get(&marker.sealed.0);
-        let sealed_time = newest.map_or(Micros::default(), |kept| kept.sealed);
+        let sealed_time = newest.map_or(Micros::default(), |meta| meta.sealed);
         let machine = Self {
             ledger,
             state,
@@ -132,12 +134,12 @@ impl<E: Env> LedgerMachine<E> {
             membership: marker.membership.clone(),
             sealed: marker.sealed,
             sealed_time,
-            applying,
-            offers,
-            shelf,
-            closed: None,
+            status,
+            marker_queue,
+            snapshots,
+            pending_snapshot: None,
             keys: None,
-            undrafted: 0,
+            since_draft: 0,
             appended: 0,
             checkpoints: 0,
         };
@@ -147,11 +149,11 @@ impl<E: Env> LedgerMachine<E> {
 
     async fn step(&mut self, at: LogPos, payload: Payload) -> Result<Applied, ApplyError> {
         let failed = self.state.read().failed();
-        if let Some(problem) = failed {
-            self.refold(rules::ViewError(problem.0).into()).await?;
+        if let Some(error) = failed {
+            self.rebuild_state(rules::ViewError(error.0).into()).await?;
         }
-        let full = self.state.read().wants_cut();
-        let mut boundary = full;
+        let full = self.state.read().needs_flush();
+        let mut draft_due = full;
         let applied = match payload {
             Payload::Blank => Applied::Nothing,
             Payload::Membership(bytes) => {
@@ -160,12 +162,13 @@ impl<E: Env> LedgerMachine<E> {
             }
             Payload::Command(bytes) => match decode(at, &bytes)? {
                 Command::Batch(batch) => {
-                    // An empty batch is how `cluster settle` asks every node for a marker here.
-                    boundary |= batch.items.is_empty();
+                    // `cluster settle` proposes an empty batch to make every node write a marker
+                    // here.
+                    draft_due |= batch.items.is_empty();
                     Applied::Batch(self.batch(batch).await?)
                 }
                 Command::Checkpoint(note) => {
-                    boundary = true;
+                    draft_due = true;
                     self.checkpoint(&note)?;
                     Applied::Checkpoint
                 }
@@ -176,41 +179,41 @@ impl<E: Env> LedgerMachine<E> {
             seal: Some(size), ..
         }) = &applied
         {
-            self.closed = self.closed_at(at, *size);
+            self.pending_snapshot = self.snapshot_at(at, *size);
         }
-        if let Err(problem) = self.publish() {
-            self.refold(problem).await?;
+        if let Err(error) = self.publish() {
+            self.rebuild_state(error).await?;
             self.publish()?;
         }
-        boundary |= self.undrafted >= DRAFT_EVERY;
-        self.undrafted = if boundary {
+        draft_due |= self.since_draft >= DRAFT_EVERY;
+        self.since_draft = if draft_due {
             0
         } else {
-            self.undrafted.saturating_add(1)
+            self.since_draft.saturating_add(1)
         };
-        if boundary {
-            self.offer_marker();
+        if draft_due {
+            self.queue_marker();
         }
         if full {
-            self.offers.hurry();
-            self.state.room().await;
+            self.marker_queue.hurry();
+            self.state.wait_for_space().await;
         }
         Ok(applied)
     }
 
-    /// What a snapshot at the closing command just applied says, but for the note, which comes later.
-    fn closed_at(&self, at: LogPos, size: TreeSize) -> Option<Closed> {
+    /// Builds the snapshot for the closing command just applied. The note is added later.
+    fn snapshot_at(&self, at: LogPos, size: TreeSize) -> Option<PendingSnapshot> {
         let log = rules::log(&*self.state.read()).ok()??;
         let manifest = Manifest {
             at,
             membership: self.membership.clone()?,
             size,
             sealed: self.sealed,
-            kept: self.ledger.kept_checkpoints(),
+            kept: self.ledger.retained_checkpoints(),
             note: String::new(),
         };
         let members = log.members.iter().map(|member| member.node).collect();
-        Some(Closed { manifest, members })
+        Some(PendingSnapshot { manifest, members })
     }
 
     async fn batch(&mut self, batch: Batch) -> Result<BatchApplied, ApplyError> {
@@ -220,18 +223,18 @@ impl<E: Env> LedgerMachine<E> {
             .into_iter()
             .map(|BatchItem { item, value }| (item, value))
             .unzip();
-        let decide = |state: &Fold| {
+        let decide = |state: &SharedState| {
             let view = state.read();
             rules::decide(&*view, &batch.stamp, &items, batch.closes).map_err(ApplyError::from)
         };
         let decision = match decide(&self.state) {
             Ok(decision) => decision,
-            Err(problem) => {
-                self.refold(problem).await?;
+            Err(error) => {
+                self.rebuild_state(error).await?;
                 decide(&self.state)?
             }
         };
-        self.keep_values(&decision, &items, &values)?;
+        self.store_values(&decision, &items, &values)?;
         for (tenant, digest) in &decision.erased {
             self.ledger.erase_value(tenant, digest)?;
         }
@@ -248,18 +251,18 @@ impl<E: Env> LedgerMachine<E> {
             .map(|(_, line)| Bytes::from(line))
             .collect();
         self.ledger.append(&lines)?;
-        let made = u64::try_from(lines.len()).unwrap_or(u64::MAX);
-        self.appended = self.appended.saturating_add(made);
-        if let Err(problem) = self.state.apply(&changes) {
-            // The entries are in the ledger, so the new fold takes them in.
-            self.refold(problem.into()).await?;
+        let count = u64::try_from(lines.len()).unwrap_or(u64::MAX);
+        self.appended = self.appended.saturating_add(count);
+        if let Err(error) = self.state.apply(&changes) {
+            // The entries are already in the ledger, so the rebuilt state includes them.
+            self.rebuild_state(error.into()).await?;
         }
         let ledger_time =
             rules::log(&*self.state.read())?.map_or(Micros::default(), |log| log.time);
         let items = outcomes
             .into_iter()
             .map(|outcome| ItemApplied {
-                line: own_line(&outcome, first, &lines),
+                line: created_entry(&outcome, first, &lines),
                 outcome,
                 ledger_time,
             })
@@ -270,17 +273,18 @@ impl<E: Env> LedgerMachine<E> {
         })
     }
 
-    /// Folds the ledger again when the state cannot be read any more; any other problem stays one.
-    async fn refold(&mut self, problem: ApplyError) -> Result<(), ApplyError> {
+    /// Rebuilds the state from the ledger if the state store has failed; otherwise returns `error`.
+    async fn rebuild_state(&mut self, error: ApplyError) -> Result<(), ApplyError> {
         let Some(why) = self.state.read().failed() else {
-            return Err(problem);
+            return Err(error);
         };
         let until = self.ledger.size();
-        tracing::error!(%why, %until, "the state is folded again from the first entry");
+        tracing::error!(%why, %until, "rebuilding the state from the first entry");
         self.state.rebuild(&self.ledger.reader(), until).await?;
-        // The new store is empty until the next boundary: a start before it would fold once more.
-        self.undrafted = DRAFT_EVERY;
-        tracing::info!(state = %self.state.read().claim(), "the state is whole again");
+        // Draft a marker soon: until then the new store is empty, and a restart would rebuild it
+        // again.
+        self.since_draft = DRAFT_EVERY;
+        tracing::info!(state = %self.state.read().claim(), "the state has been rebuilt");
         Ok(())
     }
 
@@ -295,12 +299,12 @@ impl<E: Env> LedgerMachine<E> {
         Ok(())
     }
 
-    /// Values of accepted writes go beside the ledger; those of refused ones are dropped.
+    /// Stores the values of accepted writes beside the ledger, and drops those of rejected writes.
     ///
-    /// A result that becomes ACTIVE again by a reinstatement brings no value: it lies here since its
-    /// write. One that is missing stops nothing, because what this node holds must not decide what
-    /// it applies; a lookup withholds what is not here.
-    fn keep_values(
+    /// A reinstatement makes a result ACTIVE again but carries no value: the original write stored
+    /// it. A missing value does not stop apply, because apply must not depend on which values this
+    /// node holds. Lookups withhold a value that is missing.
+    fn store_values(
         &mut self,
         decision: &Ruling,
         items: &[Item],
@@ -309,15 +313,15 @@ impl<E: Env> LedgerMachine<E> {
         if decision.values.is_empty() {
             return Ok(());
         }
-        let offered: BTreeMap<[u8; 32], HashedValue<'_>> = items
+        let supplied: BTreeMap<[u8; 32], HashedValue<'_>> = items
             .iter()
             .zip(values)
-            .flat_map(|(item, value)| pieces(item, value.as_deref().unwrap_or_default()))
+            .flat_map(|(item, value)| split_values(item, value.as_deref().unwrap_or_default()))
             .map(HashedValue::of)
             .map(|value| (value.hash(), value))
             .collect();
         for needed in &decision.values {
-            if let Some(value) = offered.get(&needed.output_hash) {
+            if let Some(value) = supplied.get(&needed.output_hash) {
                 self.ledger.put_value(&needed.tenant, *value)?;
             } else if !self
                 .ledger
@@ -326,18 +330,17 @@ impl<E: Env> LedgerMachine<E> {
             {
                 tracing::error!(
                     tenant = needed.tenant,
-                    "a value is not here; it is withheld"
+                    "a value is missing on this node; lookups will withhold it"
                 );
             }
         }
         Ok(())
     }
 
-    /// Takes the first verified note of a size; every later or unverified one changes nothing
-    /// (INV-4).
+    /// Accepts the first verified note for a size, and ignores later and unverified ones (INV-4).
     fn checkpoint(&mut self, text: &str) -> Result<(), ApplyError> {
         let Ok(note) = Note::parse(text.as_bytes()) else {
-            tracing::warn!("a proposed checkpoint is no note; ignored");
+            tracing::warn!("ignoring a proposed checkpoint: it is not a signed note");
             return Ok(());
         };
         let Some(log) = rules::log(&*self.state.read())? else {
@@ -345,19 +348,19 @@ impl<E: Env> LedgerMachine<E> {
         };
         let cosigners = cosigners(&log);
         let Some(keys) = self.keys_named_by(&note)? else {
-            tracing::warn!("a proposed checkpoint names keys that the ledger does not; ignored");
+            tracing::warn!("ignoring a proposed checkpoint: its key set is not in the ledger");
             return Ok(());
         };
         let verified = match checkpoint::verify_note(&note, &keys, &cosigners) {
             Ok(verified) => verified,
-            Err(problem) => {
-                tracing::warn!(%problem, "a proposed checkpoint does not verify; ignored");
+            Err(error) => {
+                tracing::warn!(problem = %error, "ignoring a proposed checkpoint: verification failed");
                 return Ok(());
             }
         };
         let size = verified.checkpoint.size;
         let enough = verified.vouched.len() >= majority(cosigners.len());
-        // Lines that nobody here can check could make a kept note as long as somebody likes.
+        // Reject unknown signature lines: they would let a stored note grow without bound.
         if !enough || !verified.unknown.is_empty() || size <= self.sealed {
             return Ok(());
         }
@@ -367,55 +370,59 @@ impl<E: Env> LedgerMachine<E> {
         self.checkpoints = self.checkpoints.saturating_add(1);
         self.sealed = size;
         self.sealed_time = verified.checkpoint.sealed;
-        let closed = self.closed.take_if(|closed| closed.manifest.size == size);
-        if let Some(Closed { manifest, members }) = closed {
+        let pending_snapshot = self
+            .pending_snapshot
+            .take_if(|pending_snapshot| pending_snapshot.manifest.size == size);
+        if let Some(PendingSnapshot { manifest, members }) = pending_snapshot {
             let vouched = verified.vouched.iter();
             let vouched = vouched.filter(|node| members.contains(node)).count();
-            // Whoever receives it knows the members that are named up to its size, and no later change that made
-            // fewer of them enough. The next checkpoint will do.
+            // A snapshot's receiver knows only the members up to this size, not a later membership
+            // change that lowered the quorum. Without a majority of those, wait for the next
+            // checkpoint.
             if vouched >= majority(members.len()) {
                 let note = text.to_owned();
-                self.shelf.sealed(Manifest { note, ..manifest });
+                self.snapshots.sealed(Manifest { note, ..manifest });
             }
         }
         Ok(())
     }
 
-    /// A checkpoint that a majority vouched for must be what this node computes (INV-3).
+    /// Checks that a checkpoint cosigned by a majority equals the one this node computes (INV-3).
     ///
-    /// With damaged files it computes nothing. It keeps the majority's note then, so that what it
-    /// keeps stays a function of the Raft log, and it has ceased to lead and to cosign.
+    /// A node with damaged files cannot compute it. Such a node stores the majority's note anyway,
+    /// so that its stored checkpoints remain a function of the Raft log. It has already stopped
+    /// leading and cosigning.
     fn compare(&self, sealed: &Checkpoint) -> Result<(), ApplyError> {
         let reader = self.ledger.reader();
         let own = match checkpoint_at(&reader, sealed.size) {
             Ok(own) => own,
-            Err(problem) if ledger_damage(&reader.damages().borrow()).is_some() => {
-                tracing::error!(%problem, size = %sealed.size, "a checkpoint could not be compared");
+            Err(error) if ledger_damage(&reader.damages().borrow()).is_some() => {
+                tracing::error!(problem = %error, size = %sealed.size, "cannot compare a checkpoint with the local ledger");
                 return Ok(());
             }
-            Err(problem) => return Err(problem.into()),
+            Err(error) => return Err(error.into()),
         };
         if own.as_ref() == Some(sealed) {
             return Ok(());
         }
-        let shown = |c: &Checkpoint| format!("{:?} {}", c.root, c.chain);
+        let describe = |c: &Checkpoint| format!("{:?} {}", c.root, c.chain);
         Err(ApplyError::Diverged {
             size: sealed.size,
-            sealed: shown(sealed),
-            own: own.as_ref().map_or_else(|| "no seal".to_owned(), shown),
+            sealed: describe(sealed),
+            own: own.as_ref().map_or_else(|| "no seal".to_owned(), describe),
         })
     }
 
-    /// Offers this boundary to the marker lane. A draft copies the list of kept checkpoints, so not
-    /// every command makes one.
-    fn offer_marker(&self) {
+    /// Queues a marker draft for the current log position. A draft copies the list of retained
+    /// checkpoints, so not every command makes one.
+    fn queue_marker(&self) {
         let draft = self
             .ledger
             .draft_marker(self.position, self.membership.clone(), self.sealed);
-        self.offers.offer(draft, self.state.cut());
+        self.marker_queue.offer(draft, self.state.take_batch());
     }
 
-    /// The key set of the seal that the note is about, from the ledger's own entry.
+    /// Returns the key set that the note names, if it is the ledger's current or next key set.
     fn keys_named_by(&mut self, note: &Note) -> Result<Option<Arc<KeySet>>, ApplyError> {
         let Ok(claimed) = Checkpoint::parse(&note.text) else {
             return Ok(None);
@@ -442,8 +449,8 @@ impl<E: Env> LedgerMachine<E> {
         Ok(Some(keys))
     }
 
-    /// The key set of the genesis that was agreed on. Its entry may be damaged here, and the
-    /// cluster's checkpoints must be taken all the same.
+    /// Returns the key set of the agreed genesis. The genesis entry may be damaged on this node,
+    /// and the cluster's checkpoints must still be accepted.
     fn agreed_keys(&self) -> Option<KeySet> {
         let agreed = self.genesis.borrow();
         let agreed = agreed.as_ref()?;
@@ -453,7 +460,7 @@ impl<E: Env> LedgerMachine<E> {
     fn publish(&self) -> Result<(), ApplyError> {
         let view = self.state.read();
         let log = rules::log(&*view)?;
-        let now = Applying {
+        let now = ApplyStatus {
             size: self.ledger.size(),
             sealed: self.sealed,
             sealed_time: self.sealed_time,
@@ -469,7 +476,7 @@ impl<E: Env> LedgerMachine<E> {
             checkpoints: self.checkpoints,
         };
         drop(view);
-        self.applying.send_replace(now);
+        self.status.send_replace(now);
         Ok(())
     }
 }
@@ -490,23 +497,22 @@ impl<E: Env> Machine for LedgerMachine<E> {
     }
 
     async fn apply(&mut self, at: LogPos, payload: Payload) -> Result<Applied, MachineError> {
-        self.step(at, payload)
-            .await
-            .map_err(|problem| MachineError {
-                reason: problem.to_string(),
-            })
+        self.step(at, payload).await.map_err(|error| MachineError {
+            reason: error.to_string(),
+        })
     }
 }
 
-/// What stood when a group was closed.
-struct Closed {
+/// A snapshot taken when a seal group closed, still without its note.
+struct PendingSnapshot {
     manifest: Manifest,
-    /// Who was named by then.
+    /// The members at that point.
     members: Vec<NodeId>,
 }
 
-/// What lies beside the ledger for an item: a record's contents follow each other, by their roles.
-fn pieces<'v>(item: &Item, value: &'v [u8]) -> Vec<&'v [u8]> {
+/// Splits an item's payload into the values to store. A record's contents are concatenated in role
+/// order.
+fn split_values<'v>(item: &Item, value: &'v [u8]) -> Vec<&'v [u8]> {
     let Item::Client(Request {
         operation: Operation::AddRecord(add),
         ..
@@ -516,50 +522,50 @@ fn pieces<'v>(item: &Item, value: &'v [u8]) -> Vec<&'v [u8]> {
     };
     let mut rest = value;
     let lengths = add.content.values().map(|content| content.len);
-    let pieces = lengths.map_while(|len| {
+    let split_values = lengths.map_while(|len| {
         let (piece, after) = rest.split_at_checked(usize::try_from(len).ok()?)?;
         rest = after;
         Some(piece)
     });
-    pieces.collect()
+    split_values.collect()
 }
 
-/// When fewer checkpoints are kept, by the parameters in force.
-fn thin_ages(log: &LogState) -> ThinAges {
-    ThinAges {
+/// Returns the checkpoint thinning ages from the ledger's current parameters.
+fn thin_ages(log: &LogState) -> ThinningAges {
+    ThinningAges {
         minute_after_ms: log.params.thin_minute_after_ms,
         hour_after_ms: log.params.thin_hour_after_ms,
     }
 }
 
-/// The key set that a `ledger.genesis` or `ledger.keys` entry holds.
+/// Reads the key set from a `ledger.genesis` or `ledger.keys` entry.
 ///
 /// # Errors
-/// When the entry cannot be read or holds none.
+/// Fails if the entry cannot be read or contains no key set.
 pub fn log_keys<D: Disk>(
     reader: &LedgerReader<D>,
     origin: &str,
     seq: Seq,
 ) -> Result<KeySet, ApplyError> {
-    let none = || ApplyError::NoKeys { seq };
-    let entry = Entry::parse(&reader.entry(seq)?).map_err(|_| none())?;
+    let no_keys = || ApplyError::NoKeys { seq };
+    let entry = Entry::parse(&reader.entry(seq)?).map_err(|_| no_keys())?;
     let keys = match entry.body {
         Body::Genesis(genesis) => genesis.keys,
         Body::Keys(change) => change.keys,
-        _ => return Err(none()),
+        _ => return Err(no_keys()),
     };
-    keys.key_set(origin).map_err(|_| none())
+    keys.key_set(origin).map_err(|_| no_keys())
 }
 
 fn decode(at: LogPos, bytes: &Bytes) -> Result<Command, ApplyError> {
-    Command::decode(bytes).map_err(|problem| ApplyError::NotUnderstood {
+    Command::decode(bytes).map_err(|error| ApplyError::NotUnderstood {
         index: at.index,
-        problem: problem.to_string(),
+        problem: error.to_string(),
     })
 }
 
-fn own_line(outcome: &Outcome, first: Option<Seq>, lines: &[Bytes]) -> Option<(Seq, Bytes)> {
-    let seq = outcome::made_by(outcome)?;
+fn created_entry(outcome: &Outcome, first: Option<Seq>, lines: &[Bytes]) -> Option<(Seq, Bytes)> {
+    let seq = outcome::created_by(outcome)?;
     let at = usize::try_from(seq.0.checked_sub(first?.0)?).ok()?;
     lines.get(at).map(|line| (seq, line.clone()))
 }

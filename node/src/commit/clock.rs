@@ -1,8 +1,9 @@
-//! Whether this node's wall clock may stamp commands.
+//! Decides whether this node's wall clock may timestamp commands.
 //!
-//! A leader proposes only while a majority, itself counted, is within `max_skew` of it, and while
-//! its wall clock has not moved against its monotonic clock by more than that since it last asked.
-//! This bounds what one wrong clock can do to entry times; it proves nothing to outsiders.
+//! A leader proposes only while a majority (including itself) is within `max_skew` of its clock,
+//! and while its wall clock has not moved by more than `max_skew` against its monotonic clock since
+//! the last poll. This bounds the effect of one wrong clock on entry times. It proves nothing to
+//! outsiders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,42 +12,43 @@ use candor_ledger::checkpoint::majority;
 use candor_ledger::time::Micros;
 use tokio::time::Instant;
 
-/// How often peers are asked.
-pub const ASK_EVERY: Duration = Duration::from_secs(1);
-/// An answer older than this says nothing any more: five asks may be lost in a row.
-const ANSWER_LIFE: Duration = Duration::from_secs(6);
+/// The interval at which peers are polled for their clocks.
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The age at which a sample expires. Five consecutive polls may be lost.
+const SAMPLE_LIFETIME: Duration = Duration::from_secs(6);
 
-/// What the peers' answers allow.
+/// The result of comparing this node's clock with its peers' clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockVerdict {
-    /// One member only: there is nobody to ask, and `cluster status` says so.
+    /// The cluster has one member, so there is nothing to compare with. `cluster status` reports
+    /// this.
     Alone,
-    /// A majority agrees.
+    /// A majority agrees with this node's clock.
     Sure,
-    /// Proposing is refused with `clock_unsure`.
+    /// No majority agrees. Proposals are refused with `clock_unsure`.
     Unsure,
 }
 
-/// What this node knows of its wall clock; the proposer asks it before it stamps a command.
+/// The status of this node's wall clock. The proposer checks it before timestamping a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClockView {
-    /// By the peers' last answers.
+    /// The verdict from the peers' latest samples.
     pub verdict: ClockVerdict,
-    /// Each peer's clock minus this node's, as last answered, in milliseconds.
+    /// Each peer's clock minus this node's clock, in milliseconds, from the latest sample.
     pub offsets_ms: BTreeMap<u64, i64>,
-    /// Other members that have not answered for as long as an answer counts.
+    /// The other members that have not responded for the lifetime of a sample.
     pub silent: Vec<u64>,
-    /// So few members answer that clocks are not the matter: nothing can be committed.
+    /// Fewer than a majority respond, so nothing can be committed regardless of clocks.
     pub lacks_majority: bool,
-    /// A step of the wall clock that nobody has accepted, in milliseconds.
+    /// A wall clock step that no operator has accepted, in milliseconds.
     pub step_ms: Option<i64>,
-    /// Both own clocks when peers were last asked.
-    asked: Option<(Instant, Micros)>,
+    /// This node's monotonic and wall clocks at the last poll.
+    last_poll: Option<(Instant, Micros)>,
     max_skew: Duration,
 }
 
 impl ClockView {
-    /// Before anybody was asked.
+    /// Returns the view before the first poll.
     pub fn unsure() -> Self {
         Self {
             verdict: ClockVerdict::Unsure,
@@ -54,12 +56,12 @@ impl ClockView {
             silent: Vec::new(),
             lacks_majority: false,
             step_ms: None,
-            asked: None,
+            last_poll: None,
             max_skew: Duration::ZERO,
         }
     }
 
-    /// This view, after the wall clock was checked for a large step.
+    /// Adds the result of the check for a large wall clock step.
     #[must_use]
     pub fn with_step(self, step_ms: Option<i64>) -> Self {
         let verdict = step_ms.map_or(self.verdict, |_| ClockVerdict::Unsure);
@@ -70,7 +72,7 @@ impl ClockView {
         }
     }
 
-    /// Whether the wall clock, which stands at `wall`, may date a command.
+    /// Returns whether the wall clock reading `wall` may timestamp a command.
     pub fn may_stamp(&self, now: Instant, wall: Micros) -> bool {
         match self.verdict {
             ClockVerdict::Alone | ClockVerdict::Sure => !self.jumped(now, wall),
@@ -78,16 +80,16 @@ impl ClockView {
         }
     }
 
-    /// Whether a majority has answered and does not agree. Before that nothing speaks against this
-    /// clock: whoever comes to lead asks anew.
+    /// Returns whether the clock has stepped, or a majority has responded and disagrees with it.
+    /// Until then there is no evidence against the clock; a new leader polls again.
     pub fn is_refuted(&self) -> bool {
-        let is_answered = !self.lacks_majority && !self.offsets_ms.is_empty();
-        self.step_ms.is_some() || (is_answered && self.verdict == ClockVerdict::Unsure)
+        let has_samples = !self.lacks_majority && !self.offsets_ms.is_empty();
+        self.step_ms.is_some() || (has_samples && self.verdict == ClockVerdict::Unsure)
     }
 
-    /// Whether the wall clock moved against the monotonic one since peers were last asked.
+    /// Returns whether the wall clock has moved against the monotonic clock since the last poll.
     fn jumped(&self, now: Instant, wall: Micros) -> bool {
-        self.asked.is_none_or(|(then, wall_then)| {
+        self.last_poll.is_none_or(|(then, wall_then)| {
             let expected = u64::try_from(now.saturating_duration_since(then).as_micros())
                 .unwrap_or(u64::MAX)
                 .saturating_add(wall_then.0);
@@ -96,51 +98,51 @@ impl ClockView {
     }
 }
 
-/// The last answers, and the two clocks when they were asked for.
+/// The latest clock sample of each peer, and this node's clocks at the last poll.
 #[derive(Clone, Debug, Default)]
-pub struct Clocks {
-    asked: Option<(Instant, Micros)>,
-    answers: BTreeMap<u64, Answer>,
-    /// Since when each other member is asked.
+pub struct PeerClocks {
+    last_poll: Option<(Instant, Micros)>,
+    samples: BTreeMap<u64, Sample>,
+    /// The time since which each other member has been polled.
     expected: BTreeMap<u64, Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Answer {
+struct Sample {
     at: Instant,
-    /// What our own wall clock showed then.
+    /// This node's wall clock when the sample was received.
     own: Micros,
-    /// Distance between the clocks, the round trip's uncertainty taken off.
+    /// The distance between the two clocks, minus the uncertainty of the round trip.
     distance: Duration,
     offset_ms: i64,
 }
 
-impl Clocks {
-    /// Notes whom the next answers are expected of.
-    pub fn expect(&mut self, others: &BTreeSet<u64>, now: Instant) {
+impl PeerClocks {
+    /// Sets the peers that are expected to respond.
+    pub fn set_peers(&mut self, others: &BTreeSet<u64>, now: Instant) {
         self.expected.retain(|peer, _| others.contains(peer));
         for peer in others {
             self.expected.entry(*peer).or_insert(now);
         }
     }
 
-    /// Who was asked for long enough, and has not answered for as long.
+    /// Returns the peers that have been polled for the lifetime of a sample without responding.
     fn silent(&self, now: Instant) -> Vec<u64> {
-        let is_silent = |(peer, asked): (&u64, &Instant)| {
-            let heard = self.answers.get(peer).map_or(*asked, |answer| answer.at);
-            (now.saturating_duration_since(heard.max(*asked)) > ANSWER_LIFE).then_some(*peer)
+        let is_silent = |(peer, since): (&u64, &Instant)| {
+            let heard = self.samples.get(peer).map_or(*since, |sample| sample.at);
+            (now.saturating_duration_since(heard.max(*since)) > SAMPLE_LIFETIME).then_some(*peer)
         };
         self.expected.iter().filter_map(is_silent).collect()
     }
 
-    /// Notes both own clocks at the moment of asking.
-    pub fn asked(&mut self, now: Instant, wall: Micros) {
-        self.asked = Some((now, wall));
+    /// Records this node's monotonic and wall clocks at the start of a poll.
+    pub fn record_poll(&mut self, now: Instant, wall: Micros) {
+        self.last_poll = Some((now, wall));
     }
 
-    /// Notes a peer's wall clock: it was read somewhere between `sent` and `received`, when our own
-    /// stood at `own_sent` and `own_received`.
-    pub fn answered(
+    /// Records a peer's wall clock, which the peer read at some time between `own_sent` and
+    /// `own_received` on this node's wall clock.
+    pub fn record_response(
         &mut self,
         peer: u64,
         received: Instant,
@@ -152,9 +154,9 @@ impl Clocks {
         let behind = own_sent.0.saturating_sub(theirs.0);
         let middle = own_sent.0.midpoint(own_received.0);
         let offset_ms = i64::try_from(theirs.0.abs_diff(middle) / 1_000).unwrap_or(i64::MAX);
-        self.answers.insert(
+        self.samples.insert(
             peer,
-            Answer {
+            Sample {
                 at: received,
                 own: own_received,
                 distance: Duration::from_micros(ahead.max(behind)),
@@ -167,35 +169,35 @@ impl Clocks {
         );
     }
 
-    /// How far our wall clock moved against the monotonic one between an answer and the last
-    /// asking: so much of what the answer said of it is no longer true.
-    fn moved_since(&self, answer: &Answer) -> Duration {
-        let Some((asked, wall)) = self.asked else {
+    /// Returns how far this node's wall clock moved against its monotonic clock between a sample
+    /// and the last poll. The sample may be wrong by that much.
+    fn moved_since(&self, sample: &Sample) -> Duration {
+        let Some((polled_at, wall)) = self.last_poll else {
             return Duration::MAX;
         };
         let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-        let before = micros(asked.saturating_duration_since(answer.at));
-        let behind = micros(answer.at.saturating_duration_since(asked));
-        let expected = answer
+        let before = micros(polled_at.saturating_duration_since(sample.at));
+        let behind = micros(sample.at.saturating_duration_since(polled_at));
+        let expected = sample
             .own
             .0
             .saturating_add_signed(before.saturating_sub(behind));
         Duration::from_micros(expected.abs_diff(wall.0))
     }
 
-    /// Judges this node's clock among `members` (voters, itself included).
-    pub fn judge(
+    /// Compares this node's clock with those of `members` (the voters, including this node).
+    pub fn evaluate(
         &self,
         own: u64,
         members: impl IntoIterator<Item = u64>,
         max_skew: Duration,
         now: Instant,
     ) -> ClockView {
-        let fresh = |answer: &Answer| now.saturating_duration_since(answer.at) <= ANSWER_LIFE;
+        let fresh = |sample: &Sample| now.saturating_duration_since(sample.at) <= SAMPLE_LIFETIME;
         let agrees = |peer: u64| {
-            let answer = self.answers.get(&peer).filter(|answer| fresh(answer));
-            answer.is_some_and(|answer| {
-                answer.distance.saturating_add(self.moved_since(answer)) <= max_skew
+            let sample = self.samples.get(&peer).filter(|sample| fresh(sample));
+            sample.is_some_and(|sample| {
+                sample.distance.saturating_add(self.moved_since(sample)) <= max_skew
             })
         };
         let members: Vec<u64> = members.into_iter().collect();
@@ -205,26 +207,31 @@ impl Clocks {
         } else if !members.is_empty() && agreeing.count() >= majority(members.len()) {
             ClockVerdict::Sure
         } else {
-            // Who knows no members has not caught up: it may lead before anybody is asked again.
+            // A node that knows no members has not caught up, and may become leader before the next
+            // poll.
             ClockVerdict::Unsure
         };
-        let offsets = self.answers.iter().filter(|(_, answer)| fresh(answer));
+        let offsets = self.samples.iter().filter(|(_, sample)| fresh(sample));
         let silent = self.silent(now);
-        let has_answered = |peer: &u64| self.answers.get(peer).is_some_and(fresh);
-        let answering = members.iter().filter(|it| **it == own || has_answered(it));
+        let has_responded = |peer: &u64| self.samples.get(peer).is_some_and(fresh);
+        let responding = members.iter().filter(|it| **it == own || has_responded(it));
         ClockView {
-            lacks_majority: !members.is_empty() && answering.count() < majority(members.len()),
+            lacks_majority: !members.is_empty() && responding.count() < majority(members.len()),
             silent,
             step_ms: None,
             verdict,
             offsets_ms: offsets
-                .map(|(peer, answer)| (*peer, answer.offset_ms))
+                .map(|(peer, sample)| (*peer, sample.offset_ms))
                 .collect(),
-            asked: self.asked,
+            last_poll: self.last_poll,
             max_skew,
         }
     }
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{POLL_INTERVAL as ASK_EVERY, PeerClocks as Clocks};
 
 #[cfg(test)]
 mod tests {
@@ -239,38 +246,39 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_within_the_bound_is_sure_and_a_minority_is_not() {
+    fn the_clock_is_trusted_only_if_a_majority_is_within_the_skew() {
         let now = Instant::now();
-        let mut clocks = Clocks::default();
-        let verdict = |clocks: &Clocks, members: &[u64]| {
-            let view = clocks.judge(1, members.iter().copied(), SKEW, now);
+        let mut clocks = PeerClocks::default();
+        let verdict = |clocks: &PeerClocks, members: &[u64]| {
+            let view = clocks.evaluate(1, members.iter().copied(), SKEW, now);
             (view.verdict, view.may_stamp(now, WALL))
         };
-        let is_refuted = |clocks: &Clocks| clocks.judge(1, [1, 2, 3], SKEW, now).is_refuted();
+        let is_refuted =
+            |clocks: &PeerClocks| clocks.evaluate(1, [1, 2, 3], SKEW, now).is_refuted();
         assert_eq!(verdict(&clocks, &[1, 2, 3]), (ClockVerdict::Unsure, false));
-        assert!(!is_refuted(&clocks), "nobody has answered");
-        clocks.asked(now, WALL);
-        clocks.answered(2, now, at(WALL, 1), WALL, WALL);
-        clocks.answered(3, now, at(WALL, 90), WALL, WALL);
+        assert!(!is_refuted(&clocks), "no peer has responded");
+        clocks.record_poll(now, WALL);
+        clocks.record_response(2, now, at(WALL, 1), WALL, WALL);
+        clocks.record_response(3, now, at(WALL, 90), WALL, WALL);
         assert_eq!(verdict(&clocks, &[1, 2, 3]), (ClockVerdict::Sure, true));
-        assert!(!is_refuted(&clocks), "one of them agrees");
-        clocks.answered(2, now, at(WALL, -3), WALL, WALL);
+        assert!(!is_refuted(&clocks), "one peer agrees");
+        clocks.record_response(2, now, at(WALL, -3), WALL, WALL);
         assert_eq!(verdict(&clocks, &[1, 2, 3]), (ClockVerdict::Unsure, false));
         assert!(is_refuted(&clocks));
         assert_eq!(verdict(&clocks, &[1]), (ClockVerdict::Alone, true));
         assert_eq!(verdict(&clocks, &[]), (ClockVerdict::Unsure, false));
         assert_eq!(verdict(&clocks, &[3]), (ClockVerdict::Unsure, false));
-        let offsets = clocks.judge(1, [1, 2, 3], SKEW, now).offsets_ms;
+        let offsets = clocks.evaluate(1, [1, 2, 3], SKEW, now).offsets_ms;
         assert_eq!(offsets, BTreeMap::from([(2, -3_000), (3, 90_000)]));
     }
 
     #[test]
-    fn a_clock_that_jumped_since_peers_were_asked_dates_nothing() {
+    fn a_clock_that_jumped_since_the_last_poll_stamps_nothing() {
         let now = Instant::now();
-        let mut clocks = Clocks::default();
-        clocks.asked(now, WALL);
-        clocks.answered(2, now, WALL, WALL, WALL);
-        let view = clocks.judge(1, [1, 2], SKEW, now);
+        let mut clocks = PeerClocks::default();
+        clocks.record_poll(now, WALL);
+        clocks.record_response(2, now, WALL, WALL, WALL);
+        let view = clocks.evaluate(1, [1, 2], SKEW, now);
         let later = now + Duration::from_secs(4);
         assert!(view.may_stamp(later, at(WALL, 4)));
         assert!(!view.may_stamp(later, at(WALL, 9)));
@@ -278,56 +286,60 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_from_before_the_clock_jumped_says_nothing_of_it_any_more() {
+    fn a_sample_from_before_a_jump_no_longer_counts() {
         let now = Instant::now();
-        let mut clocks = Clocks::default();
-        clocks.asked(now, WALL);
-        clocks.answered(2, now, WALL, WALL, WALL);
-        // Asked again, and nobody answers.
+        let mut clocks = PeerClocks::default();
+        clocks.record_poll(now, WALL);
+        clocks.record_response(2, now, WALL, WALL, WALL);
+        // Poll again, with no responses.
         let later = now + Duration::from_secs(1);
         for (wall, verdict) in [
             (at(WALL, 1), ClockVerdict::Sure),
             (at(WALL, 1_500), ClockVerdict::Unsure),
             (at(WALL, -1_500), ClockVerdict::Unsure),
         ] {
-            clocks.asked(later, wall);
-            let view = clocks.judge(1, [1, 2], SKEW, later);
+            clocks.record_poll(later, wall);
+            let view = clocks.evaluate(1, [1, 2], SKEW, later);
             assert_eq!(view.verdict, verdict);
             assert_eq!(view.may_stamp(later, wall), verdict == ClockVerdict::Sure);
         }
     }
 
     #[test]
-    fn who_is_silent_is_named_and_only_a_lost_majority_is_one() {
+    fn unreachable_peers_are_listed_and_a_lost_majority_is_reported() {
         let now = Instant::now();
-        let mut clocks = Clocks::default();
+        let mut clocks = PeerClocks::default();
         let others = BTreeSet::from([2, 3]);
-        clocks.expect(&others, now);
-        clocks.asked(now, WALL);
-        let view = |clocks: &Clocks, at| {
-            let view = clocks.judge(1, [1, 2, 3], SKEW, at);
+        clocks.set_peers(&others, now);
+        clocks.record_poll(now, WALL);
+        let view = |clocks: &PeerClocks, at| {
+            let view = clocks.evaluate(1, [1, 2, 3], SKEW, at);
             (silence_of(&view.silent), view.lacks_majority)
         };
         let nobody = silence_of(&[]);
-        assert_eq!(view(&clocks, now), (nobody.clone(), true), "just asked");
+        assert_eq!(view(&clocks, now), (nobody.clone(), true), "just polled");
         let later = now + Duration::from_secs(7);
         let both = "nodes 2 and 3 do not answer".to_owned();
         assert_eq!(view(&clocks, later), (both, true));
-        clocks.answered(2, later, at(WALL, 90), WALL, WALL);
+        clocks.record_response(2, later, at(WALL, 90), WALL, WALL);
         let one = "node 3 does not answer".to_owned();
-        assert_eq!(view(&clocks, later), (one, false), "a wrong clock answers");
-        // Who is no member any more is not waited for.
-        clocks.expect(&BTreeSet::from([2]), later);
-        assert_eq!(view(&clocks, later), (nobody, false), "node 2 answers");
+        assert_eq!(
+            view(&clocks, later),
+            (one, false),
+            "a peer with a wrong clock is reachable"
+        );
+        // A removed member is no longer expected to respond.
+        clocks.set_peers(&BTreeSet::from([2]), later);
+        assert_eq!(view(&clocks, later), (nobody, false), "node 2 responds");
     }
 
     #[test]
-    fn an_old_answer_says_nothing_any_more() {
+    fn an_old_sample_expires() {
         let now = Instant::now();
-        let mut clocks = Clocks::default();
-        clocks.asked(now, WALL);
-        clocks.answered(2, now, WALL, WALL, WALL);
-        let view = clocks.judge(1, [1, 2], SKEW, now + Duration::from_secs(7));
+        let mut clocks = PeerClocks::default();
+        clocks.record_poll(now, WALL);
+        clocks.record_response(2, now, WALL, WALL, WALL);
+        let view = clocks.evaluate(1, [1, 2], SKEW, now + Duration::from_secs(7));
         assert_eq!(view.verdict, ClockVerdict::Unsure);
         assert_eq!(view.offsets_ms, BTreeMap::new());
     }

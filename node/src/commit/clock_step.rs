@@ -1,7 +1,8 @@
 //! Detects large steps of the wall clock by comparing it with a clock that cannot step.
 //!
 //! Comparing clocks between nodes does not help when one bad time server moves them all. Ledger
-//! time never goes back, so a single entry stamped a year ahead would spoil that year.
+//! time never goes back, so a single entry stamped a year ahead would make a year of timestamps
+//! wrong.
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use tokio::time::Instant;
 use crate::env::Env;
 
 /// The baseline is renewed this often, so that drift never adds up to a step.
-const BASELINE_LIFE: Duration = Duration::from_hours(1);
+const BASELINE_LIFETIME: Duration = Duration::from_hours(1);
 
-/// All clocks of a node at one moment.
+/// A simultaneous reading of all of a node's clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading {
     /// See [`Env::monotonic`].
@@ -42,7 +43,7 @@ impl Reading {
     }
 }
 
-/// Remembers the last reading that was trusted.
+/// Detects steps relative to the last trusted reading.
 #[derive(Debug)]
 pub struct StepGuard {
     baseline: Reading,
@@ -50,12 +51,13 @@ pub struct StepGuard {
 }
 
 impl StepGuard {
-    /// Trusts the clock as it is at the start.
+    /// Creates a guard that trusts `baseline`.
     pub fn new(baseline: Reading, limit: Duration) -> Self {
         Self { baseline, limit }
     }
 
-    /// The step in milliseconds, if it is above the limit. `ledger_time` is `None` before genesis.
+    /// Returns the step in milliseconds if it exceeds the limit. `ledger_time` is `None` before
+    /// genesis.
     ///
     /// A step that lands near the ledger's time is accepted: the cluster is at that time already.
     pub fn check(&mut self, now: Reading, ledger_time: Option<Micros>) -> Option<i64> {
@@ -64,13 +66,13 @@ impl StepGuard {
             .is_none_or(|time| Duration::from_micros(time.0.abs_diff(now.wall.0)) <= self.limit);
         match step {
             Some(_) if !is_harmless => return step,
-            None if now.since(&self.baseline) < BASELINE_LIFE => {}
+            None if now.since(&self.baseline) < BASELINE_LIFETIME => {}
             _ => self.baseline = now,
         }
         None
     }
 
-    /// Trusts the clock as it is now, and returns the step that this accepts.
+    /// Trusts the current reading, and returns the step that this accepts.
     pub fn accept(&mut self, now: Reading) -> Option<i64> {
         let step = self.step_ms(now);
         self.baseline = now;
@@ -97,7 +99,8 @@ mod tests {
         Micros((START + seconds) * 1_000_000)
     }
 
-    /// A guard, and readings by seconds of uptime and of wall clock since it started.
+    /// Returns a guard, and a function that builds a reading from seconds of uptime and of wall
+    /// clock.
     fn started() -> (StepGuard, impl Fn(u64, u64) -> Reading) {
         let monotonic = Instant::now();
         let read = move |uptime, seconds| Reading {
@@ -109,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_step_stands_until_the_clock_returns_or_it_is_accepted() {
+    fn a_large_step_is_reported_until_it_is_undone_or_accepted() {
         let (mut guard, read) = started();
         let step = i64::try_from(YEAR * 1_000).ok();
         assert_eq!(guard.check(read(5, 5 + YEAR), Some(wall(4))), step);

@@ -1,11 +1,11 @@
-//! The manifest: all that travels of a snapshot, and all that is written down of one.
+//! The snapshot manifest: the only part of a snapshot that Raft sends, or that is stored as a file.
 //!
 //! ```text
 //! file   "CANDORSN" | u32 format = 1 | u32 length of the body | body | SHA3-256 of all before
 //! body   u64 term | u64 leader | u64 index                the closing command's log id, j
 //!        | u32 length | bytes                             Raft membership at j, opaque
-//!        | u64 size | u64 sealed                          s, and the newest checkpoint taken at j
-//!        | varint count | count x (varint size - previous size, u32 CRC-32C)     kept at j
+//!        | u64 size | u64 sealed                          s, and the newest checkpoint at j
+//!        | varint count | count x (varint size - previous size, u32 CRC-32C)     retained at j
 //!        | u32 length | bytes                             the signed note of s
 //! ```
 //! Integers are little-endian, varints LEB128.
@@ -19,44 +19,46 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::note::Note;
 
 use crate::data::position::LogPos;
-use crate::data::store::framed::{self, NoBody};
+use crate::data::store::framed::{self, FrameError};
 use crate::env::{Disk, MODE_PUBLIC};
 
-/// The snapshot that the start of the Raft log rests on.
+/// The file with the snapshot that covers the purged part of the Raft log.
 pub(crate) const FILE: &str = "snapshot";
 
 const MAGIC: [u8; 8] = *b"CANDORSN";
 const FORMAT: u32 = 1;
 
-/// A snapshot (j, s): the ledger at a sealed size, and what else stood at the log id that made it.
+/// A snapshot (j, s): the ledger at sealed size s, and the other state at the log id j that made
+/// it.
 ///
-/// Everything but the ledger itself is a function of the Raft log up to j that no entry holds: the
-/// membership, and which checkpoints are kept. The entries are fetched, and the notes.
+/// That other state is a function of the Raft log up to j, but is in no ledger entry: the
+/// membership, and which checkpoints are retained. The receiver fetches the entries and notes
+/// separately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    /// j: the closing command that made the ledger size s.
+    /// j: the closing command that brought the ledger to size s.
     pub at: LogPos,
-    /// Raft membership at j, unread.
+    /// The Raft membership at j; opaque.
     pub membership: Bytes,
-    /// s.
+    /// s: the sealed ledger size.
     pub size: TreeSize,
-    /// The size that the newest checkpoint taken by then covers; the one of s came later.
+    /// The size of the newest checkpoint accepted by j. The checkpoint of s came later.
     pub sealed: TreeSize,
-    /// Checkpoints kept at j, with the CRC-32C of each note.
+    /// The checkpoints retained at j, with the CRC-32C of each note.
     pub kept: BTreeMap<u64, u32>,
     /// The signed note of s.
     pub note: String,
 }
 
 impl Manifest {
-    /// What the note says; `None` when it is no note or one of another size.
+    /// Parses the note's checkpoint; `None` if the note is invalid or has another size.
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         let note = Note::parse(self.note.as_bytes()).ok()?;
         let checkpoint = Checkpoint::parse(&note.text).ok()?;
         (checkpoint.size == self.size).then_some(checkpoint)
     }
 
-    /// Its bytes.
+    /// Encodes the manifest.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Writer::default();
         body.u64_le(self.at.term).u64_le(self.at.leader);
@@ -72,15 +74,15 @@ impl Manifest {
         framed::encode(MAGIC, FORMAT, &body.finish())
     }
 
-    /// Reads what [`Manifest::encode`] wrote; `None` for anything else.
+    /// Decodes the output of [`Manifest::encode`]; `None` for any other input.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let manifest = Self::decode_fields(bytes).ok()?;
         let newest = manifest.kept.last_key_value().map_or(0, |(size, _)| *size);
-        let sound = manifest.sealed < manifest.size && newest < manifest.size.0;
-        (sound && manifest.checkpoint().is_some()).then_some(manifest)
+        let is_valid = manifest.sealed < manifest.size && newest < manifest.size.0;
+        (is_valid && manifest.checkpoint().is_some()).then_some(manifest)
     }
 
-    fn decode_fields(bytes: &[u8]) -> Result<Self, NoBody> {
+    fn decode_fields(bytes: &[u8]) -> Result<Self, FrameError> {
         let mut body = framed::decode(bytes, MAGIC, FORMAT)?;
         let at = LogPos {
             term: body.u64_le()?,
@@ -93,7 +95,7 @@ impl Manifest {
         let mut previous = 0_u64;
         for _ in 0..body.varint()? {
             let size = previous.checked_add(body.varint()?);
-            previous = size.ok_or_else(|| body.refused("a checkpoint is beyond all"))?;
+            previous = size.ok_or_else(|| body.refused("checkpoint size overflows"))?;
             kept.insert(previous, body.u32_le()?);
         }
         let note = body.bytes_le()?;
@@ -109,19 +111,19 @@ impl Manifest {
         })
     }
 
-    /// The one in a file; `None` when there is none or its bytes are not what was written.
+    /// Reads a manifest file; `None` if it is missing or damaged.
     pub(crate) fn load<D: Disk>(disk: &D, file: &str) -> std::io::Result<Option<Self>> {
         let Some(bytes) = disk.read(file)? else {
             return Ok(None);
         };
-        let found = Self::decode(&bytes);
-        if found.is_none() {
-            tracing::error!(file, "a snapshot's manifest is damaged; it is of no use");
+        let manifest = Self::decode(&bytes);
+        if manifest.is_none() {
+            tracing::error!(file, "ignoring a damaged snapshot manifest");
         }
-        Ok(found)
+        Ok(manifest)
     }
 
-    /// Writes it, durable on return.
+    /// Writes the manifest durably.
     pub(crate) fn store<D: Disk>(&self, disk: &D, file: &str) -> std::io::Result<()> {
         disk.write_durable(file, &self.encode(), MODE_PUBLIC)
     }

@@ -1,52 +1,55 @@
-//! What apply offers to the marker lane.
+//! The queue of marker drafts from apply to the marker thread.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-use crate::data::state::Cut;
+use crate::data::state::FlushBatch;
 use crate::data::store::MarkerDraft;
 
-/// Boundaries on their way from apply to the lane. Only the newest draft counts; of the cuts none
-/// may be left out.
+/// Marker drafts and state batches that are waiting for the marker thread. A newer draft replaces
+/// an older one, but every state batch is kept.
 #[derive(Clone, Default)]
-pub struct Offers(Arc<Pending>);
+pub struct MarkerQueue(Arc<Pending>);
 
 #[derive(Default)]
 struct Pending {
-    /// Written by apply, emptied by the lane.
-    newest: Mutex<Option<(MarkerDraft, Vec<Cut>)>>,
+    /// Written by apply, and emptied by the marker thread.
+    newest: Mutex<Option<(MarkerDraft, Vec<FlushBatch>)>>,
     offered: Notify,
-    /// Apply would like to go on.
+    /// Signals that apply is waiting for a flush.
     hurry: Notify,
 }
 
-impl Offers {
-    /// Offers a boundary; called by apply.
-    pub fn offer(&self, draft: MarkerDraft, cut: Cut) {
+impl MarkerQueue {
+    /// Queues a draft and the state changes that lead up to it. Called by apply.
+    pub fn offer(&self, draft: MarkerDraft, batch: FlushBatch) {
         let mut newest = self.newest();
-        let mut cuts = newest.take().map(|(_, cuts)| cuts).unwrap_or_default();
-        cuts.push(cut);
-        *newest = Some((draft, cuts));
+        let mut batches = newest
+            .take()
+            .map(|(_, batches)| batches)
+            .unwrap_or_default();
+        batches.push(batch);
+        *newest = Some((draft, batches));
         drop(newest);
         self.0.offered.notify_one();
     }
 
-    /// Asks the lane not to rest before the next marker; called by apply.
+    /// Asks the marker thread to skip its pause before the next marker. Called by apply.
     pub fn hurry(&self) {
         self.0.hurry.notify_one();
     }
 
-    pub(super) fn take(&self) -> Option<(MarkerDraft, Vec<Cut>)> {
+    pub(super) fn take(&self) -> Option<(MarkerDraft, Vec<FlushBatch>)> {
         self.newest().take()
     }
 
-    /// Offers again what could not be written; a newer draft counts more.
-    pub(super) fn put_back(&self, draft: MarkerDraft, mut cuts: Vec<Cut>) {
+    /// Requeues a draft that could not be written, unless a newer draft has replaced it.
+    pub(super) fn requeue(&self, draft: MarkerDraft, mut batches: Vec<FlushBatch>) {
         let mut newest = self.newest();
         let (draft, newer) = newest.take().unwrap_or((draft, Vec::new()));
-        cuts.extend(newer);
-        *newest = Some((draft, cuts));
+        batches.extend(newer);
+        *newest = Some((draft, batches));
     }
 
     pub(super) fn waiting(&self) -> bool {
@@ -61,7 +64,11 @@ impl Offers {
         self.0.hurry.notified().await;
     }
 
-    fn newest(&self) -> MutexGuard<'_, Option<(MarkerDraft, Vec<Cut>)>> {
+    fn newest(&self) -> MutexGuard<'_, Option<(MarkerDraft, Vec<FlushBatch>)>> {
         self.0.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::MarkerQueue as Offers;

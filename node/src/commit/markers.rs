@@ -1,91 +1,91 @@
-//! The marker lane: makes what apply has appended durable, after it and beside it.
+//! The marker thread: makes the ledger data that apply has appended durable, in the background.
 //!
-//! A marker is written only for a log id at or below the write-ahead log's own fsynced watermark:
-//! openraft may apply an entry before this node has it on disk. A failed write ends the process,
-//! because nobody knows then what the disk holds; the next start finds out.
+//! A marker is written only for a log id at or below the write-ahead log's durable watermark,
+//! because openraft may apply an entry before it is durable on this node. A failed write ends the
+//! process, because the contents of the disk are then unknown until the next start reads them.
 
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::commit::marker_queue::Offers;
-use crate::commit::snapshots::Shelf;
-use crate::data::shared_state::Fold;
+use crate::commit::marker_queue::MarkerQueue;
+use crate::commit::snapshots::SnapshotRegistry;
+use crate::data::shared_state::SharedState;
 use crate::data::store::{MarkerWriter, StoreError};
 use crate::data::wal::{EXIT_DISK, Wal};
 use crate::env::Env;
 
-/// Least time between two markers: what a restart has to apply again, at most, and a little more.
-const PAUSE: Duration = Duration::from_millis(500);
-/// The watermark is looked at this often; one fsync of the log lies between two looks.
-const WATERMARK_EVERY: Duration = Duration::from_millis(2);
+/// The minimum time between two markers. A restart replays slightly more than this much of the log.
+const MARKER_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval at which the watermark is polled; about the time of one log fsync.
+const WATERMARK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What the lane owns.
-pub struct Markers<E: Env> {
-    /// The node's seams.
+/// The task that writes markers, and its inputs.
+pub struct MarkerTask<E: Env> {
+    /// The node's environment.
     pub env: E,
-    /// Its watermark bounds every marker.
+    /// The write-ahead log, whose durable watermark bounds every marker.
     pub wal: Wal<E::Disk>,
-    /// The newest boundary that apply offers.
-    pub offers: Offers,
-    /// Who waits for a marker at an index, or wants the newest again.
+    /// The newest marker draft from apply.
+    pub offers: MarkerQueue,
+    /// Requests to wait for a marker at an index, or to rewrite the newest marker.
     pub requests: mpsc::Receiver<MarkerRequest>,
-    /// Writes the slots.
+    /// Writes the marker slots.
     pub writer: MarkerWriter<E::Disk>,
-    /// Is kept up to each marker.
-    pub state: Fold,
-    /// Learns what is durable.
-    pub shelf: Shelf,
-    /// Called after each marker: writes down what peers acknowledged by then.
+    /// The state, which is flushed up to each marker.
+    pub state: SharedState,
+    /// The snapshot registry, which is notified of each marker.
+    pub shelf: SnapshotRegistry,
+    /// Called after each marker, to persist what the peers have acknowledged so far.
     pub note_peers: Box<dyn Fn() + Send>,
-    /// Rises when the node drains; one last marker follows.
+    /// Set when the node drains. One last marker is then written.
     pub stopping: watch::Receiver<bool>,
 }
 
-/// What the marker lane is asked for.
+/// A request to the marker thread.
 #[derive(Debug)]
 pub enum MarkerRequest {
-    /// A marker at or above a log index.
+    /// Waits for a marker at or above a log index.
     At {
-        /// At least this index.
+        /// The minimum index.
         index: u64,
-        /// Answered with the index it names, once it is durable.
+        /// Receives the marker's index once it is durable.
         reply: oneshot::Sender<u64>,
     },
-    /// The newest marker, into both slots again.
+    /// Rewrites the newest marker into both slots.
     Again {
-        /// Answered once it is durable.
+        /// Notified once both slots are durable.
         reply: oneshot::Sender<()>,
     },
 }
 
-impl<E: Env> Markers<E> {
-    /// Runs on a lane of its own, until the node drains and the last marker is written.
+impl<E: Env> MarkerTask<E> {
+    /// Runs on its own thread until the node drains and the last marker is written.
     pub async fn run(mut self) {
         let mut waiting: Vec<(u64, oneshot::Sender<u64>)> = Vec::new();
         loop {
             let stopping = *self.stopping.borrow_and_update();
             self.write_newest().await;
             let written = self.writer.newest().last_applied.map_or(0, |at| at.index);
-            let (answered, still): (Vec<_>, Vec<_>) = waiting
+            let (reached, pending): (Vec<_>, Vec<_>) = waiting
                 .into_iter()
                 .partition(|(index, _)| *index <= written);
-            waiting = still;
-            for (_, reply) in answered {
+            waiting = pending;
+            for (_, reply) in reached {
                 let _ = reply.send(written);
             }
             if stopping {
-                self.state.end_keeping();
+                self.state.end_flushing();
                 return;
             }
-            // Whatever is heard while resting is looked at before anything is waited for again: a
-            // request may be about a marker that is written already, and no boundary follows it.
+            // After a request arrives during the pause, restart the loop before waiting again: its
+            // marker may already be written, and no further draft may follow.
             if waiting.is_empty() {
                 tokio::select! {
-                    () = tokio::time::sleep(PAUSE) => {}
+                    () = tokio::time::sleep(MARKER_INTERVAL) => {}
                     () = self.offers.hurried() => {}
                     Some(request) = self.requests.recv() => {
-                        waiting.extend(self.hear(request));
+                        waiting.extend(self.handle_request(request));
                         continue;
                     }
                     _ = self.stopping.changed() => continue,
@@ -94,21 +94,23 @@ impl<E: Env> Markers<E> {
             if !self.offers.waiting() {
                 tokio::select! {
                     () = self.offers.offered() => {}
-                    Some(request) = self.requests.recv() => waiting.extend(self.hear(request)),
+                    Some(request) = self.requests.recv() => {
+                        waiting.extend(self.handle_request(request));
+                    }
                     _ = self.stopping.changed() => {}
                 }
             }
         }
     }
 
-    /// Who has to wait for a marker at an index; anything else is done at once.
-    fn hear(&mut self, request: MarkerRequest) -> Option<(u64, oneshot::Sender<u64>)> {
+    /// Handles a rewrite request immediately, and returns a request that must wait for a marker.
+    fn handle_request(&mut self, request: MarkerRequest) -> Option<(u64, oneshot::Sender<u64>)> {
         match request {
             MarkerRequest::At { index, reply } => Some((index, reply)),
             MarkerRequest::Again { reply } => {
-                match self.writer.again() {
+                match self.writer.rewrite() {
                     Ok(()) => _ = reply.send(()),
-                    Err(problem) => self.put_off(&problem),
+                    Err(error) => self.postpone_or_exit(&error),
                 }
                 None
             }
@@ -116,7 +118,7 @@ impl<E: Env> Markers<E> {
     }
 
     async fn write_newest(&mut self) {
-        let Some((draft, cuts)) = self.offers.take() else {
+        let Some((draft, batches)) = self.offers.take() else {
             return;
         };
         let index = draft.last_applied().map_or(0, |at| at.index);
@@ -125,31 +127,36 @@ impl<E: Env> Markers<E> {
             .durable_index()
             .is_none_or(|durable| durable < index)
         {
-            tokio::time::sleep(WATERMARK_EVERY).await;
+            tokio::time::sleep(WATERMARK_POLL_INTERVAL).await;
         }
-        if let Err(problem) = self.writer.write(draft.clone()) {
-            self.put_off(&problem);
-            self.offers.put_back(draft, cuts);
-            return tokio::time::sleep(PAUSE).await;
+        if let Err(error) = self.writer.write(draft.clone()) {
+            self.postpone_or_exit(&error);
+            self.offers.requeue(draft, batches);
+            return tokio::time::sleep(MARKER_INTERVAL).await;
         }
         let (older, size) = (self.writer.purgeable(), self.writer.newest().size);
         self.shelf.durable(older, size);
         (self.note_peers)();
         let durable = self.writer.newest().size;
-        for cut in &cuts {
-            if let Err(problem) = self.state.keep(cut, durable) {
-                tracing::error!(%problem, "the state's store has failed; the ledger is folded again");
+        for batch in &batches {
+            if let Err(error) = self.state.flush(batch, durable) {
+                tracing::error!(problem = %error, "the state store has failed; the state will be rebuilt from the ledger");
             }
         }
     }
 
-    /// While the end of a file is damaged there is no marker, as it would have the damage in it.
-    /// The verifier is at it. Anything else ends the process.
-    fn put_off(&self, problem: &StoreError) {
-        if self.writer.has_stopped() || matches!(problem, StoreError::BadMarker { .. }) {
-            let why = format!("the marker cannot be written: {problem}");
-            self.env.exit(EXIT_DISK, &why)
+    /// Handles a failed marker write. While the tail of a file is damaged, markers are postponed
+    /// until the verifier repairs it, because a marker would copy the damage. Any other failure
+    /// ends the process.
+    fn postpone_or_exit(&self, error: &StoreError) {
+        if self.writer.has_stopped() || matches!(error, StoreError::BadMarker { .. }) {
+            let reason = format!("the marker cannot be written: {error}");
+            self.env.exit(EXIT_DISK, &reason)
         }
-        tracing::error!(%problem, "no marker is written until this is healed");
+        tracing::error!(problem = %error, "postponing markers until the damage is repaired");
     }
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::MarkerTask as Markers;

@@ -1,5 +1,7 @@
-//! From an operation to an entry: commands, their one order, and what each node does with them.
+//! The commit path: batches operations into commands, orders them with Raft, applies them to the
+//! ledger on every node, and seals the result.
 
+mod aliases;
 pub mod applied;
 pub mod apply;
 pub mod clock;
@@ -15,5 +17,6 @@ mod seal_group;
 pub mod sealer;
 pub mod snapshots;
 
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{marker_queue as offers, snapshots as shelf};

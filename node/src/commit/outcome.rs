@@ -1,12 +1,12 @@
-//! Reading outcomes: which entry, which name.
+//! Accessors for the outcome of an operation.
 
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{Answer, Outcome};
 
-/// The entry that an outcome is about, whether it was made now or by an earlier try.
+/// Returns the entry that an outcome refers to, whether this attempt or an earlier one created it.
 pub fn entry_of(outcome: &Outcome) -> Option<Seq> {
     match outcome {
-        Outcome::Answered(answered) => Some(answered.seq),
+        Outcome::Answered(result) => Some(result.seq),
         Outcome::ContentRead(read) | Outcome::PastRead(read) => Some(read.seq),
         Outcome::Done { seq } => *seq,
         Outcome::Hit(hit) => Some(hit.seq),
@@ -15,21 +15,21 @@ pub fn entry_of(outcome: &Outcome) -> Option<Seq> {
     }
 }
 
-/// The entry, when this very item made it.
-pub fn made_by(outcome: &Outcome) -> Option<Seq> {
+/// Returns the entry only if this attempt created it.
+pub fn created_by(outcome: &Outcome) -> Option<Seq> {
     entry_of(outcome).filter(|_| !is_replay(outcome))
 }
 
-/// Whether the request had taken effect before.
+/// Returns whether an earlier attempt of the request had already taken effect.
 pub fn is_replay(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Answered(answered) if answered.replayed)
+    matches!(outcome, Outcome::Answered(result) if result.replayed)
 }
 
-/// A word for metrics and messages.
+/// Returns the outcome's name for metrics and messages.
 pub fn name(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::AlreadyInitialised => "already_initialised",
-        Outcome::Answered(answered) => match answered.answer {
+        Outcome::Answered(result) => match result.answer {
             Answer::Attested => "attested",
             Answer::Conflict { .. } => "conflict",
             Answer::Erased => "erased",
@@ -56,3 +56,7 @@ pub fn name(outcome: &Outcome) -> &'static str {
         Outcome::Ticked(_) => "ticked",
     }
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::created_by as made_by;

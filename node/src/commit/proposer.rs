@@ -1,7 +1,7 @@
-//! Packs waiting operations into commands and proposes them, on the leader.
+//! Batches queued operations into commands and proposes them, on the leader.
 //!
-//! No timer gathers a batch: whatever arrived while earlier commands were on their way forms the
-//! next one. Only the seal and the tick have timers.
+//! Batching uses no timer: the operations that arrive while earlier commands are in flight form the
+//! next batch. Only seals and ticks have timers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,41 +15,41 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::commit::applied::{Applied, Applying, ItemApplied};
+use crate::commit::applied::{Applied, ApplyStatus, ItemApplied};
 use crate::commit::clock::ClockView;
 use crate::commit::command::{Batch, BatchItem, Command};
 use crate::commit::consensus::{Leadership, ProposeError};
-use crate::commit::seal_group::Group;
+use crate::commit::seal_group::SealGroup;
 use crate::config::{LimitsSection, SealingSection};
-use crate::data::storage::{Pace, Storage};
+use crate::data::storage::{DiskSpeed, StorageHealth};
 use crate::data::store::{Damage, ledger_damage};
 use crate::env::Env;
 use crate::error::SubmitError;
 
-/// Time and expiries move at most once a second.
-const TICK_EVERY: Duration = Duration::from_secs(1);
-/// An operation's own cost in the queue beside its value: request, names, promises.
+/// The minimum interval between ticks, which advance ledger time and process expiries.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// The queue memory charged per operation in addition to its value: request, names and channels.
 const OPERATION_BYTES: u64 = 1_024;
 
-/// What the rest of the node holds of the proposer.
+/// A handle for submitting operations to the proposer task.
 #[derive(Clone, Debug)]
 pub struct Proposer {
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<QueuedOperation>,
     bytes: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedOperation {
     item: BatchItem,
     reply: Reply,
     _bytes: OwnedSemaphorePermit,
 }
 
 impl Proposer {
-    /// Queues one operation and waits for what it did; see [`Pending::applied`].
+    /// Queues one operation and waits for its result; see [`Pending::applied`].
     ///
     /// # Errors
-    /// [`SubmitError`]; the queue is never waited for.
+    /// [`SubmitError`]. The call never waits for space in the queue.
     pub async fn submit(
         &self,
         item: Item,
@@ -61,7 +61,7 @@ impl Proposer {
     /// Queues one operation.
     ///
     /// # Errors
-    /// [`SubmitError`] when there is no room.
+    /// [`SubmitError`] if the queue is full or closed.
     pub fn queue(&self, item: Item, value: Option<Bytes>) -> Result<Pending, SubmitError> {
         let size = value.as_ref().map_or(0, Bytes::len);
         let cost = OPERATION_BYTES.saturating_add(u64::try_from(size).unwrap_or(u64::MAX));
@@ -69,8 +69,8 @@ impl Proposer {
         let bytes = Arc::clone(&self.bytes)
             .try_acquire_many_owned(permits)
             .map_err(|_| SubmitError::QueueFull)?;
-        let (reply, answer) = oneshot::channel();
-        let waiting = Waiting {
+        let (reply, response) = oneshot::channel();
+        let waiting = QueuedOperation {
             item: BatchItem { item, value },
             reply,
             _bytes: bytes,
@@ -79,10 +79,10 @@ impl Proposer {
             mpsc::error::TrySendError::Full(_) => SubmitError::QueueFull,
             mpsc::error::TrySendError::Closed(_) => SubmitError::Stopping,
         })?;
-        Ok(Pending(answer))
+        Ok(Pending(response))
     }
 
-    /// Operations waiting now.
+    /// Returns the number of queued operations.
     pub fn waiting(&self) -> usize {
         self.queue
             .max_capacity()
@@ -90,12 +90,12 @@ impl Proposer {
     }
 }
 
-/// One operation in the queue, or on its way.
+/// An operation that is queued or in flight.
 #[derive(Debug)]
 pub struct Pending(oneshot::Receiver<Result<ItemApplied, SubmitError>>);
 
 impl Pending {
-    /// Waits for what the operation did. Committed when this returns `Ok`: a quorum has it on disk.
+    /// Waits for the operation's result. `Ok` means that it is committed: a quorum has it on disk.
     ///
     /// # Errors
     /// [`SubmitError`]
@@ -104,34 +104,34 @@ impl Pending {
     }
 }
 
-/// What a node thinks of itself: its parts look here before they begin anything.
+/// The local conditions that a node's components check before they start new work.
 #[derive(Clone)]
 pub struct Readiness {
-    /// May its clock date commands?
+    /// Whether the clock may timestamp commands.
     pub clock: watch::Receiver<ClockView>,
-    /// Does its disk take more?
-    pub storage: watch::Receiver<Storage>,
-    /// Rises when it drains.
+    /// Whether the disk can accept more writes.
+    pub storage: watch::Receiver<StorageHealth>,
+    /// Set when the node drains.
     pub stopping: watch::Receiver<bool>,
 }
 
-/// What the proposing task reads of the rest of the node.
+/// The parts of the node that the proposer task watches.
 pub struct Inputs {
-    /// Clock, disk and drain; with the last nothing more is taken.
+    /// The clock, disk and drain status. A draining node accepts no more operations.
     pub readiness: Readiness,
-    /// Who leads, and whether this node's own blank entry is applied.
+    /// The leadership, and whether this node has applied its own blank entry.
     pub leadership: watch::Receiver<Leadership>,
-    /// Size, last seal and next work, as applied here.
-    pub applying: watch::Receiver<Applying>,
-    /// What was found damaged here: with damage to the ledger nothing is proposed.
+    /// The applied ledger size, last seal and next tick.
+    pub applying: watch::Receiver<ApplyStatus>,
+    /// The damage found on this node. Nothing is proposed while the ledger is damaged.
     pub damages: watch::Receiver<Vec<Damage>>,
-    /// The body a leader proposes at size 0.
+    /// The genesis that a leader proposes when the ledger is empty.
     pub genesis: watch::Receiver<Option<Arc<Genesis>>>,
 }
 
-/// Something that carries a command through consensus.
+/// Proposes commands through consensus.
 pub trait Propose: Clone + Send + Sync + 'static {
-    /// Proposes under `term` and waits until it is applied here.
+    /// Proposes a command as the leader of `term`, and waits until this node has applied it.
     fn propose(
         &self,
         command: Bytes,
@@ -139,7 +139,7 @@ pub trait Propose: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Applied, ProposeError>> + Send;
 }
 
-/// Makes the queue and the task that empties it.
+/// Creates the queue's handle and the task that drains it.
 pub fn proposer<E: Env, P: Propose>(
     env: E,
     consensus: P,
@@ -158,10 +158,10 @@ pub fn proposer<E: Env, P: Propose>(
         inputs,
         limits,
         waiting,
-        held: None,
+        carried_over: None,
         term: None,
         closing: None,
-        group: Group::new(sealing, now),
+        group: SealGroup::new(sealing, now),
         ticked_at: now,
     };
     (Proposer { queue, bytes }, task.run())
@@ -175,26 +175,26 @@ struct Task<E, P> {
     consensus: P,
     inputs: Inputs,
     limits: LimitsSection,
-    waiting: mpsc::Receiver<Waiting>,
-    /// Taken from the queue but too large for the command being packed: first of the next.
-    held: Option<Waiting>,
-    /// The term this node leads in, once its own blank entry is applied.
+    waiting: mpsc::Receiver<QueuedOperation>,
+    /// An operation that was dequeued but did not fit in the last command. It starts the next one.
+    carried_over: Option<QueuedOperation>,
+    /// The term that this node leads, once it has applied its own blank entry.
     term: Option<u64>,
-    /// The closing command on its way, or the seal that waits for its checkpoint.
+    /// The closing command in flight, or the seal that is waiting for its checkpoint.
     closing: Option<Closing>,
-    group: Group,
+    group: SealGroup,
     ticked_at: Instant,
-    /// The reading that passed the clock check. A later one could come after a step.
+    /// The wall clock reading that passed the clock check. A later reading could follow a step.
     checked_wall: Micros,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Closing {
     Proposed,
-    Waits(TreeSize),
+    AwaitsCheckpoint(TreeSize),
 }
 
-struct Done {
+struct CompletedCommand {
     term: u64,
     closes: bool,
     replies: Replies,
@@ -203,25 +203,26 @@ struct Done {
 
 impl<E: Env, P: Propose> Task<E, P> {
     async fn run(mut self) {
-        let mut flight = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         loop {
             self.follow_leadership();
             self.follow_seals();
             let now = self.env.monotonic();
-            let can_propose = self.term.is_some() && flight.len() < self.limits.commands_in_flight;
-            if can_propose && let Some(command) = self.due_without_clients(now) {
-                flight.push(self.send(command, Vec::new()));
+            let can_propose =
+                self.term.is_some() && in_flight.len() < self.limits.commands_in_flight;
+            if can_propose && let Some(command) = self.due_internal_batch(now) {
+                in_flight.push(self.send(command, Vec::new()));
                 continue;
             }
-            let refuses = self.term.is_none() || self.storage_refuses().is_some();
-            let takes = refuses || (can_propose && !self.blocked());
+            let refuses = self.term.is_none() || self.storage_error().is_some();
+            let dequeues = refuses || (can_propose && !self.blocked());
             let wake = self.next_wake(now);
             tokio::select! {
                 biased;
-                Some(done) = flight.next(), if !flight.is_empty() => {
+                Some(done) = in_flight.next(), if !in_flight.is_empty() => {
                     self.finish(done);
-                    if flight.is_empty() {
-                        self.forget_what_made_no_entry();
+                    if in_flight.is_empty() {
+                        self.reset_empty_group();
                     }
                 }
                 Ok(()) = self.inputs.leadership.changed() => {}
@@ -233,26 +234,26 @@ impl<E: Env, P: Propose> Task<E, P> {
                 changed = self.inputs.readiness.stopping.changed() => {
                     if changed.is_err() || *self.inputs.readiness.stopping.borrow() { break; }
                 }
-                Some(first) = next(&mut self.held, &mut self.waiting), if takes => {
+                Some(first) = next(&mut self.carried_over, &mut self.waiting), if dequeues => {
                     if let Some((command, replies)) = self.take(first) {
-                        flight.push(self.send(command, replies));
+                        in_flight.push(self.send(command, replies));
                     }
                 }
                 () = tokio::time::sleep_until(wake), if self.term.is_some() => {}
             }
         }
-        // What is on its way still ends; what only waits is told that nothing happened.
+        // Let in-flight commands finish, and reject queued operations, which have had no effect.
         self.waiting.close();
-        while let Some(done) = flight.next().await {
+        while let Some(done) = in_flight.next().await {
             self.finish(done);
         }
-        while let Some(waiting) = next(&mut self.held, &mut self.waiting).await {
+        while let Some(waiting) = next(&mut self.carried_over, &mut self.waiting).await {
             let _ = waiting.reply.send(Err(SubmitError::Stopping));
         }
     }
 
-    /// Takes over or gives up the term, as a leader with a damaged ledger does; a new leader starts
-    /// with the seal that waits, if one does.
+    /// Tracks the term that this node leads; a leader with a damaged ledger stops proposing. A new
+    /// leader starts with the pending seal, if there is one.
     fn follow_leadership(&mut self) {
         let damaged = ledger_damage(&self.inputs.damages.borrow_and_update()).is_some();
         let now_leads = match &*self.inputs.leadership.borrow_and_update() {
@@ -270,13 +271,13 @@ impl<E: Env, P: Propose> Task<E, P> {
                 .applying
                 .borrow()
                 .waiting_seal()
-                .map(Closing::Waits);
+                .map(Closing::AwaitsCheckpoint);
         }
     }
 
     fn follow_seals(&mut self) {
         let sealed = self.inputs.applying.borrow_and_update().sealed;
-        if let Some(Closing::Waits(size)) = self.closing
+        if let Some(Closing::AwaitsCheckpoint(size)) = self.closing
             && sealed >= size
         {
             self.closing = None;
@@ -284,29 +285,33 @@ impl<E: Env, P: Propose> Task<E, P> {
         }
     }
 
-    /// Asked when no command is on its way.
-    fn forget_what_made_no_entry(&mut self) {
+    /// Resets the seal group if its operations created no entry. Call only with no command in
+    /// flight.
+    fn reset_empty_group(&mut self) {
         if !self.inputs.applying.borrow().unsealed_entries() {
-            self.group.forget();
+            self.group.clear();
         }
     }
 
-    /// A full group waits for its checkpoint before the next command.
+    /// Returns whether operations must wait: for genesis, or for a checkpoint while the group is
+    /// full.
     fn blocked(&self) -> bool {
         self.full_group() || self.inputs.applying.borrow().size == TreeSize(0)
     }
 
-    /// Nothing new is begun then; what stands is still sealed.
-    fn storage_refuses(&self) -> Option<SubmitError> {
+    /// Returns the error for new operations if the disk is full or stalled. Existing entries are
+    /// still sealed.
+    fn storage_error(&self) -> Option<SubmitError> {
         let storage = *self.inputs.readiness.storage.borrow();
-        (!storage.takes_more()).then_some(match storage.pace {
-            Pace::Stalled => SubmitError::StorageSlow,
-            Pace::Prompt | Pace::Slow => SubmitError::StorageFull,
+        (!storage.accepts_writes()).then_some(match storage.pace {
+            DiskSpeed::Stalled => SubmitError::StorageSlow,
+            DiskSpeed::Prompt | DiskSpeed::Slow => SubmitError::StorageFull,
         })
     }
 
-    /// Why nothing can be dated: a clock is doubted only where enough members answer.
-    fn doubt(&self) -> SubmitError {
+    /// Returns the reason why commands cannot be timestamped. The clock is blamed only if a
+    /// majority is reachable.
+    fn clock_error(&self) -> SubmitError {
         let clock = self.inputs.readiness.clock.borrow().clone();
         if clock.lacks_majority {
             self.no_majority()
@@ -328,86 +333,88 @@ impl<E: Env, P: Propose> Task<E, P> {
         self.inputs.readiness.clock.borrow().may_stamp(now, wall)
     }
 
-    /// Genesis, a tick or an empty closing command, when its time has come.
-    fn due_without_clients(&mut self, now: Instant) -> Option<Batch> {
+    /// Returns the genesis, a tick or an empty closing command, if one is due.
+    fn due_internal_batch(&mut self, now: Instant) -> Option<Batch> {
         if !self.clock_sure() {
             return None;
         }
         let applying = *self.inputs.applying.borrow();
         if applying.size == TreeSize(0) {
-            // One at a time: the next look finds the size grown, or the proposal failed.
+            // Propose one genesis at a time: when it finishes, the ledger has grown or the proposal
+            // has failed.
             let genesis = self.inputs.genesis.borrow().clone()?;
             if self.closing.is_some() {
                 return None;
             }
             return Some(self.batch(
-                vec![BatchItem::alone(Item::Genesis(Box::new(Genesis::clone(
-                    &genesis,
-                ))))],
+                vec![BatchItem::without_value(Item::Genesis(Box::new(
+                    Genesis::clone(&genesis),
+                )))],
                 true,
             ));
         }
-        let low = self.storage_refuses().is_some();
+        let low = self.storage_error().is_some();
         let seals = !low || applying.unsealed_entries();
-        if self.held.is_none() && self.waiting.is_empty() && seals && self.seal_due(now) {
+        if self.carried_over.is_none() && self.waiting.is_empty() && seals && self.seal_due(now) {
             return Some(self.batch(Vec::new(), true));
         }
         let tick_due = !low
-            && now.saturating_duration_since(self.ticked_at) >= TICK_EVERY
+            && now.saturating_duration_since(self.ticked_at) >= TICK_INTERVAL
             && !self.full_group()
             && applying.next_work.is_some_and(|at| at <= self.env.wall());
         tick_due.then(|| {
             self.ticked_at = now;
             let closes = self.seal_due(now);
-            self.batch(vec![BatchItem::alone(Item::Tick)], closes)
+            self.batch(vec![BatchItem::without_value(Item::Tick)], closes)
         })
     }
 
     fn full_group(&self) -> bool {
-        self.closing.is_some() && self.group.room() == 0
+        self.closing.is_some() && self.group.remaining() == 0
     }
 
     fn seal_due(&self, now: Instant) -> bool {
         self.closing.is_none() && now >= self.group.due_at(&self.inputs.applying.borrow())
     }
 
-    /// When to look again, if nothing happens before: what is due at `now` was refused, and whatever
-    /// ends that wakes the task.
+    /// Returns the next timer deadline. Work that is already due at `now` was refused, and the
+    /// event that unblocks it wakes the task.
     fn next_wake(&self, now: Instant) -> Instant {
         let applying = *self.inputs.applying.borrow();
         let seal = self.closing.is_none().then(|| self.group.due_at(&applying));
         let tick = applying.next_work.map(|work| {
             let until = Duration::from_micros(work.0.saturating_sub(self.env.wall().0));
-            (now + until.min(TICK_EVERY)).max(self.ticked_at + TICK_EVERY)
+            (now + until.min(TICK_INTERVAL)).max(self.ticked_at + TICK_INTERVAL)
         });
         let ahead = seal.into_iter().chain(tick).filter(|at| *at > now);
-        ahead.fold(now + TICK_EVERY, Instant::min)
+        ahead.fold(now + TICK_INTERVAL, Instant::min)
     }
 
-    /// Packs what waits after `first` into one command, or refuses it when this node may not.
-    fn take(&mut self, first: Waiting) -> Option<(Batch, Replies)> {
+    /// Batches `first` and the operations queued after it into one command, or rejects `first` if
+    /// this node may not propose.
+    fn take(&mut self, first: QueuedOperation) -> Option<(Batch, Replies)> {
         let refusal = if self.term.is_none() {
             Some(SubmitError::NotLeader {
                 leader: leader(&self.inputs.leadership.borrow()),
             })
         } else {
             let is_sure = self.clock_sure();
-            let unsure = || (!is_sure).then(|| self.doubt());
-            self.storage_refuses().or_else(unsure)
+            let unsure = || (!is_sure).then(|| self.clock_error());
+            self.storage_error().or_else(unsure)
         };
         if let Some(refusal) = refusal {
             let _ = first.reply.send(Err(refusal));
             return None;
         }
         let (mut items, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let room = self.room();
+        let batch_limit = self.batch_limit();
         let mut following = Some(first);
         while let Some(waiting) = following {
             bytes += waiting.item.cost();
             self.group.add(awaits_seal(&waiting.item.item));
             items.push(waiting.item);
             replies.push(waiting.reply);
-            following = if items.len() < room {
+            following = if items.len() < batch_limit {
                 self.waiting.try_recv().ok()
             } else {
                 None
@@ -415,19 +422,19 @@ impl<E: Env, P: Propose> Task<E, P> {
             if let Some(large) = following
                 .take_if(|next| bytes.saturating_add(next.item.cost()) > self.limits.command_bytes)
             {
-                self.held = Some(large);
+                self.carried_over = Some(large);
             }
         }
         let closes = self.seal_due(self.env.monotonic());
         Some((self.batch(items, closes), replies))
     }
 
-    /// Operations the next command may hold, so that no group outgrows its limit.
-    fn room(&self) -> usize {
-        let left = self.group.room().max(1);
+    /// Returns how many operations the next command may hold without overfilling the seal group.
+    fn batch_limit(&self) -> usize {
+        let remaining = self.group.remaining().max(1);
         self.limits
             .command_operations
-            .min(usize::try_from(left).unwrap_or(usize::MAX))
+            .min(usize::try_from(remaining).unwrap_or(usize::MAX))
     }
 
     fn batch(&mut self, items: Vec<BatchItem>, closes: bool) -> Batch {
@@ -446,7 +453,7 @@ impl<E: Env, P: Propose> Task<E, P> {
         }
     }
 
-    /// Those in force, or those that the genesis to be proposed names.
+    /// Returns the rules version in force or, before genesis, the version in the genesis.
     fn rules(&self) -> u32 {
         match self.inputs.applying.borrow().rules {
             0 => {
@@ -461,14 +468,14 @@ impl<E: Env, P: Propose> Task<E, P> {
         &self,
         batch: Batch,
         replies: Replies,
-    ) -> impl Future<Output = Done> + Send + use<E, P> {
+    ) -> impl Future<Output = CompletedCommand> + Send + use<E, P> {
         let consensus = self.consensus.clone();
         let term = self.term.unwrap_or_default();
         let closes = batch.closes;
         let command = Command::Batch(batch).encode();
         async move {
             let result = consensus.propose(command, term).await;
-            Done {
+            CompletedCommand {
                 term,
                 closes,
                 replies,
@@ -477,17 +484,18 @@ impl<E: Env, P: Propose> Task<E, P> {
         }
     }
 
-    fn finish(&mut self, done: Done) {
+    fn finish(&mut self, done: CompletedCommand) {
         if done.closes && self.term == Some(done.term) {
             self.closing = match &done.result {
-                Ok(Applied::Batch(batch)) => batch.seal.map(Closing::Waits),
-                // Unknown or refused: the ledger as applied here says what waits, if anything.
+                Ok(Applied::Batch(batch)) => batch.seal.map(Closing::AwaitsCheckpoint),
+                // The outcome is unknown or refused, so take the pending seal from the applied
+                // ledger.
                 _ => self
                     .inputs
                     .applying
                     .borrow()
                     .waiting_seal()
-                    .map(Closing::Waits),
+                    .map(Closing::AwaitsCheckpoint),
             };
         }
         let error = match done.result {
@@ -513,7 +521,7 @@ impl<E: Env, P: Propose> Task<E, P> {
     }
 }
 
-/// Changes are acknowledged once they are sealed, unless the caller says otherwise.
+/// Returns whether an item is a change, which by default is acknowledged only once it is sealed.
 fn awaits_seal(item: &Item) -> bool {
     match item {
         Item::Client(request) => !matches!(
@@ -532,8 +540,11 @@ fn leader(leadership: &Leadership) -> Option<u64> {
     }
 }
 
-async fn next(held: &mut Option<Waiting>, queue: &mut mpsc::Receiver<Waiting>) -> Option<Waiting> {
-    match held.take() {
+async fn next(
+    carried_over: &mut Option<QueuedOperation>,
+    queue: &mut mpsc::Receiver<QueuedOperation>,
+) -> Option<QueuedOperation> {
+    match carried_over.take() {
         Some(waiting) => Some(waiting),
         None => queue.recv().await,
     }

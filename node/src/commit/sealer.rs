@@ -1,6 +1,7 @@
-//! Sealing: the leader signs a closed group three ways, gathers the cosignatures of a majority of
-//! members that recomputed it, and proposes the note. No signature or note leaves the peer
-//! connections before its checkpoint command is committed (INV-4).
+//! Sealing: the leader signs the checkpoint of a closed group with the three log keys, collects
+//! cosignatures from a majority of members that recomputed it, and proposes the signed note. No
+//! signature or note leaves the peer connections before its checkpoint command is committed
+//! (INV-4).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,134 +23,135 @@ use crate::commit::proposer::Propose;
 use crate::data::store::{Damage, LedgerReader, StoreError, ledger_damage};
 use crate::env::Env;
 
-/// Pause between two tries of one member, doubled up to the second.
-const RETRY_FIRST: Duration = Duration::from_millis(5);
-const RETRY_LAST: Duration = Duration::from_millis(500);
-/// One ask: a member answers from its own files within milliseconds.
+/// The initial and maximum delay of the exponential backoff between requests to one member.
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// The timeout of one cosign request. A member normally responds within milliseconds.
 pub const COSIGN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a seal waits for more than the majority it needs, when members have changed.
+/// How long a seal after a membership change waits for cosignatures beyond the current majority.
 const FORMER_TIMEOUT: Duration = COSIGN_TIMEOUT;
 
-/// A member's answer to `Cosign(size, root)`.
+/// A member's response to `Cosign(size, root)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CosignAnswer {
-    /// It recomputed the same text.
+pub enum CosignResponse {
+    /// The member computed the same checkpoint and signed it.
     Cosigned(NoteSignature),
-    /// It computes another root: one of the two has diverged.
+    /// The member computed a different root: one of the two nodes has diverged.
     Differs(NodeHash),
-    /// It has not applied that size yet.
+    /// The member has not applied that size yet.
     NotYet,
-    /// It has a newer checkpoint. The time of a cosignature says that its tree was the newest known
-    /// then, so there is none for this one. Only a leader that was replaced asks for it.
+    /// The member has a newer checkpoint. A cosignature's timestamp asserts that the tree was the
+    /// newest known at that time, so it cannot sign this one. Only a deposed leader requests that.
     Passed,
 }
 
-/// Asks another member to cosign.
-pub trait AskCosign: Clone + Send + Sync + 'static {
-    /// One ask, bounded by [`COSIGN_TIMEOUT`]; `None` when the member did not answer.
+/// A client that requests cosignatures from other members.
+pub trait CosignClient: Clone + Send + Sync + 'static {
+    /// Sends one request, bounded by [`COSIGN_TIMEOUT`]; `None` if the member is unreachable.
     fn cosign(
         &self,
         member: NodeId,
         size: TreeSize,
         root: NodeHash,
-    ) -> impl Future<Output = Option<CosignAnswer>> + Send;
+    ) -> impl Future<Output = Option<CosignResponse>> + Send;
 }
 
-/// Answers a leader's `Cosign` from this node's own files.
+/// Handles a leader's `Cosign` request by recomputing the checkpoint from this node's files.
 ///
-/// Source: c2sp.org/tlog-cosignature, for what the time of a cosignature says.
+/// c2sp.org/tlog-cosignature defines the meaning of a cosignature's timestamp.
 ///
 /// # Errors
-/// When files are damaged, those in question or others: the node must not cosign then.
-pub fn answer_cosign<E: Env>(
+/// Fails if any ledger file is damaged: the node must not cosign then.
+pub fn handle_cosign<E: Env>(
     env: &E,
     reader: &LedgerReader<E::Disk>,
     key: &CosignerKey,
     size: TreeSize,
     root: &NodeHash,
-) -> Result<CosignAnswer, StoreError> {
+) -> Result<CosignResponse, StoreError> {
     if let Some(damage) = ledger_damage(&reader.damages().borrow()) {
         return Err(StoreError::Damaged {
             file: damage.file.clone(),
             seq: damage.place,
-            expected: "no damage where a node cosigns".to_owned(),
-            found: "the damage found before".to_owned(),
+            expected: "an undamaged ledger to cosign from".to_owned(),
+            found: "previously detected damage".to_owned(),
         });
     }
     if size > reader.size() {
-        return Ok(CosignAnswer::NotYet);
+        return Ok(CosignResponse::NotYet);
     }
     let own = match checkpoint_at(reader, size)? {
         Some(own) if own.root == *root => own,
-        Some(own) => return Ok(CosignAnswer::Differs(own.root)),
-        None => return Ok(CosignAnswer::Differs(reader.root_at(size)?)),
+        Some(own) => return Ok(CosignResponse::Differs(own.root)),
+        None => return Ok(CosignResponse::Differs(reader.root_at(size)?)),
     };
-    // Taken first: what is not there afterwards was not there at that time.
+    // Read the time first: a newer checkpoint that is absent afterwards was also absent at that
+    // time.
     let time = env.wall().as_seconds();
     if reader.newest_checkpoint() > Some(size) {
-        return Ok(CosignAnswer::Passed);
+        return Ok(CosignResponse::Passed);
     }
     match key.sign(own.text().as_bytes(), time) {
-        Ok(line) => Ok(CosignAnswer::Cosigned(line)),
-        Err(problem) => {
-            tracing::error!(%problem, "cosigning failed");
-            Ok(CosignAnswer::NotYet)
+        Ok(line) => Ok(CosignResponse::Cosigned(line)),
+        Err(error) => {
+            tracing::error!(problem = %error, "cosigning failed");
+            Ok(CosignResponse::NotYet)
         }
     }
 }
 
-/// What the sealing task reads and uses.
+/// The sealing task and its inputs.
 pub struct Sealer<E: Env, P, A> {
-    /// The node's seams.
+    /// The node's environment.
     pub env: E,
-    /// Carries the checkpoint command.
+    /// Proposes the checkpoint command.
     pub consensus: P,
-    /// Asks other members.
+    /// Requests cosignatures from other members.
     pub peers: A,
-    /// This node's number.
+    /// This node's id.
     pub node: NodeId,
-    /// What is sealed, with the members and their keys.
+    /// The ledger to seal, which also lists the members and their keys.
     pub ledger: Replica<E::Disk>,
     /// This node's cosigner key.
     pub cosigner: Arc<CosignerKey>,
-    /// The signing lane.
+    /// The signing thread.
     pub signer: Signer,
-    /// Who leads.
+    /// The current leadership.
     pub leadership: watch::Receiver<Leadership>,
-    /// Rises when a majority computes something else: this leader hands over and stops.
+    /// Set when a majority computes a different root. This node then transfers leadership and
+    /// stops.
     pub diverged: watch::Sender<bool>,
 }
 
-impl<E: Env, P: Propose, A: AskCosign> Sealer<E, P, A> {
-    /// Seals whatever waits, as long as this node leads. May be dropped at any await: the next
-    /// leader, or the next start, begins anew from the ledger.
+impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
+    /// Seals pending groups whenever this node is the leader. It is cancel-safe: the next leader,
+    /// or the next start, begins again from the ledger.
     pub async fn run(mut self) {
         let mut damages = self.ledger.reader.damages();
         let mut applying = self.ledger.applying.clone();
         loop {
-            // What is signed must come from files that are whole: a damaged node leaves it to
-            // others.
-            let unfit = ledger_damage(&damages.borrow_and_update()).is_some();
+            // Sign only from intact files. A damaged node leaves sealing to the others.
+            let is_damaged = ledger_damage(&damages.borrow_and_update()).is_some();
             let term = match &*self.leadership.borrow_and_update() {
                 Leadership::Leader {
                     term,
                     since: Some(_),
-                } if !unfit => Some(*term),
+                } if !is_damaged => Some(*term),
                 _ => None,
             };
             let waiting = applying.borrow_and_update().waiting_seal();
             if let (Some(term), Some(size)) = (term, waiting) {
                 tokio::select! {
                     biased;
-                    result = self.seal(term, size) => if let Err(problem) = result {
-                        tracing::error!(%problem, %size, "sealing failed; trying again");
-                        tokio::time::sleep(RETRY_LAST).await;
+                    result = self.seal(term, size) => if let Err(error) = result {
+                        tracing::error!(problem = %error, %size, "sealing failed; retrying");
+                        tokio::time::sleep(BACKOFF_MAX).await;
                     },
-                    () = lost(self.leadership.clone(), term) => {}
-                    () = damaged_now(damages.clone()) => {}
-                    // Those who were asked in vain may be gone by now, and fewer be needed.
-                    () = self.members_change() => {}
+                    () = leadership_lost(self.leadership.clone(), term) => {}
+                    () = damage_detected(damages.clone()) => {}
+                    // Unreachable members may have been removed, which can lower the quorum.
+                    () = self.members_changed() => {}
                 }
                 continue;
             }
@@ -161,34 +163,36 @@ impl<E: Env, P: Propose, A: AskCosign> Sealer<E, P, A> {
         }
     }
 
-    /// One size, from text to committed checkpoint. Dropped when leadership is lost; the next
-    /// leader starts over from its own files.
+    /// Signs the checkpoint for `size` and commits it. The future is dropped when leadership is
+    /// lost, and the next leader starts over from its own files.
     async fn seal(&self, term: u64, size: TreeSize) -> Result<(), SealError> {
-        // 1. The text, from this node's own files.
+        // 1. Compute the checkpoint text from this node's files.
         let Some(checkpoint) = checkpoint_at(&self.ledger.reader, size)? else {
             return Err(SealError::NoSeal(size));
         };
         let text = checkpoint.text();
-        // 2. Three signatures on their own lane, while members recompute and cosign.
+        // 2. Make the three log signatures on their own thread, while the members recompute and
+        //    cosign.
         let signing = self.signer.sign(text.clone());
-        let (signatures, nodes) = tokio::join!(signing, self.gather(&checkpoint, &text));
+        let (signatures, nodes) =
+            tokio::join!(signing, self.collect_cosignatures(&checkpoint, &text));
         let signatures = signatures.ok_or(SealError::SignerGone)?;
         let Some(nodes) = nodes? else {
             self.diverged.send_replace(true);
             return Err(SealError::MajorityDiffers(size));
         };
-        // 3. The note becomes the checkpoint when this command is applied, here and everywhere.
+        // 3. Propose the note. It becomes the checkpoint on each node when the command is applied.
         let note = assemble_note(&text, &signatures, &nodes);
         let command = Command::Checkpoint(note.encode()).encode();
         match self.consensus.propose(command, term).await {
             Ok(_) => Ok(()),
-            Err(problem) => Err(SealError::NotCommitted(problem.to_string())),
+            Err(error) => Err(SealError::NotCommitted(error.to_string())),
         }
     }
 
-    /// Asks every member until a majority, itself included, has cosigned; `None` when a majority
-    /// computes something else.
-    async fn gather(
+    /// Requests cosignatures until a majority (including this node) has cosigned; `None` if a
+    /// majority computes a different root.
+    async fn collect_cosignatures(
         &self,
         checkpoint: &Checkpoint,
         text: &str,
@@ -202,20 +206,20 @@ impl<E: Env, P: Propose, A: AskCosign> Sealer<E, P, A> {
         if members.iter().any(|member| member.node == self.node) {
             lines.insert(self.node, own);
         }
-        let mut asks: FuturesUnordered<_> = members
+        let mut requests: FuturesUnordered<_> = members
             .iter()
             .filter(|member| member.node != self.node)
-            .map(|member| self.ask_until_answered(member.clone(), checkpoint, text))
+            .map(|member| self.request_cosignature(member.clone(), checkpoint, text))
             .collect();
         let mut differing = 0;
         while lines.len() < need {
-            match asks.next().await {
+            match requests.next().await {
                 Some((node, Some(line))) => {
                     lines.insert(node, line);
                 }
                 Some((node, None)) => {
                     differing += 1;
-                    tracing::error!(%node, size = %checkpoint.size, "a member computes another root");
+                    tracing::error!(%node, size = %checkpoint.size, "a member computed a different root");
                     if differing >= need {
                         return Ok(None);
                     }
@@ -228,23 +232,25 @@ impl<E: Env, P: Propose, A: AskCosign> Sealer<E, P, A> {
                 }
             }
         }
-        self.gather_former(&mut lines, &mut asks).await?;
-        // Whoever answered in the meantime stands on the note as well.
-        while let Some(Some((node, Some(line)))) = ready(asks.next()) {
+        self.collect_former_cosignatures(&mut lines, &mut requests)
+            .await?;
+        // Include any further cosignatures that have already arrived.
+        while let Some(Some((node, Some(line)))) = ready(requests.next()) {
             lines.insert(node, line);
         }
         Ok(Some(lines))
     }
 
-    /// Goes on until a majority of the members before each change since the last checkpoint has
-    /// cosigned too: who trusts them learns of the next ones by this checkpoint.
+    /// Waits until a majority of each earlier membership since the last checkpoint has also
+    /// cosigned. A verifier that trusts the earlier members learns of the new ones through this
+    /// checkpoint.
     ///
-    /// Not for ever, as one of them may be dead. A later checkpoint that enough of them sign will
-    /// convince an auditor of the whole ledger; clients then need the new policy.
-    async fn gather_former(
+    /// The wait is bounded, because one of them may be dead. A later checkpoint that enough of them
+    /// sign will convince an auditor of the whole ledger; clients then need the new trust policy.
+    async fn collect_former_cosignatures(
         &self,
         lines: &mut BTreeMap<NodeId, NoteSignature>,
-        asks: &mut (impl Stream<Item = (NodeId, Option<NoteSignature>)> + Unpin),
+        requests: &mut (impl Stream<Item = (NodeId, Option<NoteSignature>)> + Unpin),
     ) -> Result<(), SealError> {
         let former = self.former_members()?;
         let met = |lines: &BTreeMap<NodeId, NoteSignature>| {
@@ -253,24 +259,26 @@ impl<E: Env, P: Propose, A: AskCosign> Sealer<E, P, A> {
                 signed.count() >= majority(set.len())
             })
         };
-        let answers = async {
+        let responses = async {
             while !met(lines)
-                && let Some((node, line)) = asks.next().await
+                && let Some((node, line)) = requests.next().await
             {
                 lines.extend(line.map(|line| (node, line)));
             }
         };
-        let _ = tokio::time::timeout(FORMER_TIMEOUT, answers).await;
+        let _ = tokio::time::timeout(FORMER_TIMEOUT, responses).await;
         if !met(lines) {
             tracing::warn!(
-                "no majority of the members before a change has cosigned it: clients need the new policy"
+                "no majority of the previous members cosigned the membership change: \
+                     clients need the new trust policy"
             );
         }
         Ok(())
     }
 
-    /// The members before each change since the last checkpoint. Left out are those of whom too few
-    /// are members still, for only members can cosign: two of whom one left.
+    /// Returns the membership before each change since the last checkpoint. Only current members
+    /// can cosign, so this omits a membership with too few remaining, such as two members of which
+    /// one left.
     fn former_members(&self) -> Result<Vec<BTreeSet<NodeId>>, SealError> {
         let log =
             candor_ledger::rules::log(&*self.ledger.state.read())?.ok_or(SealError::NoGenesis)?;
@@ -293,39 +301,40 @@ impl<E: Env, P: Propose, A: AskCosign> Sealer<E, P, A> {
         Ok(former)
     }
 
-    async fn ask_until_answered(
+    async fn request_cosignature(
         &self,
         member: CosignerPublic,
         checkpoint: &Checkpoint,
         text: &str,
     ) -> (NodeId, Option<NoteSignature>) {
-        let mut pause = RETRY_FIRST;
+        let mut backoff = BACKOFF_MIN;
         loop {
             match self
                 .peers
                 .cosign(member.node, checkpoint.size, checkpoint.root)
                 .await
             {
-                Some(CosignAnswer::Cosigned(line)) if member.verify(text, &line).is_ok() => {
+                Some(CosignResponse::Cosigned(line)) if member.verify(text, &line).is_ok() => {
                     return (member.node, Some(line));
                 }
-                Some(CosignAnswer::Cosigned(_)) => {
+                Some(CosignResponse::Cosigned(_)) => {
                     tracing::error!(node = %member.node, "a member's cosignature does not verify");
                 }
-                Some(CosignAnswer::Differs(_)) => return (member.node, None),
-                Some(CosignAnswer::NotYet | CosignAnswer::Passed) | None => {}
+                Some(CosignResponse::Differs(_)) => return (member.node, None),
+                Some(CosignResponse::NotYet | CosignResponse::Passed) | None => {}
             }
-            tokio::time::sleep(pause).await;
-            pause = pause.saturating_mul(2).min(RETRY_LAST);
+            tokio::time::sleep(backoff).await;
+            backoff = backoff.saturating_mul(2).min(BACKOFF_MAX);
         }
     }
 
-    /// Until the ledger names other members than now. Twice a second is enough: each look reads the state.
-    async fn members_change(&self) {
-        let asked = self.members().ok();
+    /// Resolves when the ledger's members change. Each poll reads the state, so it polls only twice
+    /// a second.
+    async fn members_changed(&self) {
+        let initial = self.members().ok();
         loop {
-            tokio::time::sleep(RETRY_LAST).await;
-            if self.members().ok() != asked {
+            tokio::time::sleep(BACKOFF_MAX).await;
+            if self.members().ok() != initial {
                 return;
             }
         }
@@ -338,46 +347,46 @@ impl<E: Env, P: Propose, A: AskCosign> Sealer<E, P, A> {
     }
 }
 
-/// Why a seal did not come about; it is tried again.
+/// An error sealing a group. Sealing is retried.
 #[derive(Debug, thiserror::Error)]
 enum SealError {
-    #[error("a majority of the members computes another root at size {0}")]
+    #[error("a majority of the members computed a different root at size `{0}`")]
     MajorityDiffers(TreeSize),
     #[error("the ledger has no genesis")]
     NoGenesis,
-    #[error("the entry before size {0} is no seal")]
+    #[error("the last entry at size `{0}` is not a seal")]
     NoSeal(TreeSize),
     #[error("the checkpoint command was not committed: {0}")]
     NotCommitted(String),
     #[error("cosigning failed: {0}")]
     Sign(#[from] SignError),
-    #[error("the signing lane has ended")]
+    #[error("the signing thread has stopped")]
     SignerGone,
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("{have} of {need} cosignatures, and every other member answered")]
+    #[error("only {have} of {need} cosignatures after every other member responded")]
     TooFew { have: usize, need: usize },
     #[error(transparent)]
     View(#[from] candor_ledger::rules::ViewError),
 }
 
-type Signing = (String, oneshot::Sender<[NoteSignature; 3]>);
+type SignRequest = (String, oneshot::Sender<[NoteSignature; 3]>);
 
-/// The lane that makes the three log signatures, about 12 ms each time.
+/// A handle to the thread that makes the three log signatures, which takes about 12 ms.
 #[derive(Clone, Debug)]
-pub struct Signer(mpsc::Sender<Signing>);
+pub struct Signer(mpsc::Sender<SignRequest>);
 
 impl Signer {
-    /// Starts the lane; it ends when the last handle is dropped.
+    /// Starts the thread, which ends when the last handle is dropped.
     pub fn start<E: Env>(env: &E, keys: Arc<SigningKeys>) -> Self {
-        let (sender, mut receiver) = mpsc::channel::<Signing>(2);
-        let lane_env = env.clone();
+        let (sender, mut receiver) = mpsc::channel::<SignRequest>(2);
+        let thread_env = env.clone();
         let _ = env.lane("sealer", move || async move {
             while let Some((text, reply)) = receiver.recv().await {
-                let mut fill = |bytes: &mut [u8]| lane_env.fill_random(bytes);
+                let mut fill = |bytes: &mut [u8]| thread_env.fill_random(bytes);
                 match keys.sign(text.as_bytes(), &mut fill) {
                     Ok(signatures) => drop(reply.send(signatures)),
-                    Err(problem) => tracing::error!(%problem, "signing failed"),
+                    Err(error) => tracing::error!(problem = %error, "signing failed"),
                 }
             }
         });
@@ -385,19 +394,19 @@ impl Signer {
     }
 
     async fn sign(&self, text: String) -> Option<[NoteSignature; 3]> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.0.send((text, reply)).await.ok()?;
-        answer.await.ok()
+        response.await.ok()
     }
 }
 
-async fn damaged_now(mut damages: watch::Receiver<Vec<Damage>>) {
+async fn damage_detected(mut damages: watch::Receiver<Vec<Damage>>) {
     let _ = damages
-        .wait_for(|found| ledger_damage(found).is_some())
+        .wait_for(|damages| ledger_damage(damages).is_some())
         .await;
 }
 
-async fn lost(mut leadership: watch::Receiver<Leadership>, term: u64) {
+async fn leadership_lost(mut leadership: watch::Receiver<Leadership>, term: u64) {
     let leads = |l: &Leadership| matches!(l, Leadership::Leader { term: now, .. } if *now == term);
     let _ = leadership.wait_for(|l| !leads(l)).await;
 }
@@ -405,6 +414,12 @@ async fn lost(mut leadership: watch::Receiver<Leadership>, term: u64) {
 fn ready<F: Future>(future: F) -> Option<F::Output> {
     futures::FutureExt::now_or_never(future)
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{
+    CosignClient as AskCosign, CosignResponse as CosignAnswer, handle_cosign as answer_cosign,
+};
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,5 @@
-//! The snapshots a node knows of: apply and the marker lane put them here, consensus offers them.
+//! The node's snapshot registry: apply and the marker thread add snapshots, and consensus offers
+//! them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,95 +15,95 @@ use crate::commit::manifest::{FILE, Manifest};
 use crate::data::position::LogPos;
 use crate::env::Disk;
 
-/// How long a leader is waited for that shall hear of an install before this node goes away for it:
-/// it asks twice a second.
-pub(crate) const TOLD_WITHIN: Duration = Duration::from_secs(5);
+/// How long this node waits to report `Installing` to the leader before it restarts to install. The
+/// leader polls twice a second.
+pub(crate) const INSTALL_NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the log is kept for a member that has just installed: it takes the rest from the log.
+/// How long the log is retained after a transfer ends, so that the receiver can catch up from it.
 pub(crate) const GRACE: Duration = Duration::from_mins(1);
 
-/// The node's snapshots: those it can offer, the one it is offered, and who is being sent one.
+/// Tracks the snapshots that this node can offer, the one offered to it, and outgoing transfers.
 #[derive(Clone)]
-pub struct Shelf(Arc<Inner>);
+pub struct SnapshotRegistry(Arc<Inner>);
 
 struct Inner {
     own: Mutex<OwnSnapshots>,
     offer: watch::Sender<Option<Arc<Offer>>>,
     progress: watch::Sender<Progress>,
-    /// Somebody was answered that this node installs.
-    told: watch::Sender<bool>,
-    /// Entries under the newest durable marker.
-    marked: watch::Sender<TreeSize>,
+    /// Whether a leader has been told that this node is installing.
+    leader_informed: watch::Sender<bool>,
+    /// The ledger size of the newest durable marker.
+    durable_size: watch::Sender<TreeSize>,
 }
 
-/// This node's own snapshots, and who is being sent one.
+/// This node's own snapshots and their outgoing transfers.
 #[derive(Default)]
 struct OwnSnapshots {
     newest: Option<Arc<Manifest>>,
-    /// Sealed, and above the older of the two markers: the oldest such and the newest.
+    /// The oldest and the newest snapshot that are sealed but still ahead of the older marker.
     waiting: VecDeque<Manifest>,
-    sends: BTreeMap<u64, Sent>,
+    transfers: BTreeMap<u64, Transfer>,
 }
 
-/// A snapshot on its way to a member.
+/// A snapshot transfer to a member.
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct Transfer {
     at: LogPos,
     ended: Option<Instant>,
 }
 
-/// What a leader offered to this node.
+/// A snapshot that a leader offered to this node.
 #[derive(Clone, Debug)]
 pub struct Offer {
     /// The leader.
     pub from: u64,
-    /// What it offered.
+    /// The snapshot's manifest.
     pub manifest: Manifest,
 }
 
-/// How far this node is with receiving a snapshot.
+/// This node's progress in receiving a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// What it does.
+    /// The current stage.
     pub stage: Stage,
-    /// Entries it has.
+    /// The number of entries that this node has.
     pub done: u64,
-    /// Entries it needs.
+    /// The number of entries in the snapshot.
     pub total: u64,
-    /// Notes of kept checkpoints it has; they follow the entries.
+    /// The number of checkpoint notes that this node has. They are fetched after the entries.
     pub notes: u64,
     /// Bytes of entries and notes fetched since the process started.
     pub bytes: u64,
-    /// The peer asked last.
+    /// The peer that was last fetched from.
     pub source: Option<u64>,
-    /// Wall clock at which this began, in microseconds.
+    /// The wall clock time at which receiving began, in microseconds.
     pub since: Option<u64>,
-    /// Sources that were refused since the process started.
+    /// The number of sources rejected since the process started.
     pub refused: u64,
 }
 
-/// A stage of receiving.
+/// A stage of receiving a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
-    /// Nothing is received.
+    /// No snapshot is being received.
     #[default]
     Idle,
-    /// Entries and notes are fetched and checked.
+    /// Entries and notes are being fetched and verified.
     Fetching,
-    /// All is here; the node starts again with it.
+    /// Everything is fetched, and the node restarts to install it.
     Installing,
 }
 
-impl Shelf {
-    /// The shelf of a node that has applied up to `applied`, with the snapshot its folder holds.
+impl SnapshotRegistry {
+    /// Creates the registry of a node that has applied up to `applied`, loading its snapshot file.
     pub fn load<D: Disk>(
         disk: &D,
         applied: Option<LogPos>,
         size: TreeSize,
     ) -> std::io::Result<Self> {
-        let found = Manifest::load(disk, FILE)?;
-        let newest = found
-            .filter(|found| Some(found.at) <= applied)
+        let stored = Manifest::load(disk, FILE)?;
+        let newest = stored
+            .filter(|stored| Some(stored.at) <= applied)
             .map(Arc::new);
         let own = OwnSnapshots {
             newest,
@@ -112,21 +113,21 @@ impl Shelf {
             own: Mutex::new(own),
             offer: watch::channel(None).0,
             progress: watch::channel(Progress::default()).0,
-            told: watch::channel(false).0,
-            marked: watch::channel(size).0,
+            leader_informed: watch::channel(false).0,
+            durable_size: watch::channel(size).0,
         })))
     }
 
-    /// A checkpoint was taken of a size whose closing command was applied before: called by apply.
+    /// Adds a snapshot whose checkpoint has just been accepted. Called by apply.
     pub fn sealed(&self, manifest: Manifest) {
         let mut own = self.own();
-        // The oldest waits for the markers; of the others only the newest is of use.
+        // Keep the oldest, which the markers reach first. Of the others, only the newest is useful.
         own.waiting.truncate(1);
         own.waiting.push_back(manifest);
     }
 
-    /// Both markers stand at or above `older`, the newest over `size` entries: called by their
-    /// lane.
+    /// Records that both markers are at or above `older`, and that the newest covers `size`
+    /// entries. Called by the marker thread.
     pub fn durable(&self, older: Option<LogPos>, size: TreeSize) {
         let mut own = self.own();
         while let Some(first) = own.waiting.pop_front() {
@@ -137,78 +138,86 @@ impl Shelf {
             own.newest = Some(Arc::new(first));
         }
         drop(own);
-        self.0.marked.send_replace(size);
+        self.0.durable_size.send_replace(size);
     }
 
-    /// The newest snapshot that a restart would find reached, whichever marker it reads.
+    /// Returns the newest snapshot that a restart would have reached, whichever marker it reads.
     pub fn newest_manifest(&self) -> Option<Arc<Manifest>> {
         self.own().newest.clone()
     }
 
-    /// The index after which the log is needed by members that receive a snapshot, if any does.
-    pub fn held(&self) -> Option<u64> {
+    /// Returns the index after which the log must be retained for snapshot receivers, if there are
+    /// any.
+    pub fn retain_after(&self) -> Option<u64> {
         let mut own = self.own();
-        let live = |sent: &Sent| sent.ended.is_none_or(|ended| ended.elapsed() < GRACE);
-        own.sends.retain(|_, sent| live(sent));
-        own.sends.values().map(|sent| sent.at.index).min()
+        let live = |sent: &Transfer| sent.ended.is_none_or(|ended| ended.elapsed() < GRACE);
+        own.transfers.retain(|_, sent| live(sent));
+        own.transfers.values().map(|sent| sent.at.index).min()
     }
 
-    /// How far this node is with receiving a snapshot.
+    /// Returns this node's progress in receiving a snapshot.
     pub fn progress(&self) -> Progress {
         self.0.progress.borrow().clone()
     }
 
-    /// Resolves when all is fetched, and the node shall start again to install it.
+    /// Resolves when everything is fetched and the node should restart to install it.
     ///
-    /// The leader is told first. One that is not takes the silence of an install, which folds the
-    /// whole ledger, for that of a node that died while it fetched: after [`SNAPSHOT_STALL_MAX`] it
-    /// lets the log go that this node needs next, and offers a new snapshot to install.
+    /// It first waits for the leader to learn of the install. An install replays the whole ledger
+    /// in silence, which an uninformed leader mistakes for a node that died while fetching: after
+    /// [`SNAPSHOT_STALL_MAX`] it would purge the log that this node needs next, and offer a new
+    /// snapshot.
     ///
     /// [`SNAPSHOT_STALL_MAX`]: crate::commit::consensus::SNAPSHOT_STALL_MAX
     pub async fn ready(&self) {
         let mut progress = self.0.progress.subscribe();
         let ready = progress.wait_for(|now| now.stage == Stage::Installing);
-        // The senders are in here: they cannot be gone.
+        // `self` owns the senders, so the channel cannot be closed.
         let _ = ready.await;
-        let mut told = self.0.told.subscribe();
-        let _ = tokio::time::timeout(TOLD_WITHIN, told.wait_for(|told| *told)).await;
+        let mut leader_informed = self.0.leader_informed.subscribe();
+        let _ = tokio::time::timeout(
+            INSTALL_NOTICE_TIMEOUT,
+            leader_informed.wait_for(|leader_informed| *leader_informed),
+        )
+        .await;
     }
 
-    /// The newest offer of a leader.
+    /// Watches the newest offer from a leader.
     pub fn offers(&self) -> watch::Receiver<Option<Arc<Offer>>> {
         self.0.offer.subscribe()
     }
 
-    /// Gives up an offer, unless a later one has taken its place.
-    pub fn forget(&self, offer: &Arc<Offer>) {
-        self.0.offer.send_if_modified(|held| {
-            let same = held.as_ref().is_some_and(|held| Arc::ptr_eq(held, offer));
+    /// Discards an offer, unless a later one has replaced it.
+    pub fn discard_offer(&self, offer: &Arc<Offer>) {
+        self.0.offer.send_if_modified(|current| {
+            let same = current
+                .as_ref()
+                .is_some_and(|current| Arc::ptr_eq(current, offer));
             if same {
-                *held = None;
+                *current = None;
             }
             same
         });
     }
 
-    /// Entries under the newest durable marker.
-    pub fn marked(&self) -> TreeSize {
-        *self.0.marked.borrow()
+    /// Returns the ledger size of the newest durable marker.
+    pub fn durable_size(&self) -> TreeSize {
+        *self.0.durable_size.borrow()
     }
 
-    /// Changes what [`Shelf::progress`] says.
-    pub fn tell(&self, change: impl FnOnce(&mut Progress)) {
+    /// Updates the value that [`SnapshotRegistry::progress`] returns.
+    pub fn update_progress(&self, change: impl FnOnce(&mut Progress)) {
         self.0.progress.send_modify(change);
     }
 
-    /// A later one of the same ledger takes the place of an earlier: what was fetched counts for
-    /// both.
+    /// Stores an offer if it is newer than the current one. Both are of the same ledger, so the
+    /// data already fetched counts for both.
     fn take_offer(&self, from: u64, manifest: Manifest) {
-        self.0.offer.send_if_modified(|held| {
-            let newer = held
+        self.0.offer.send_if_modified(|current| {
+            let newer = current
                 .as_ref()
-                .is_none_or(|held| held.manifest.at < manifest.at);
+                .is_none_or(|current| current.manifest.at < manifest.at);
             if newer {
-                *held = Some(Arc::new(Offer { from, manifest }));
+                *current = Some(Arc::new(Offer { from, manifest }));
             }
             newer
         });
@@ -219,7 +228,7 @@ impl Shelf {
     }
 }
 
-impl Snapshots for Shelf {
+impl Snapshots for SnapshotRegistry {
     fn newest(&self) -> Option<Snapshot> {
         let newest = self.newest_manifest()?;
         Some(Snapshot {
@@ -231,23 +240,28 @@ impl Snapshots for Shelf {
 
     fn offered(&self, from: u64, at: LogPos, manifest: Option<Bytes>) -> Receiving {
         if let Some(manifest) = manifest {
-            let found = Manifest::decode(&manifest).filter(|manifest| manifest.at == at);
-            if let Some(manifest) = found {
+            let decoded = Manifest::decode(&manifest).filter(|manifest| manifest.at == at);
+            if let Some(manifest) = decoded {
                 self.take_offer(from, manifest);
             } else {
-                tracing::warn!(from, %at, "the offer of a snapshot is malformed; ignored");
+                tracing::warn!(from, %at, "ignoring a malformed snapshot offer");
             }
         }
-        let known = self.0.offer.borrow().as_ref().map(|held| held.manifest.at);
+        let known = self
+            .0
+            .offer
+            .borrow()
+            .as_ref()
+            .map(|current| current.manifest.at);
         let progress = self.0.progress.borrow();
         match progress.stage {
             Stage::Installing => {
-                self.0.told.send_replace(true);
+                self.0.leader_informed.send_replace(true);
                 Receiving::Installing
             }
             _ if known < Some(at) => Receiving::Unknown,
-            // Each note is asked for and verified by itself: tens of thousands take minutes, in
-            // which a leader must see that something moves.
+            // Count notes too. Each is fetched and verified separately, so tens of thousands take
+            // minutes, and the leader must see progress meanwhile.
             _ => Receiving::Fetching {
                 done: progress.done.saturating_add(progress.notes),
                 total: progress.total,
@@ -259,13 +273,20 @@ impl Snapshots for Shelf {
         let mut own = self.own();
         match receiving {
             Some(_) => {
-                own.sends.insert(to, Sent { at, ended: None });
+                own.transfers.insert(to, Transfer { at, ended: None });
             }
             None => {
-                if let Some(sent) = own.sends.get_mut(&to) {
+                if let Some(sent) = own.transfers.get_mut(&to) {
                     sent.ended = Some(Instant::now());
                 }
             }
         }
     }
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::SnapshotRegistry as Shelf;
+
+#[cfg(test)]
+pub(crate) use self::INSTALL_NOTICE_TIMEOUT as TOLD_WITHIN;

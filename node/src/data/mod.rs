@@ -1,5 +1,6 @@
-//! What a node keeps: the Raft log, the ledger's files, and the state that is folded from them.
+//! A node's storage: the Raft log, the ledger files, and the state derived from the ledger.
 
+mod aliases;
 pub mod position;
 pub mod queries;
 pub mod shared_state;
@@ -8,5 +9,6 @@ pub mod storage;
 pub mod store;
 pub mod wal;
 
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{queries as records, shared_state as fold};

@@ -1,8 +1,8 @@
-//! A place in the Raft log, as files name it.
+//! A position in the Raft log, as stored in files.
 
 use std::fmt;
 
-/// Place of one entry of the Raft log: who proposed it, in which term, at which index.
+/// The position of a Raft log entry: its term, the leader that proposed it, and its index.
 ///
 /// Ordered as Raft orders log ids: by term, then leader, then index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,11 +1,11 @@
-//! Questions the node itself asks of the fold, beside those of the rules.
+//! The state queries that the node needs in addition to those of the rules.
 
 use candor_ledger::entry::Model;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_ledger::rules::{Key, Prefix, Record, StateView, ViewError};
 use candor_ledger::time::Micros;
 
-/// The entry of a state-changing request that is still remembered.
+/// Returns the entry of a state-changing request that is still in the deduplication window.
 pub fn request_entry<V: StateView>(
     view: &V,
     tenant: &str,
@@ -25,20 +25,20 @@ pub fn request_entry<V: StateView>(
     )
 }
 
-/// The entry by which a model gave way, if it did.
-pub fn model_gave_way<V: StateView>(
+/// Returns the entry that superseded a model, if there is one.
+pub fn model_superseded_by<V: StateView>(
     view: &V,
     tenant: &str,
     model: &Model,
 ) -> Result<Option<Seq>, ViewError> {
     let (tenant, model) = (tenant.to_owned(), model.clone());
     Ok(match view.get(&Key::ModelSuperseded { tenant, model })? {
-        Some(Record::ModelSuperseded(gone)) => Some(gone.seq),
+        Some(Record::ModelSuperseded(superseded)) => Some(superseded.seq),
         _ => None,
     })
 }
 
-/// When a tick next has something to do: at once after a model was superseded, else at the
+/// Returns when a tick next has work: immediately after a model was superseded, otherwise at the
 /// earliest deadline.
 pub fn next_work<V: StateView>(view: &V) -> Result<Option<Micros>, ViewError> {
     if view.next(&Prefix::cascades(), None)?.is_some() {
@@ -49,3 +49,7 @@ pub fn next_work<V: StateView>(view: &V) -> Result<Option<Micros>, ViewError> {
         _ => None,
     })
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::model_superseded_by as model_gave_way;

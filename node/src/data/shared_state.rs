@@ -1,4 +1,4 @@
-//! The live fold, shared: apply writes it, everybody reads it.
+//! The live state behind a lock: apply writes it, and the rest of the node reads it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -7,59 +7,61 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Changes, ViewError};
 use tokio::sync::Notify;
 
-use crate::data::state::{Cut, Engine, KeepError, LiveState, Rebuild, StateError};
+use crate::data::state::{Engine, FlushBatch, LiveState, Rebuild, StateError, StateStoreError};
 use crate::data::store::LedgerReader;
 use crate::env::Disk;
 
-/// A handle on the node's one [`LiveState`]. A guard is never held across an await.
+/// A handle to the node's single [`LiveState`]. Never hold a guard across an await.
 #[derive(Clone)]
-pub struct Fold(Arc<Shared>);
+pub struct SharedState(Arc<Shared>);
 
 struct Shared {
-    /// Written by apply; the marker lane lets go of what is kept.
+    /// Written by apply. The marker thread releases the changes that it has flushed.
     state: RwLock<LiveState>,
-    /// Makes the store anew when it has failed.
+    /// Recreates the store after a failure.
     engine: Box<dyn Engine>,
-    /// Size of the newest durable marker that was heard of.
+    /// The ledger size of the newest durable marker reported so far.
     durable: AtomicU64,
-    /// The lane that keeps has ended: the node stops.
+    /// Set when the flushing thread has ended, because the node is stopping.
     ended: AtomicBool,
-    /// Something was kept, or can no more be.
-    kept: Notify,
+    /// Notified when a batch is flushed, or flushing has ended.
+    flushed: Notify,
 }
 
-impl Fold {
-    /// Shares a state, whose store the engine made; the ledger is durable as far as it goes.
+impl SharedState {
+    /// Shares a state whose store `engine` created. The ledger must be durable up to the state's
+    /// size.
     pub fn new(state: LiveState, engine: Box<dyn Engine>) -> Self {
         Self(Arc::new(Shared {
             engine,
             durable: AtomicU64::new(state.claim().size.0),
             state: RwLock::new(state),
             ended: AtomicBool::new(false),
-            kept: Notify::new(),
+            flushed: Notify::new(),
         }))
     }
 
-    /// The state as of the last command applied.
+    /// Returns the state as of the last applied command.
     pub fn read(&self) -> RwLockReadGuard<'_, LiveState> {
         self.0.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in what a command changed, all of it or with an error nothing: apply alone does this.
+    /// Applies a command's changes atomically: all of them, or on error none. Only apply calls
+    /// this.
     pub fn apply(&self, changes: &Changes) -> Result<(), ViewError> {
         self.write().apply(changes)
     }
 
-    /// Splits off what changed since the last cut, for the lane that keeps it.
-    pub fn cut(&self) -> Cut {
-        self.write().cut()
+    /// Takes the changes since the last batch, for the marker thread to flush.
+    pub fn take_batch(&self) -> FlushBatch {
+        self.write().take_batch()
     }
 
-    /// Folds the ledger's first entries anew and puts that state in the place of this one, which
-    /// is given up at once.
+    /// Rebuilds the state from the first `until` ledger entries and replaces the current one, whose
+    /// store is deleted immediately.
     ///
     /// # Errors
-    /// [`StateError`] when the ledger cannot be folded or no new store be made.
+    /// [`StateError`] if the ledger cannot be replayed or a new store cannot be created.
     pub(crate) async fn rebuild<D: Disk>(
         &self,
         ledger: &LedgerReader<D>,
@@ -75,17 +77,17 @@ impl Fold {
         Ok(())
     }
 
-    /// Puts another state in the place of this one; cuts of the old one are kept no more.
+    /// Replaces the state. Batches of the old state are no longer flushed.
     pub(crate) fn replace(&self, state: LiveState) {
         let old = std::mem::replace(&mut *self.write(), state);
         drop(old);
-        self.0.kept.notify_waiters();
+        self.0.flushed.notify_waiters();
     }
 
-    /// Waits until changes on their way to the store leave room for more, or never will.
-    pub(crate) async fn room(&self) {
+    /// Waits until the write buffer has space again, or can no longer be flushed.
+    pub(crate) async fn wait_for_space(&self) {
         loop {
-            let kept = self.0.kept.notified();
+            let flushed = self.0.flushed.notified();
             {
                 let state = self.read();
                 let ended = self.0.ended.load(Ordering::Acquire);
@@ -93,36 +95,38 @@ impl Fold {
                     return;
                 }
             }
-            kept.await;
+            flushed.await;
         }
     }
 
-    /// Nothing more is kept; nobody waits for it any longer.
-    pub(crate) fn end_keeping(&self) {
+    /// Records that nothing more will be flushed, and wakes all waiters.
+    pub(crate) fn end_flushing(&self) {
         self.0.ended.store(true, Ordering::Release);
-        self.0.kept.notify_waiters();
+        self.0.flushed.notify_waiters();
     }
 
-    /// Keeps a cut, in the order in which they were made, once the ledger is durable up to it.
+    /// Flushes a batch to the store. Flush batches in order, each once the ledger is durable up to
+    /// it.
     ///
-    /// The long part holds no lock; what the store has taken in is then let go of in small parts.
+    /// The write holds no lock. The flushed keys are then released from the write buffer in small
+    /// chunks.
     ///
     /// # Errors
-    /// [`KeepError`], after which this state cannot be read and has to be folded again.
-    pub fn keep(&self, cut: &Cut, durable: TreeSize) -> Result<(), KeepError> {
+    /// [`StateStoreError`], after which this state is unreadable and must be rebuilt.
+    pub fn flush(&self, batch: &FlushBatch, durable: TreeSize) -> Result<(), StateStoreError> {
         self.0.durable.fetch_max(durable.0, Ordering::AcqRel);
-        if !self.read().made(cut) {
+        if !self.read().owns(batch) {
             return Ok(());
         }
-        let written = cut.write(durable);
-        if written.is_err() && !self.read().made(cut) {
+        let written = batch.write(durable);
+        if written.is_err() && !self.read().owns(batch) {
             return Ok(());
         }
         let mut part = 0;
-        while written.is_ok() && self.write().let_go(cut, part) {
+        while written.is_ok() && self.write().release(batch, part) {
             part += 1;
         }
-        self.0.kept.notify_waiters();
+        self.0.flushed.notify_waiters();
         written
     }
 
@@ -130,3 +134,7 @@ impl Fold {
         self.0.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::SharedState as Fold;

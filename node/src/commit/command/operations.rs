@@ -1,4 +1,4 @@
-//! Clients' requests in commands.
+//! The encoding of client and admin requests within a command.
 
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::codec::{Malformed, Reader, Writer};
@@ -16,28 +16,28 @@ use candor_ledger::rules::{
 };
 use candor_ledger::time::Micros;
 
-/// What a request takes beside its value: names, digests, parameters; an estimate for packing.
+/// The estimated size of a request without its value (names, digests, parameters), for batching.
 pub(super) const COST: u64 = 1_024;
 
-pub(super) fn write(to: &mut Writer, request: &Request) {
-    to.text(&request.tenant).text(&request.actor);
-    to.raw(&request.request_id.to_bytes());
+pub(super) fn write(out: &mut Writer, request: &Request) {
+    out.text(&request.tenant).text(&request.actor);
+    out.raw(&request.request_id.to_bytes());
     match &request.operation {
         Operation::Get(get) => {
-            to.u8(1).raw(&get.fingerprint.0);
-            to.option(get.semantic.as_ref(), write_semantic);
+            out.u8(1).raw(&get.fingerprint.0);
+            out.option(get.semantic.as_ref(), write_semantic);
         }
         Operation::Set(set) => {
-            write_set(to.u8(2), set);
+            write_set(out.u8(2), set);
         }
         Operation::Supersede(supersede) => {
-            to.u8(3).raw(&supersede.fingerprint.0);
-            to.raw(&supersede.successor.0).text(&supersede.reason);
+            out.u8(3).raw(&supersede.fingerprint.0);
+            out.raw(&supersede.successor.0).text(&supersede.reason);
         }
-        Operation::Revoke(revoke) => write_revocation(to.u8(4), revoke),
-        Operation::Reinstate(reinstate) => write_revocation(to.u8(5), reinstate),
+        Operation::Revoke(revoke) => write_revocation(out.u8(4), revoke),
+        Operation::Reinstate(reinstate) => write_revocation(out.u8(5), reinstate),
         Operation::ModelSupersede(supersede) => {
-            to.u8(6);
+            out.u8(6);
             for text in [
                 &supersede.from.name,
                 &supersede.from.version,
@@ -45,90 +45,90 @@ pub(super) fn write(to: &mut Writer, request: &Request) {
                 &supersede.to.version,
                 &supersede.reason,
             ] {
-                to.text(text);
+                out.text(text);
             }
         }
         Operation::Attest(attest) => {
-            to.u8(7).text(&attest.subject.to_string());
-            to.text(attest.result.as_str()).u64(attest.size.0);
-            to.raw(&attest.root).raw(&attest.auditor);
-            to.raw(&attest.signature);
+            out.u8(7).text(&attest.subject.to_string());
+            out.text(attest.result.as_str()).u64(attest.size.0);
+            out.raw(&attest.root).raw(&attest.auditor);
+            out.raw(&attest.signature);
         }
         Operation::ReadAsOf(read) => {
-            to.u8(8).raw(&read.fingerprint.0);
-            to.u64(read.moment.as_of.0);
-            to.option(read.moment.time, |to, time| to.u64(time.0));
+            out.u8(8).raw(&read.fingerprint.0);
+            out.u64(read.moment.as_of.0);
+            out.option(read.moment.time, |out, time| out.u64(time.0));
         }
-        Operation::AddRecord(add) => write_record(to.u8(9), add),
+        Operation::AddRecord(add) => write_record(out.u8(9), add),
         Operation::ReadContent(read) => {
-            to.u8(10).text(&read.subject.to_string()).u64(read.seq.0);
-            to.text(&read.role).raw(&read.digest);
+            out.u8(10).text(&read.subject.to_string()).u64(read.seq.0);
+            out.text(&read.role).raw(&read.digest);
         }
         Operation::Erase(erase) => {
-            to.u8(11).text(&erase.subject.to_string());
-            to.raw(&erase.digest).text(&erase.reason);
-            to.text(&erase.approver);
+            out.u8(11).text(&erase.subject.to_string());
+            out.raw(&erase.digest).text(&erase.reason);
+            out.text(&erase.approver);
         }
     }
 }
 
-pub(super) fn read(from: &mut Reader<'_>) -> Result<Request, Malformed> {
-    let tenant = from.text()?;
-    let actor = from.text()?;
-    let request_id = read_request_id(from)?;
-    let operation = match from.u8()? {
+pub(super) fn read(input: &mut Reader<'_>) -> Result<Request, Malformed> {
+    let tenant = input.text()?;
+    let actor = input.text()?;
+    let request_id = read_request_id(input)?;
+    let operation = match input.u8()? {
         1 => Operation::Get(Get {
-            fingerprint: Fingerprint(from.array()?),
-            semantic: from.option(read_semantic)?,
+            fingerprint: Fingerprint(input.array()?),
+            semantic: input.option(read_semantic)?,
         }),
-        2 => Operation::Set(Box::new(read_set(from)?)),
+        2 => Operation::Set(Box::new(read_set(input)?)),
         3 => Operation::Supersede(Supersede {
-            fingerprint: Fingerprint(from.array()?),
-            successor: Fingerprint(from.array()?),
-            reason: from.text()?,
+            fingerprint: Fingerprint(input.array()?),
+            successor: Fingerprint(input.array()?),
+            reason: input.text()?,
         }),
-        4 => Operation::Revoke(read_revocation(from)?),
-        5 => Operation::Reinstate(read_revocation(from)?),
+        4 => Operation::Revoke(read_revocation(input)?),
+        5 => Operation::Reinstate(read_revocation(input)?),
         6 => Operation::ModelSupersede(Box::new(ModelSupersede {
             from: Model {
-                name: from.text()?,
-                version: from.text()?,
+                name: input.text()?,
+                version: input.text()?,
             },
             to: Model {
-                name: from.text()?,
-                version: from.text()?,
+                name: input.text()?,
+                version: input.text()?,
             },
-            reason: from.text()?,
+            reason: input.text()?,
         })),
         7 => Operation::Attest(Box::new(Attest {
-            subject: read_subject(from)?,
-            result: from.parsed("a text is no verdict", Verdict::parse)?,
-            size: TreeSize(from.u64()?),
-            root: from.array()?,
-            auditor: from.array()?,
-            signature: from.array()?,
+            subject: read_subject(input)?,
+            result: input.parsed("invalid verdict", Verdict::parse)?,
+            size: TreeSize(input.u64()?),
+            root: input.array()?,
+            auditor: input.array()?,
+            signature: input.array()?,
         })),
         8 => Operation::ReadAsOf(ReadAsOf {
-            fingerprint: Fingerprint(from.array()?),
+            fingerprint: Fingerprint(input.array()?),
             moment: entry::ReadAsOf {
-                as_of: TreeSize(from.u64()?),
-                time: from.option(Reader::u64)?.map(Micros),
+                as_of: TreeSize(input.u64()?),
+                time: input.option(Reader::u64)?.map(Micros),
             },
         }),
-        9 => Operation::AddRecord(Box::new(read_record(from)?)),
+        9 => Operation::AddRecord(Box::new(read_record(input)?)),
         10 => Operation::ReadContent(Box::new(ReadContent {
-            subject: read_subject(from)?,
-            seq: Seq(from.u64()?),
-            role: from.text()?,
-            digest: from.array()?,
+            subject: read_subject(input)?,
+            seq: Seq(input.u64()?),
+            role: input.text()?,
+            digest: input.array()?,
         })),
         11 => Operation::Erase(Box::new(EraseValue {
-            subject: read_subject(from)?,
-            digest: from.array()?,
-            reason: from.text()?,
-            approver: from.text()?,
+            subject: read_subject(input)?,
+            digest: input.array()?,
+            reason: input.text()?,
+            approver: input.text()?,
         })),
-        _ => return Err(from.refused("the operation is unknown")),
+        _ => return Err(input.refused("unknown operation")),
     };
     Ok(Request {
         tenant,
@@ -138,70 +138,72 @@ pub(super) fn read(from: &mut Reader<'_>) -> Result<Request, Malformed> {
     })
 }
 
-pub(super) fn write_admin(to: &mut Writer, admin: &Admin) {
-    to.text(&admin.actor);
-    to.option(admin.request_id, |to, id| to.raw(&id.to_bytes()));
+pub(super) fn write_admin(out: &mut Writer, admin: &Admin) {
+    out.text(&admin.actor);
+    out.option(admin.request_id, |out, id| out.raw(&id.to_bytes()));
     match &admin.change {
         Change::Member(MemberChange::Join(member)) => {
-            to.u8(1).u64(member.node.0).raw(&member.cosigner);
+            out.u8(1).u64(member.node.0).raw(&member.cosigner);
         }
         Change::Member(MemberChange::Leave(node)) => {
-            to.u8(2).u64(node.0);
+            out.u8(2).u64(node.0);
         }
         Change::Keys(keys) => {
-            to.u8(3).u32(u32::from(keys.keys.suite));
+            out.u8(3).u32(u32::from(keys.keys.suite));
             for raw in &keys.keys.raw {
-                to.bytes(raw);
+                out.bytes(raw);
             }
-            to.text(&keys.reason);
+            out.text(&keys.reason);
         }
         Change::Params(ParamsChange { params }) => {
-            to.u8(4);
+            out.u8(4);
             for number in numbers(params) {
-                to.u64(number);
+                out.u64(number);
             }
         }
         Change::Rules(rules) => {
-            to.u8(5).u32(rules.rules);
+            out.u8(5).u32(rules.rules);
         }
     }
 }
 
-pub(super) fn read_admin(from: &mut Reader<'_>) -> Result<Admin, Malformed> {
-    let actor = from.text()?;
-    let request_id = from.option(read_request_id)?;
-    let change = match from.u8()? {
+pub(super) fn read_admin(input: &mut Reader<'_>) -> Result<Admin, Malformed> {
+    let actor = input.text()?;
+    let request_id = input.option(read_request_id)?;
+    let change = match input.u8()? {
         1 => Change::Member(MemberChange::Join(Member {
-            node: NodeId(from.u64()?),
-            cosigner: from.array()?,
+            node: NodeId(input.u64()?),
+            cosigner: input.array()?,
         })),
-        2 => Change::Member(MemberChange::Leave(NodeId(from.u64()?))),
+        2 => Change::Member(MemberChange::Leave(NodeId(input.u64()?))),
         3 => Change::Keys(KeysChange {
             keys: LogKeys {
-                suite: u16::try_from(from.u32()?).map_err(|_| from.refused("no suite"))?,
+                suite: u16::try_from(input.u32()?).map_err(|_| input.refused("invalid suite"))?,
                 raw: [
-                    from.bytes()?.into(),
-                    from.bytes()?.into(),
-                    from.bytes()?.into(),
+                    input.bytes()?.into(),
+                    input.bytes()?.into(),
+                    input.bytes()?.into(),
                 ],
             },
-            reason: from.text()?,
+            reason: input.text()?,
         }),
         4 => Change::Params(ParamsChange {
             params: Params {
-                dedup_window: from.u64()?,
-                entries_per_file: from.u64()?,
-                entries_per_operation_max: from.u64()?,
-                max_silence_ms: from.u64()?,
-                max_skew_ms: from.u64()?,
-                thin_hour_after_ms: from.u64()?,
-                thin_minute_after_ms: from.u64()?,
-                ttl_ms_max: from.u64()?,
-                value_len_max: from.u64()?,
+                dedup_window: input.u64()?,
+                entries_per_file: input.u64()?,
+                entries_per_operation_max: input.u64()?,
+                max_silence_ms: input.u64()?,
+                max_skew_ms: input.u64()?,
+                thin_hour_after_ms: input.u64()?,
+                thin_minute_after_ms: input.u64()?,
+                ttl_ms_max: input.u64()?,
+                value_len_max: input.u64()?,
             },
         }),
-        5 => Change::Rules(RulesChange { rules: from.u32()? }),
-        _ => return Err(from.refused("the change is unknown")),
+        5 => Change::Rules(RulesChange {
+            rules: input.u32()?,
+        }),
+        _ => return Err(input.refused("unknown admin change")),
     };
     Ok(Admin {
         actor,
@@ -224,94 +226,94 @@ fn numbers(params: &Params) -> [u64; 9] {
     ]
 }
 
-fn read_request_id(from: &mut Reader<'_>) -> Result<RequestId, Malformed> {
-    RequestId::from_bytes(from.array()?).map_err(|_| from.refused("a request id is none"))
+fn read_request_id(input: &mut Reader<'_>) -> Result<RequestId, Malformed> {
+    RequestId::from_bytes(input.array()?).map_err(|_| input.refused("invalid request id"))
 }
 
-fn write_record(to: &mut Writer, add: &AddRecord) {
-    to.text(&add.subject.to_string());
-    to.text(&add.kind).text(&add.schema);
-    to.text(&Value::Object(add.record.clone()).to_text());
-    to.count(add.content.len());
+fn write_record(out: &mut Writer, add: &AddRecord) {
+    out.text(&add.subject.to_string());
+    out.text(&add.kind).text(&add.schema);
+    out.text(&Value::Object(add.record.clone()).to_text());
+    out.count(add.content.len());
     for (role, content) in &add.content {
-        to.text(role).raw(&content.digest);
-        to.u64(content.len).text(&content.media_type);
+        out.text(role).raw(&content.digest);
+        out.u64(content.len).text(&content.media_type);
     }
 }
 
-fn read_record(from: &mut Reader<'_>) -> Result<AddRecord, Malformed> {
+fn read_record(input: &mut Reader<'_>) -> Result<AddRecord, Malformed> {
     let object = |text: &str| match canonical::parse_canonical(text.as_bytes()) {
         Ok(Value::Object(object)) => Some(object),
         _ => None,
     };
-    let content = |from: &mut Reader<'_>| {
-        let role = from.text()?;
+    let content = |input: &mut Reader<'_>| {
+        let role = input.text()?;
         let content = Content {
-            digest: from.array()?,
-            len: from.u64()?,
-            media_type: from.text()?,
+            digest: input.array()?,
+            len: input.u64()?,
+            media_type: input.text()?,
         };
         Ok((role, content))
     };
     Ok(AddRecord {
-        subject: read_subject(from)?,
-        kind: from.text()?,
-        schema: from.text()?,
-        record: from.parsed("a text is no record", object)?,
-        content: from.list(content)?.into_iter().collect(),
+        subject: read_subject(input)?,
+        kind: input.text()?,
+        schema: input.text()?,
+        record: input.parsed("invalid record", object)?,
+        content: input.list(content)?.into_iter().collect(),
     })
 }
 
-fn read_subject(from: &mut Reader<'_>) -> Result<Subject, Malformed> {
-    from.parsed("a text is no subject", |text| Subject::parse(text).ok())
+fn read_subject(input: &mut Reader<'_>) -> Result<Subject, Malformed> {
+    input.parsed("invalid subject", |text| Subject::parse(text).ok())
 }
 
-fn write_set(to: &mut Writer, set: &Set) {
+fn write_set(out: &mut Writer, set: &Set) {
     match &set.fields {
-        FingerprintFields::Exact(fields) => write_exact(to.u8(1), fields),
-        FingerprintFields::Semantic(fields) => write_exact(to.u8(2), fields),
+        FingerprintFields::Exact(fields) => write_exact(out.u8(1), fields),
+        FingerprintFields::Semantic(fields) => write_exact(out.u8(2), fields),
         FingerprintFields::ResultOnly(fields) => {
-            to.u8(3);
+            out.u8(3);
             for text in [
                 &fields.model_version,
                 &fields.computation_type,
                 &fields.parameters,
                 &fields.hardware_class,
             ] {
-                to.text(text);
+                out.text(text);
             }
         }
     }
-    to.raw(&set.output_hash).u64(set.output_len);
-    to.text(&set.media_type).u64(set.ttl_ms);
-    to.option(set.semantic.as_ref(), write_semantic);
-    write_told(to, &set.told);
+    out.raw(&set.output_hash).u64(set.output_len);
+    out.text(&set.media_type).u64(set.ttl_ms);
+    out.option(set.semantic.as_ref(), write_semantic);
+    write_metadata(out, &set.told);
 }
 
-fn read_set(from: &mut Reader<'_>) -> Result<Set, Malformed> {
-    let fields = match from.u8()? {
-        1 => FingerprintFields::Exact(read_exact(from)?),
-        2 => FingerprintFields::Semantic(read_exact(from)?),
+fn read_set(input: &mut Reader<'_>) -> Result<Set, Malformed> {
+    let fields = match input.u8()? {
+        1 => FingerprintFields::Exact(read_exact(input)?),
+        2 => FingerprintFields::Semantic(read_exact(input)?),
         3 => FingerprintFields::ResultOnly(ResultOnlyFields {
-            model_version: from.text()?,
-            computation_type: from.text()?,
-            parameters: from.text()?,
-            hardware_class: from.text()?,
+            model_version: input.text()?,
+            computation_type: input.text()?,
+            parameters: input.text()?,
+            hardware_class: input.text()?,
         }),
-        _ => return Err(from.refused("the pattern is unknown")),
+        _ => return Err(input.refused("unknown cache pattern")),
     };
     Ok(Set {
         fields,
-        output_hash: from.array()?,
-        output_len: from.u64()?,
-        media_type: from.text()?,
-        ttl_ms: from.u64()?,
-        semantic: from.option(read_semantic)?,
-        told: read_told(from)?,
+        output_hash: input.array()?,
+        output_len: input.u64()?,
+        media_type: input.text()?,
+        ttl_ms: input.u64()?,
+        semantic: input.option(read_semantic)?,
+        told: read_metadata(input)?,
     })
 }
 
-fn write_exact(to: &mut Writer, fields: &ExactFields) {
+fn write_exact(out: &mut Writer, fields: &ExactFields) {
     for text in [
         &fields.model_name,
         &fields.model_version,
@@ -322,73 +324,81 @@ fn write_exact(to: &mut Writer, fields: &ExactFields) {
         &fields.hardware_class,
         &fields.parameters,
     ] {
-        to.text(text);
+        out.text(text);
     }
 }
 
-fn read_exact(from: &mut Reader<'_>) -> Result<ExactFields, Malformed> {
+fn read_exact(input: &mut Reader<'_>) -> Result<ExactFields, Malformed> {
     Ok(ExactFields {
-        model_name: from.text()?,
-        model_version: from.text()?,
-        prompt_hash: from.text()?,
-        temperature: from.text()?,
-        top_p: from.text()?,
-        system_prompt_hash: from.text()?,
-        hardware_class: from.text()?,
-        parameters: from.text()?,
+        model_name: input.text()?,
+        model_version: input.text()?,
+        prompt_hash: input.text()?,
+        temperature: input.text()?,
+        top_p: input.text()?,
+        system_prompt_hash: input.text()?,
+        hardware_class: input.text()?,
+        parameters: input.text()?,
     })
 }
 
-fn write_told(to: &mut Writer, told: &Told) {
-    for text in [&told.decision, &told.observed_model_version, &told.trace_id] {
-        to.option(text.as_ref(), |to, text| to.text(text));
+fn write_metadata(out: &mut Writer, metadata: &Told) {
+    for text in [
+        &metadata.decision,
+        &metadata.observed_model_version,
+        &metadata.trace_id,
+    ] {
+        out.option(text.as_ref(), |out, text| out.text(text));
     }
-    for digest in [told.model_checksum, told.person] {
-        to.option(digest, |to, digest| to.text(&digest.to_string()));
+    for digest in [metadata.model_checksum, metadata.person] {
+        out.option(digest, |out, digest| out.text(&digest.to_string()));
     }
-    for number in [told.input_tokens, told.output_tokens, told.latency_ms] {
-        to.option(number, Writer::u64);
+    for number in [
+        metadata.input_tokens,
+        metadata.output_tokens,
+        metadata.latency_ms,
+    ] {
+        out.option(number, Writer::u64);
     }
 }
 
-fn read_told(from: &mut Reader<'_>) -> Result<Told, Malformed> {
+fn read_metadata(input: &mut Reader<'_>) -> Result<Told, Malformed> {
     Ok(Told {
-        decision: from.option(Reader::text)?,
-        observed_model_version: from.option(Reader::text)?,
-        trace_id: from.option(Reader::text)?,
-        model_checksum: from.option(read_digest)?,
-        person: from.option(read_digest)?,
-        input_tokens: from.option(Reader::u64)?,
-        output_tokens: from.option(Reader::u64)?,
-        latency_ms: from.option(Reader::u64)?,
+        decision: input.option(Reader::text)?,
+        observed_model_version: input.option(Reader::text)?,
+        trace_id: input.option(Reader::text)?,
+        model_checksum: input.option(read_digest)?,
+        person: input.option(read_digest)?,
+        input_tokens: input.option(Reader::u64)?,
+        output_tokens: input.option(Reader::u64)?,
+        latency_ms: input.option(Reader::u64)?,
     })
 }
 
-fn write_semantic<'w>(to: &'w mut Writer, semantic: &SemanticMatch) -> &'w mut Writer {
-    to.text(&semantic.original_prompt_hash.to_string());
-    to.text(semantic.similarity.as_str())
+fn write_semantic<'w>(out: &'w mut Writer, semantic: &SemanticMatch) -> &'w mut Writer {
+    out.text(&semantic.original_prompt_hash.to_string());
+    out.text(semantic.similarity.as_str())
 }
 
-fn read_semantic(from: &mut Reader<'_>) -> Result<SemanticMatch, Malformed> {
+fn read_semantic(input: &mut Reader<'_>) -> Result<SemanticMatch, Malformed> {
     Ok(SemanticMatch {
-        original_prompt_hash: read_digest(from)?,
-        similarity: from.parsed("a text is no decimal", |text| Decimal::parse(text).ok())?,
+        original_prompt_hash: read_digest(input)?,
+        similarity: input.parsed("invalid decimal", |text| Decimal::parse(text).ok())?,
     })
 }
 
-fn read_digest(from: &mut Reader<'_>) -> Result<TaggedDigest, Malformed> {
-    from.parsed("a text is no digest", |text| TaggedDigest::parse(text).ok())
+fn read_digest(input: &mut Reader<'_>) -> Result<TaggedDigest, Malformed> {
+    input.parsed("invalid digest", |text| TaggedDigest::parse(text).ok())
 }
 
-fn write_revocation(to: &mut Writer, revoke: &Revoke) {
-    to.raw(&revoke.fingerprint.0).raw(&revoke.output_hash);
-    to.text(&revoke.reason);
+fn write_revocation(out: &mut Writer, revoke: &Revoke) {
+    out.raw(&revoke.fingerprint.0).raw(&revoke.output_hash);
+    out.text(&revoke.reason);
 }
 
-fn read_revocation(from: &mut Reader<'_>) -> Result<Revoke, Malformed> {
+fn read_revocation(input: &mut Reader<'_>) -> Result<Revoke, Malformed> {
     Ok(Revoke {
-        fingerprint: Fingerprint(from.array()?),
-        output_hash: from.array()?,
-        reason: from.text()?,
+        fingerprint: Fingerprint(input.array()?),
+        output_hash: input.array()?,
+        reason: input.text()?,
     })
 }

@@ -28,7 +28,7 @@ fn exact() -> ExactFields {
     }
 }
 
-fn past(time: Option<Micros>) -> Operation {
+fn read_as_of(time: Option<Micros>) -> Operation {
     Operation::ReadAsOf(ReadAsOf {
         fingerprint: Fingerprint([1; 32]),
         moment: entry::ReadAsOf {
@@ -115,8 +115,8 @@ fn operations() -> Vec<Operation> {
             auditor: [2; 32],
             signature: [3; 64],
         })),
-        past(None),
-        past(Some(Micros(7))),
+        read_as_of(None),
+        read_as_of(Some(Micros(7))),
     ]
 }
 
@@ -179,7 +179,7 @@ fn items() -> Vec<Item> {
 }
 
 #[test]
-fn every_item_survives_the_raft_log_and_nothing_shorter_is_taken_for_it() {
+fn every_item_round_trips_and_truncated_commands_are_rejected() {
     let items: Vec<BatchItem> = items()
         .into_iter()
         .enumerate()
@@ -214,18 +214,18 @@ fn every_item_survives_the_raft_log_and_nothing_shorter_is_taken_for_it() {
     for length in 0..bytes.len() {
         assert!(
             Command::decode(&bytes.slice(..length)).is_err(),
-            "cut to {length} bytes"
+            "truncated to {length} bytes"
         );
     }
     let longer = [&bytes[..], &[0]].concat();
     assert!(
         Command::decode(&Bytes::from(longer)).is_err(),
-        "a byte too many"
+        "one trailing byte"
     );
 }
 
 #[test]
-fn a_newer_version_is_not_guessed_at() {
+fn a_newer_version_is_rejected() {
     let note = Command::Checkpoint("a\n\n— b c\n".to_owned());
     let mut bytes = note.encode().to_vec();
     assert!(matches!(

@@ -1,8 +1,8 @@
-//! Our own versioned bytes for everything consensus stores or sends; nothing here is derived.
+//! The explicit, versioned encoding of everything that consensus stores or sends.
 //!
-//! Every message opens with [`VERSION`]. Integers are big-endian. An optional part is preceded by
-//! 0 (absent) or 1 (present). Decoding accepts exactly what encoding writes: an unknown version or
-//! tag, a length above its limit, sets out of order, and bytes left over are refused.
+//! Every message starts with [`VERSION`]. Integers are big-endian. An optional part is preceded by
+//! 0 (absent) or 1 (present). Decoding accepts exactly what encoding produces: it rejects an
+//! unknown version or tag, a length above its limit, unsorted sets, and trailing bytes.
 //!
 //! ```text
 //! log id      term u64 | leader u64 | index u64
@@ -13,13 +13,13 @@
 //! hard state  version | ?vote | ?purged log id
 //! hint        version | log id
 //! append      version | vote | ?previous log id | ?committed log id | count u32 ( len u32 | entry )
-//! appended    version | 0 all, 1 up to ?log id, 2 conflict, 3 higher vote u8 | ..
-//! ballot      version | vote | ?last log id | leadership transfer u8
-//! answer      version | vote | granted u8 | ?last log id
+//! append resp version | 0 all, 1 up to ?log id, 2 conflict, 3 higher vote u8 | ..
+//! vote req    version | vote | ?last log id | leadership transfer u8
+//! vote resp   version | vote | granted u8 | ?last log id
 //! offer       version | vote | log id | 0, or 1 and the manifest to the end
 //! receiving   version | vote | 0 unknown, 1 fetching (done u64, total u64), 2 installing, 3 installed u8
 //! transfer    version | leader's vote | to u64 | ?last log id
-//! transferred version | 0 done, 1 vote changed (expected, actual), 2 log not flushed (?expected, ?actual) u8 | ..
+//! transf resp version | 0 done, 1 vote changed (expected, actual), 2 log not flushed (?expected, ?actual) u8 | ..
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,27 +36,27 @@ use super::types::{
     StoredMembership, TypeConfig, Vote,
 };
 
-/// Longest command: twice the default value limit (8 MiB), so that one value of the largest size
-/// and a whole batch of small operations fit beside each other.
+/// The maximum command length: twice the default value limit (8 MiB), so that one value of the
+/// largest size fits together with a full batch of small operations.
 pub const COMMAND_LEN_MAX: usize = 16 << 20;
 
-/// Longest peer address: a DNS name (253) and `:65535` (6), rounded up.
+/// The maximum peer address length: a DNS name (253) plus `:65535` (6), rounded up.
 pub const ADDRESS_LEN_MAX: usize = 260;
 
-/// Most members, learners included. Consensus is meant for 3 to 7; the rest is head room.
+/// The maximum number of members, including learners. Clusters are meant to have 3 to 7.
 pub const MEMBERS_MAX: usize = 64;
 
-/// Most entries in one append; [`super::Settings`] hands the same number to openraft.
+/// The maximum number of entries in one append. openraft is configured with the same number.
 pub const APPEND_ENTRIES_MAX: u64 = 1024;
 
-/// Bytes of entries after which an append is closed; a single longer entry travels alone.
+/// The maximum bytes of entries in one append. A longer entry is sent on its own.
 pub const APPEND_BYTES_MAX: u64 = 2 << 20;
 
-/// Longest message of the peer protocol: one entry of the largest size, plus what frames a full
-/// append (fixed part below 128 bytes, 4 bytes per entry) rounded up to 64 KiB.
+/// The maximum length of a peer message: one entry of the largest size, plus the framing of a full
+/// append (under 128 fixed bytes and 4 bytes per entry) rounded up to 64 KiB.
 pub const PEER_MESSAGE_LEN_MAX: usize = ENTRY_LEN_MAX + (64 << 10);
 
-/// An entry is its command and 26 bytes, or a membership: two sets of ids, ids with addresses.
+/// An entry is a 26-byte header plus a command or a (shorter) membership.
 const ENTRY_LEN_MAX: usize = COMMAND_LEN_MAX + ENTRY_HEADER_LEN;
 const ENTRY_HEADER_LEN: usize = 1 + 1 + 24;
 const HARD_STATE_LEN_MAX: usize = 1 + (1 + 17) + (1 + 24);
@@ -65,49 +65,49 @@ const MEMBERSHIP_LEN_MAX: usize =
 
 const _: () = assert!(
     MEMBERSHIP_LEN_MAX < COMMAND_LEN_MAX,
-    "a membership fits where a command does"
+    "a membership must fit within the command limit"
 );
 const _: () = assert!(
     ENTRY_LEN_MAX <= crate::data::wal::RECORD_LEN_MAX
         && HARD_STATE_LEN_MAX <= crate::data::wal::VOTE_LEN_MAX,
-    "the write-ahead log takes whatever is encoded for it"
+    "the write-ahead log must accept every encoded entry and hard state"
 );
 const _: () = assert!(
     APPEND_ENTRIES_MAX * 4 + 128 < 64 << 10,
-    "framing of a full append fits"
+    "the framing of a full append must fit"
 );
 
-/// First byte of every message and record.
+/// The first byte of every message and record.
 const VERSION: u8 = 1;
 
-/// Why bytes are not a message of ours.
+/// An error decoding a Raft message or record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// They end too early or too late, or a field is not what it must be.
+    /// The input is truncated, has trailing bytes, or has an invalid field.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// Written by a version this program does not know.
+    /// The encoding version is not supported.
     #[error("unknown version `{0}`")]
     Version(u8),
-    /// A tag that has no meaning.
-    #[error("`{0}` cannot be `{1}`")]
+    /// A tag has an unknown value.
+    #[error("invalid {0} `{1}`")]
     Tag(&'static str, u8),
-    /// A count or length above its limit.
-    #[error("`{what}` is `{len}`, the most is `{max}`")]
+    /// A count or length exceeds its limit.
+    #[error("{what} too large: `{len}` exceeds the limit of `{max}`")]
     TooLong {
         /// The field.
         what: &'static str,
-        /// What it claims.
+        /// The encoded count or length.
         len: u64,
-        /// What is allowed.
+        /// The limit.
         max: u64,
     },
-    /// Well-formed fields that make no sense together.
+    /// The fields are well-formed but inconsistent.
     #[error("{0}")]
     Invalid(&'static str),
 }
 
-/// What a node must remember beside the log: the vote of the write-ahead log.
+/// Raft's persistent state apart from the entries, stored as the write-ahead log's vote.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct HardState {
     pub(super) vote: Option<Vote>,
@@ -130,7 +130,7 @@ pub(super) fn decode_hard_state(bytes: Bytes) -> Result<HardState, CodecError> {
     })
 }
 
-/// A lower bound of what is committed.
+/// Encodes the commit hint, a lower bound of the commit index.
 pub(super) fn encode_hint(committed: &LogId) -> Bytes {
     let mut out = message(24);
     put_log_id(&mut out, committed);
@@ -204,7 +204,7 @@ pub(super) fn decode_append<R: Reply>(
             limit("entry", len64(entry.len()), len64(ENTRY_LEN_MAX))?;
             let entry = decode_entry(bytes.slice_ref(entry))?;
             if Some(entry.log_id.index) != next {
-                return Err(CodecError::Invalid("entries do not follow each other"));
+                return Err(CodecError::Invalid("entry indexes are not consecutive"));
             }
             next = entry.log_id.index.checked_add(1);
             entries.push(entry);
@@ -218,7 +218,9 @@ pub(super) fn decode_append<R: Reply>(
     })
 }
 
-pub(super) fn encode_appended<R: Reply>(reply: &AppendEntriesResponse<TypeConfig<R>>) -> Bytes {
+pub(super) fn encode_append_response<R: Reply>(
+    reply: &AppendEntriesResponse<TypeConfig<R>>,
+) -> Bytes {
     let mut out = message(32);
     match reply {
         AppendEntriesResponse::Success => out.u8(0),
@@ -229,7 +231,7 @@ pub(super) fn encode_appended<R: Reply>(reply: &AppendEntriesResponse<TypeConfig
     out.finish().into()
 }
 
-pub(super) fn decode_appended<R: Reply>(
+pub(super) fn decode_append_response<R: Reply>(
     bytes: Bytes,
 ) -> Result<AppendEntriesResponse<TypeConfig<R>>, CodecError> {
     decode(bytes, |input, _| {
@@ -243,7 +245,7 @@ pub(super) fn decode_appended<R: Reply>(
     })
 }
 
-pub(super) fn encode_ballot<R: Reply>(request: &VoteRequest<TypeConfig<R>>) -> Bytes {
+pub(super) fn encode_vote_request<R: Reply>(request: &VoteRequest<TypeConfig<R>>) -> Bytes {
     let mut out = message(64);
     put_vote(&mut out, &request.vote);
     out.option(request.last_log_id.as_ref(), put_log_id);
@@ -251,7 +253,7 @@ pub(super) fn encode_ballot<R: Reply>(request: &VoteRequest<TypeConfig<R>>) -> B
     out.finish().into()
 }
 
-pub(super) fn decode_ballot<R: Reply>(
+pub(super) fn decode_vote_request<R: Reply>(
     bytes: Bytes,
 ) -> Result<VoteRequest<TypeConfig<R>>, CodecError> {
     decode(bytes, |input, _| {
@@ -263,14 +265,14 @@ pub(super) fn decode_ballot<R: Reply>(
     })
 }
 
-pub(super) fn encode_answer<R: Reply>(reply: &VoteResponse<TypeConfig<R>>) -> Bytes {
+pub(super) fn encode_vote_response<R: Reply>(reply: &VoteResponse<TypeConfig<R>>) -> Bytes {
     let mut out = message(64);
     put_vote(&mut out, &reply.vote).flag(reply.vote_granted);
     out.option(reply.last_log_id.as_ref(), put_log_id);
     out.finish().into()
 }
 
-pub(super) fn decode_answer<R: Reply>(
+pub(super) fn decode_vote_response<R: Reply>(
     bytes: Bytes,
 ) -> Result<VoteResponse<TypeConfig<R>>, CodecError> {
     decode(bytes, |input, _| {
@@ -282,7 +284,7 @@ pub(super) fn decode_answer<R: Reply>(
     })
 }
 
-/// A leader's snapshot, or its question after one.
+/// A leader's offer of a snapshot or, without a manifest, its poll for the receiver's progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Offer {
     pub(super) vote: Vote,
@@ -355,7 +357,9 @@ pub(super) fn decode_transfer<R: Reply>(
     })
 }
 
-pub(super) fn encode_transferred<R: Reply>(reply: &TransferLeaderResponse<TypeConfig<R>>) -> Bytes {
+pub(super) fn encode_transfer_response<R: Reply>(
+    reply: &TransferLeaderResponse<TypeConfig<R>>,
+) -> Bytes {
     let mut out = message(64);
     match reply {
         Ok(()) => out.u8(0),
@@ -370,7 +374,7 @@ pub(super) fn encode_transferred<R: Reply>(reply: &TransferLeaderResponse<TypeCo
     out.finish().into()
 }
 
-pub(super) fn decode_transferred<R: Reply>(
+pub(super) fn decode_transfer_response<R: Reply>(
     bytes: Bytes,
 ) -> Result<TransferLeaderResponse<TypeConfig<R>>, CodecError> {
     decode(bytes, |input, _| {
@@ -389,7 +393,7 @@ pub(super) fn decode_transferred<R: Reply>(
     })
 }
 
-/// What openraft asks of a reply type.
+/// The bounds that openraft requires of a reply type.
 pub(super) trait Reply: Send + Sync + 'static {}
 impl<T: Send + Sync + 'static> Reply for T {}
 
@@ -409,7 +413,7 @@ fn put_vote<'w>(out: &'w mut Writer, vote: &Vote) -> &'w mut Writer {
     out.flag(vote.committed)
 }
 
-/// The part after the version; [`entry_len`] counts the version in.
+/// Writes an entry without its version byte, which [`entry_len`] includes.
 fn put_entry(out: &mut Writer, entry: &Entry) {
     match &entry.payload {
         EntryPayload::Blank => {
@@ -462,13 +466,17 @@ fn put_membership(out: &mut Writer, membership: &Membership) {
 }
 
 fn put_len16(out: &mut Writer, len: usize) {
-    out.u16(u16::try_from(len).expect("invariant: checked where the membership was made"));
+    out.u16(
+        u16::try_from(len)
+            .expect("invariant: lengths were checked when the membership was created"),
+    );
 }
 
-/// Reads a whole message; `read` is given all its bytes too, for parts that go on sharing them.
+/// Decodes a complete message. `read` also gets the buffer, so that it can slice it without
+/// copying.
 #[expect(
     clippy::needless_pass_by_value,
-    reason = "each decoder hands its message on"
+    reason = "each decoder passes ownership of its message"
 )]
 fn decode<T>(
     bytes: Bytes,
@@ -484,7 +492,7 @@ fn decode<T>(
     Ok(value)
 }
 
-/// The bytes up to the end, which share those of the message.
+/// Returns the remaining bytes as a slice of the message's buffer.
 fn read_rest(
     what: &'static str,
     input: &mut Reader<'_>,
@@ -495,7 +503,7 @@ fn read_rest(
     Ok(bytes.slice_ref(rest))
 }
 
-/// Refuses a count or length above its limit.
+/// Rejects a count or length above its limit.
 fn limit(what: &'static str, len: u64, max: u64) -> Result<(), CodecError> {
     if len > max {
         return Err(CodecError::TooLong { what, len, max });
@@ -530,14 +538,14 @@ fn read_vote(input: &mut Reader<'_>) -> Result<Vote, Malformed> {
 
 fn read_membership(input: &mut Reader<'_>) -> Result<Membership, CodecError> {
     let sets = input.u8()?;
-    // Joint consensus has the old and the new set; a node that never had a membership has none.
+    // Joint consensus has two voter sets, old and new. An uninitialized node has none.
     limit("voter sets", sets.into(), 2)?;
     let voters = (0..sets)
         .map(|_| read_voters(input))
         .collect::<Result<Vec<_>, _>>()?;
     let nodes = read_nodes(input)?;
     Membership::new(voters, nodes)
-        .map_err(|_| CodecError::Invalid("a set of voters is empty or names an unknown node"))
+        .map_err(|_| CodecError::Invalid("a voter set is empty or contains an unknown node"))
 }
 
 fn read_voters(input: &mut Reader<'_>) -> Result<BTreeSet<u64>, CodecError> {

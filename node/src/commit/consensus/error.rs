@@ -1,4 +1,4 @@
-//! Why consensus did not do what it was asked, and what that leaves open.
+//! Consensus errors, and whether the failed operation may still take effect.
 
 use openraft::errors::{
     ChangeMembershipError, ClientWriteError, ForwardReason, ForwardToLeader, RaftError,
@@ -9,107 +9,107 @@ use super::codec::{
 };
 use super::types::{Failure, LogPos, TypeConfig};
 
-/// Why consensus did not start.
+/// An error starting consensus.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The settings contradict each other.
-    #[error("consensus settings: {0}")]
+    /// The settings are inconsistent.
+    #[error("invalid consensus settings: {0}")]
     Settings(String),
-    /// What the machine kept of the membership is not what it was given.
-    #[error("the membership kept by the state machine is damaged: {0}")]
+    /// The membership that the state machine stored is invalid.
+    #[error("the membership stored by the state machine is damaged: {0}")]
     Membership(CodecError),
     /// The write-ahead log could not be read.
     #[error("the raft log cannot be read: {0}")]
     Log(std::io::Error),
-    /// The log ends below what was applied, so entries this node acknowledged are gone. The node
-    /// must rejoin under a new id.
-    #[error("the raft log ends at `{last:?}`, below the applied entry `{applied}`")]
+    /// The log ends before the last applied entry, so acknowledged entries are lost. The node must
+    /// rejoin under a new id.
+    #[error("the raft log ends at `{last:?}`, before the applied entry `{applied}`")]
     LogBehind {
-        /// Last entry the machine has applied.
+        /// The last entry that the state machine has applied.
         applied: LogPos,
-        /// Last entry in the log.
+        /// The last entry in the log.
         last: Option<LogPos>,
     },
-    /// Log and machine belong to different histories.
-    #[error("the raft log holds `{found}` where `{applied}` was applied")]
+    /// The log and the state machine belong to different histories.
+    #[error("the raft log contains `{found}` at the index where `{applied}` was applied")]
     LogDiffers {
-        /// Last entry the machine has applied.
+        /// The last entry that the state machine has applied.
         applied: LogPos,
-        /// What the log has at that index.
+        /// The log's entry at that index.
         found: LogPos,
     },
-    /// The log was purged beyond what the machine has applied.
-    #[error("the raft log begins after `{purged}`, but was applied up to `{applied:?}` only")]
+    /// The log was purged beyond the last applied entry.
+    #[error("the raft log is purged up to `{purged}`, but only applied up to `{applied:?}`")]
     LogPurged {
-        /// What the machine says.
+        /// The last entry that the state machine has applied.
         applied: Option<LogPos>,
-        /// Where the log begins.
+        /// The last purged entry.
         purged: LogPos,
     },
-    /// Consensus stopped while it started.
+    /// Consensus failed during startup.
     #[error(transparent)]
     Failed(#[from] Failure),
 }
 
-/// Why a proposal has no result.
+/// An error proposing a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// This node does not lead that term; nothing was appended.
-    #[error("not the leader of the term it was proposed in")]
+    /// This node is not the leader of that term. Nothing was appended.
+    #[error("not the leader of the proposal's term")]
     NotLeader {
-        /// Who leads instead, with its peer address, if known.
+        /// The current leader and its peer address, if known.
         leader: Option<(u64, String)>,
     },
-    /// This node leads but has not heard from a majority for too long; nothing was appended. To be
-    /// tried again here.
-    #[error("no majority has answered lately")]
+    /// This node is the leader, but its lease has expired. Nothing was appended; retry on this
+    /// node.
+    #[error("no majority has responded recently")]
     NoQuorum,
-    /// The command is longer than [`COMMAND_LEN_MAX`]; nothing was appended.
-    #[error("the command has `{0}` bytes, the most is `{COMMAND_LEN_MAX}`")]
+    /// The command is longer than [`COMMAND_LEN_MAX`]. Nothing was appended.
+    #[error("the command has `{0}` bytes, above the limit of `{COMMAND_LEN_MAX}`")]
     TooLong(usize),
     /// The command may or may not take effect, now or later.
     #[error("the outcome of the proposal is unknown")]
     Unknown,
-    /// Consensus was shut down before; nothing was appended.
+    /// Consensus had been shut down. Nothing was appended.
     #[error("consensus was shut down")]
     Shutdown,
-    /// Consensus failed before; nothing was appended.
+    /// Consensus had failed. Nothing was appended.
     #[error(transparent)]
     Fatal(Failure),
 }
 
-/// Why a change of the membership was not made, or not seen through.
+/// An error that prevented or interrupted a membership change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// This node does not lead. A change of voters may be half done: [`Status::changing`] on the
-    /// leader tells, and asking the leader for the same change completes it.
+    /// This node is not the leader. A change of voters may be half done, which [`Status::changing`]
+    /// on the leader shows. Requesting the same change from the leader completes it.
     #[error("not the leader")]
     NotLeader {
-        /// Who leads instead, with its peer address, if known.
+        /// The current leader and its peer address, if known.
         leader: Option<(u64, String)>,
     },
-    /// This node leads but has not heard from a majority for too long.
-    #[error("no majority has answered lately")]
+    /// This node is the leader, but its lease has expired.
+    #[error("no majority has responded recently")]
     NoQuorum,
     /// Another change is not committed yet.
-    #[error("another membership change is under way")]
+    #[error("another membership change is in progress")]
     InProgress,
     /// The node is not a member, or not a voter where one is needed.
-    #[error("node `{0}` is not a member that can do this")]
+    #[error("node `{0}` is not a member, or not a voter where one is required")]
     UnknownMember(u64),
     /// The node is a member at another address.
-    #[error("node `{node}` is a member at `{address}`")]
+    #[error("node `{node}` is already a member at `{address}`")]
     OtherAddress {
         /// The member.
         node: u64,
-        /// The address the membership names.
+        /// The member's current address.
         address: String,
     },
     /// More than [`MEMBERS_MAX`] members.
-    #[error("`{0}` members are too many, the most is `{MEMBERS_MAX}`")]
+    #[error("too many members: `{0}` exceeds the limit of `{MEMBERS_MAX}`")]
     TooManyMembers(usize),
     /// An address longer than [`ADDRESS_LEN_MAX`].
-    #[error("an address of `{0}` bytes is too long, the most is `{ADDRESS_LEN_MAX}`")]
+    #[error("address too long: `{0}` bytes exceed the limit of `{ADDRESS_LEN_MAX}`")]
     AddressTooLong(usize),
     /// No voter would remain.
     #[error("a cluster needs at least one voter")]
@@ -118,31 +118,31 @@ pub enum ChangeError {
     #[error("this node already belongs to a cluster")]
     AlreadyInitialized,
     /// The change may or may not take effect.
-    #[error("the outcome of the change is unknown")]
+    #[error("the outcome of the membership change is unknown")]
     Unknown,
     /// Consensus has stopped on this node.
     #[error("consensus has stopped")]
     Stopped,
 }
 
-/// Why a peer's call was not answered.
+/// An error handling a peer's Raft call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HandleError {
-    /// This node was asked to lead and has given that up.
+    /// Leadership was transferred to this node, but it abstains from elections.
     #[error("this node does not stand for election")]
     Abstains,
-    /// The peer sent something that is not a message of ours.
+    /// The peer's message cannot be decoded.
     #[error("malformed raft message: {0}")]
     Malformed(#[from] CodecError),
     /// The peer sent more than [`PEER_MESSAGE_LEN_MAX`] bytes.
-    #[error("a raft message of `{0}` bytes, the most is `{PEER_MESSAGE_LEN_MAX}`")]
+    #[error("raft message too long: `{0}` bytes exceed the limit of `{PEER_MESSAGE_LEN_MAX}`")]
     TooLong(usize),
-    /// The peer spoke for another node.
-    #[error("node `{from}` sent a message of node `{claimed}`")]
+    /// The peer sent a message in the name of another node.
+    #[error("node `{from}` sent a message that claims to be from node `{claimed}`")]
     Impostor {
-        /// Who is at the other end.
+        /// The authenticated sender.
         from: u64,
-        /// Who the message says it is from.
+        /// The sender named in the message.
         claimed: u64,
     },
     /// Consensus has stopped on this node.

@@ -1,5 +1,5 @@
-//! Raft on one node as it is at a moment, log and all: for a simulator, which holds the protocol's
-//! invariants against every node at once.
+//! Read-only inspection of one node's Raft state and log, so that a simulator can check the
+//! protocol's invariants across all nodes.
 
 use std::fmt;
 use std::io;
@@ -15,31 +15,31 @@ use super::types::{LogPos, Status, TypeConfig};
 use crate::data::wal::Wal;
 use crate::env::Disk;
 
-/// Shows one life of a node's consensus. It keeps nothing of it running.
-pub struct Glass(Box<dyn Fn(u64) -> Look + Send + Sync>);
+/// Inspects one run of a node's consensus, without keeping it running.
+pub struct Inspector(Box<dyn Fn(u64) -> Inspection + Send + Sync>);
 
-/// One moment.
+/// A node's Raft state at one moment.
 #[derive(Debug)]
-pub struct Look {
-    /// What the node says of itself.
+pub struct Inspection {
+    /// The node's status.
     pub status: Status,
-    /// The term and the node that it votes for, the newest it was asked about.
+    /// The term and candidate of the node's latest vote.
     pub vote: (u64, u64),
-    /// The newest entry that is on its own disk, with all before it.
+    /// The highest index up to which the node's log is durable.
     pub durable: Option<u64>,
-    /// The entries of its log from the one asked for on, each with a digest of its bytes; the
-    /// disk's word where they cannot be read.
+    /// The log entries from the requested index on, each with a digest of its bytes, or the error
+    /// from reading them.
     pub log: io::Result<Vec<(LogPos, [u8; 32])>>,
 }
 
-impl Glass {
+impl Inspector {
     pub(super) fn new<R: Reply, D: Disk>(
         metrics: WatchReceiverOf<TypeConfig<R>, RaftMetrics<TypeConfig<R>>>,
         wal: Wal<D>,
     ) -> Self {
         Self(Box::new(move |from| {
             let metrics = metrics.borrow_watched().clone();
-            let kept = |(_, bytes): (u64, bytes::Bytes)| {
+            let summarize = |(_, bytes): (u64, bytes::Bytes)| {
                 let digest = sha3_256(&bytes);
                 let entry = codec::decode_entry(bytes);
                 let entry = entry.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
@@ -47,23 +47,23 @@ impl Glass {
             };
             let log = wal.read(from..u64::MAX, u64::MAX);
             let elected = metrics.vote.leader_id;
-            Look {
+            Inspection {
                 vote: (elected.term, elected.node_id),
                 status: status(&metrics),
                 durable: wal.durable_index(),
-                log: log.and_then(|log| log.into_iter().map(kept).collect()),
+                log: log.and_then(|log| log.into_iter().map(summarize).collect()),
             }
         }))
     }
 
-    /// This moment, with the log from this index on.
-    pub fn look(&self, from: u64) -> Look {
+    /// Returns the current state, with the log from index `from` on.
+    pub fn inspect(&self, from: u64) -> Inspection {
         (self.0)(from)
     }
 }
 
-impl fmt::Debug for Glass {
+impl fmt::Debug for Inspector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Glass")
+        f.write_str("Inspector")
     }
 }

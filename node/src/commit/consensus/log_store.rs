@@ -1,11 +1,11 @@
-//! The Raft log and vote as openraft wants them, over our own write-ahead log.
+//! openraft's log storage, implemented on the write-ahead log.
 //!
-//! The write-ahead log knows indices and bytes; this file gives them meaning. What is appended can
-//! be read at once and is acknowledged once it is on disk; votes are on disk before they count; and
-//! everything is written in the order it was asked for.
+//! The write-ahead log stores only indexes and bytes; this module interprets them. An appended
+//! entry is readable immediately and acknowledged once it is durable. A vote is durable before it
+//! takes effect. All writes happen in request order.
 //!
-//! The commit index goes along with whatever is written next, as a lower bound: a restart applies
-//! that far before it hears a leader. Nothing waits for it and nothing relies on it.
+//! The commit index is saved with the next write, as a lower bound: a restarted node applies up to
+//! it before it hears from a leader. Nothing waits for it or relies on it.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -22,33 +22,33 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::data::wal::{Recovered, Wal};
 use crate::env::Disk;
 
-/// Bytes read at once when committed entries are applied; the same as one append, so that catching
-/// up after a restart holds no more than that in memory.
+/// The bytes read at once when applying committed entries. It equals the append limit, and bounds
+/// memory use while catching up after a restart.
 const APPLY_BYTES_MAX: u64 = APPEND_BYTES_MAX;
 
-/// A handle on the log; clones read and write the same one.
+/// A handle to the Raft log. Clones share the same log.
 #[derive(Clone)]
 pub(super) struct LogStore<D: Disk> {
     wal: Wal<D>,
-    /// Written by openraft's core alone, read by its replication tasks.
+    /// Written only by openraft's core, and read by its replication tasks.
     summary: Arc<Mutex<LogSummary>>,
 }
 
-/// What is asked of the log without reading it.
+/// Log metadata that is available without reading entries.
 #[derive(Clone, Copy, Default)]
 struct LogSummary {
     hard: HardState,
     committed: Option<LogId>,
-    /// Last entry, or the purged one when there is none.
+    /// The last entry, or the last purged entry if the log is empty.
     last: Option<LogId>,
 }
 
 impl<D: Disk> LogStore<D> {
-    /// Takes over an opened write-ahead log.
+    /// Wraps an open write-ahead log.
     ///
     /// # Errors
     ///
-    /// `InvalidData` when the bytes are not ours.
+    /// `InvalidData` if the log cannot be decoded.
     pub(super) async fn open(wal: Wal<D>, recovered: &Recovered) -> io::Result<Self> {
         let hard = recovered
             .vote
@@ -69,7 +69,8 @@ impl<D: Disk> LogStore<D> {
         let last = recovered.last.map(|index| store.entry(index)).transpose()?;
         let last = last.map(|entry| entry.log_id);
         if hard.purged.is_some() && hard.purged >= last {
-            // A crash after the purge was recorded, before what it covers was dropped.
+            // A crash may have come after the purge was recorded but before its entries were
+            // dropped.
             store.wal.truncate_after(None).await?;
         }
         *store.summary() = LogSummary {
@@ -80,17 +81,17 @@ impl<D: Disk> LogStore<D> {
         Ok(store)
     }
 
-    /// The id of the last entry.
+    /// Returns the id of the last entry.
     pub(super) fn last(&self) -> Option<LogId> {
         self.summary().last
     }
 
-    /// The id of the last entry that was dropped for good.
+    /// Returns the id of the last purged entry.
     pub(super) fn purged(&self) -> Option<LogId> {
         self.summary().hard.purged
     }
 
-    /// One entry that must be there.
+    /// Reads one entry, which must exist.
     pub(super) fn entry(&self, index: u64) -> io::Result<Entry> {
         let next = index.checked_add(1).ok_or_else(|| gap(index))?;
         self.read(index..next, u64::MAX)?
@@ -99,11 +100,12 @@ impl<D: Disk> LogStore<D> {
     }
 
     fn summary(&self) -> MutexGuard<'_, LogSummary> {
-        // Every critical section is a copy, so a panic elsewhere leaves nothing half written.
+        // Every critical section only copies, so a panic cannot leave a partial update.
         self.summary.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Entries from the front of `range`, at least one if the first is there, until `bytes_max`.
+    /// Reads up to `bytes_max` from the start of `range`, and at least one entry if the first
+    /// exists.
     fn read(&self, range: Range<u64>, bytes_max: u64) -> io::Result<Vec<Entry>> {
         if range.is_empty() {
             return Ok(Vec::new());
@@ -123,7 +125,7 @@ impl<D: Disk> LogStore<D> {
         Ok(entries)
     }
 
-    /// The part of `range` that the log has.
+    /// Returns the part of `range` that the log contains.
     fn clamp(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
         let summary = *self.summary();
         let first = summary.hard.purged.map_or(0, |id| id.index + 1);
@@ -162,7 +164,7 @@ impl<R: Reply, D: Disk> RaftLogReader<TypeConfig<R>> for LogStore<D> {
     {
         let cursor = Cursor {
             store: self.clone(),
-            left: self.clamp(&range),
+            remaining: self.clamp(&range),
             page: VecDeque::new(),
         };
         stream::unfold(cursor, |mut cursor| async move {
@@ -176,8 +178,9 @@ impl<R: Reply, D: Disk> RaftLogReader<TypeConfig<R>> for LogStore<D> {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        // Under a leader that was just replaced, replication reads on until it hears of it, while
-        // the log is cut. What is gone then is no error; openraft drops what it read.
+        // A deposed leader's replication keeps reading until it learns of the new term, while the
+        // log is being truncated. Missing entries are then not an error: openraft discards the
+        // result.
         let entries = self.read(self.clamp(&(start..end)), APPEND_BYTES_MAX)?;
         match entries.first() {
             Some(entry) if entry.log_id.index == start => Ok(entries),
@@ -217,17 +220,18 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
         }
     }
 
-    /// Believed only when the log holds that very entry. It may be on disk before the entry is, or
-    /// before what the entry replaced is gone: then the end of the log may never be committed.
+    /// Trusts the commit hint only if the log contains exactly that entry. The hint may become
+    /// durable before the entry does, or before the entries that it replaces are truncated, and
+    /// then the end of the log may never be committed.
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let Some(committed) = self.summary().committed else {
             return Ok(None);
         };
-        let held = self.read(self.clamp(&(committed.index..=committed.index)), u64::MAX)?;
-        Ok(held
+        let stored = self.read(self.clamp(&(committed.index..=committed.index)), u64::MAX)?;
+        Ok(stored
             .first()
             .map(|entry| entry.log_id)
-            .filter(|held| *held == committed))
+            .filter(|stored| *stored == committed))
     }
 
     async fn append<I>(&mut self, entries: I, done: IOFlushed<TypeConfig<R>>) -> io::Result<()>
@@ -238,7 +242,7 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
         let mut last = self.summary().last;
         let mut records = Vec::new();
         for entry in entries {
-            // An empty log may begin anywhere; after that there is no gap.
+            // An empty log may begin at any index; after that, indexes are consecutive.
             if last.is_some_and(|last| last.index + 1 != entry.log_id.index) {
                 return Err(gap(entry.log_id.index));
             }
@@ -261,8 +265,8 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
         Ok(())
     }
 
-    /// Recorded at once, so that the entries are gone for every reader; the write-ahead log drops
-    /// their files in its own time.
+    /// Records the purge first, which hides the entries from all readers. The write-ahead log
+    /// deletes their segments later.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let summary = *self.summary();
         self.save(HardState {
@@ -282,34 +286,34 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
 /// Reads a range page by page.
 struct Cursor<D: Disk> {
     store: LogStore<D>,
-    left: Range<u64>,
+    remaining: Range<u64>,
     page: VecDeque<Entry>,
 }
 
 impl<D: Disk> Cursor<D> {
-    /// The next entry; an error ends the range.
+    /// Returns the next entry. An error ends the iteration.
     fn next(&mut self) -> Option<io::Result<Entry>> {
-        if self.page.is_empty() && !self.left.is_empty() {
-            match self.turn() {
+        if self.page.is_empty() && !self.remaining.is_empty() {
+            match self.read_page() {
                 Ok(page) => self.page = page,
                 Err(e) => {
-                    self.left.start = self.left.end;
+                    self.remaining.start = self.remaining.end;
                     return Some(Err(e));
                 }
             }
         }
         let entry = self.page.pop_front()?;
-        self.left.start = entry.log_id.index + 1;
+        self.remaining.start = entry.log_id.index + 1;
         Some(Ok(entry))
     }
 
-    /// The next page. The range is committed and the log has it: a short read would count as
-    /// applied, so it is an error.
-    fn turn(&self) -> io::Result<VecDeque<Entry>> {
-        let page = self.store.read(self.left.clone(), APPLY_BYTES_MAX)?;
+    /// Reads the next page. The range is committed and in the log, and a short read would count as
+    /// applied, so a short read is an error.
+    fn read_page(&self) -> io::Result<VecDeque<Entry>> {
+        let page = self.store.read(self.remaining.clone(), APPLY_BYTES_MAX)?;
         match page.first() {
-            Some(entry) if entry.log_id.index == self.left.start => Ok(page.into()),
-            _ => Err(gap(self.left.start)),
+            Some(entry) if entry.log_id.index == self.remaining.start => Ok(page.into()),
+            _ => Err(gap(self.remaining.start)),
         }
     }
 }

@@ -1,19 +1,20 @@
-//! Consensus: the one place that knows which Raft library is used.
+//! Raft consensus. This is the only module that depends on the Raft library.
 //!
-//! The rest of the node hands in a write-ahead log, a [`Machine`] and a [`PeerTransport`], and gets
-//! a [`Consensus`]: propose opaque bytes, learn who leads, change the membership, answer peers.
-//! What a command means is decided by the machine, which sees every committed entry once per start,
-//! in order, on every node.
+//! The node supplies a write-ahead log, a [`Machine`] and a [`PeerTransport`], and gets a
+//! [`Consensus`] with which to propose opaque commands, watch leadership, change the membership and
+//! handle peers' calls. The state machine interprets the commands. On every node it sees every
+//! committed entry in order, once per start.
 //!
-//! Rules held here and nowhere else:
+//! This module alone enforces these rules:
 //!
-//! - A command is appended only by the leader of the term it was proposed in, so nothing decided
-//!   under one leadership can enter the log under another.
-//! - A leader may propose once its own blank entry is applied here ([`Leadership::Leader`]), because
-//!   only then has it applied everything that was acknowledged before its term.
-//! - A restarted leader stands for election again; a log that lost acknowledged entries is never
-//!   fed back to its old id; a node that cannot win an election does not disturb those that run.
-//! - What stops the machine or the log stops consensus on this node ([`Health`]).
+//! - A command is appended only by the leader of the term it was proposed in, so a command prepared
+//!   under one leadership cannot enter the log under another.
+//! - A leader may propose only after it has applied its own blank entry ([`Leadership::Leader`]),
+//!   because only then has it applied everything that was acknowledged before its term.
+//! - A restarted leader must win a new election. A node that lost acknowledged entries is never
+//!   caught up under its old id. A node that cannot win an election does not disrupt the others
+//!   (pre-vote).
+//! - A failure of the state machine or the log stops consensus on this node ([`Health`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,12 +36,12 @@ pub use self::codec::{
 };
 pub use self::error::{ChangeError, HandleError, ProposeError, StartError};
 use self::error::{change_error, not_leader};
-pub use self::inspector::{Glass, Look};
+pub use self::inspector::{Inspection, Inspector};
 use self::log_store::LogStore;
 use self::network::Links;
 pub use self::network::{APPEND_STALL_MAX, PeerError, PeerTransport, RaftCall, SNAPSHOT_STALL_MAX};
 use self::observer::{Observer, failure, status};
-pub use self::single_member::end_log_alone;
+pub use self::single_member::force_single_member;
 use self::state_machine::RaftMachine;
 use self::types::{Command, LeaderId, TypeConfig};
 pub use self::types::{
@@ -62,33 +63,33 @@ mod state_machine;
 pub(crate) mod testing;
 mod types;
 
-/// Longest election timeouts that a leader may be silent and still be called one.
+/// The number of maximum election timeouts after which a silent leader is no longer reported.
 const SILENT_ELECTIONS: u32 = 3;
 
-/// openraft takes note of a snapshot in its own time; it is looked for this often and this long.
-const SNAPSHOT_LOOK_EVERY: Duration = Duration::from_millis(20);
-const SNAPSHOT_LOOKS: u32 = 500;
+/// openraft registers a snapshot asynchronously, so it is polled at this interval, this many times.
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const SNAPSHOT_POLLS_MAX: u32 = 500;
 
-/// Timing and identity of one node's consensus.
+/// The identity and timing of one node's consensus.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// This node's id; never used again once its log is lost.
+    /// This node's id. It is never reused once the node's log is lost.
     pub node: u64,
-    /// Name of the cluster, for log lines only.
+    /// The cluster name, used only in log messages.
     pub cluster: String,
-    /// Interval of the leader's heartbeats.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// Lower end of the range an election timeout is drawn from.
+    /// The lower bound of the randomized election timeout.
     pub election_min: Duration,
-    /// Its upper end, and the leader's lease: so long after its last message nobody votes for
-    /// another, and the election timeout begins. Also how long a leader goes on accepting proposals
-    /// without hearing from a majority.
+    /// The upper bound of the election timeout, and the leader's lease: for this long after the
+    /// leader's last message no node votes for another, and then the election timeout starts. A
+    /// leader also stops accepting proposals after this long without hearing from a majority.
     pub election_max: Duration,
 }
 
 impl Settings {
-    /// The timing for nodes within one region: 100 ms heartbeats, elections after 0.9 to 1.2 s of
-    /// silence.
+    /// Returns the timing for nodes within one region: 100 ms heartbeats, and elections after 0.9
+    /// to 1.2 s of silence.
     pub fn new(node: u64, cluster: impl Into<String>) -> Self {
         Self {
             node,
@@ -100,19 +101,18 @@ impl Settings {
     }
 }
 
-/// Why a node stands for no election.
+/// A reason for a node not to stand for election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Abstention {
-    /// Files of its ledger are damaged.
+    /// Its ledger files are damaged.
     Damage,
-    /// It does not hold the keys that sign the ledger's checkpoints: nothing would be sealed under
-    /// it.
+    /// It lacks the keys that sign checkpoints, so nothing would be sealed while it leads.
     Keys,
-    /// The cluster removed it: nobody would vote for it.
+    /// It was removed from the cluster, so no node would vote for it.
     Removal,
 }
 
-/// A handle on this node's consensus; clones share it.
+/// A handle to this node's consensus. Clones share it.
 pub struct Consensus<M: Machine> {
     inner: Arc<Inner<M>>,
 }
@@ -122,15 +122,15 @@ struct Inner<M: Machine> {
     raft: Raft<TypeConfig<M::Reply>, RaftMachine<M>>,
     leadership: watch::Receiver<Leadership>,
     health: watch::Receiver<Health>,
-    /// Set before consensus is asked to stop, so that stopping unasked counts as a failure.
+    /// Set before a shutdown, so that any other stop counts as a failure.
     stopping: Arc<AtomicBool>,
-    /// When a leader was last heard; written by its messages, at first the start.
-    heard: Mutex<Instant>,
-    /// A leader that is silent for longer is not called one any more.
+    /// The time of the last message from a leader; initially the start time.
+    last_heard: Mutex<Instant>,
+    /// A leader that is silent for longer than this is no longer reported.
     silence_max: Duration,
-    /// While there is one, this node stands for no election.
+    /// This node does not stand for election while this set is not empty.
     abstains: Mutex<BTreeSet<Abstention>>,
-    /// The observer, until somebody joins it.
+    /// The observer task, until `shutdown` joins it.
     observer: Mutex<Option<Task>>,
     snapshots: Arc<dyn Snapshots>,
 }
@@ -144,11 +144,11 @@ impl<M: Machine> Clone for Consensus<M> {
 }
 
 impl<M: Machine> Consensus<M> {
-    /// Starts consensus on this node; it may stand for election at once.
+    /// Starts consensus on this node, which may stand for election immediately.
     ///
     /// # Errors
     ///
-    /// [`StartError`] when log and machine do not fit each other, which no retry mends.
+    /// [`StartError`] if the log and the state machine are inconsistent. Retrying does not help.
     pub async fn start<E: Env, T: PeerTransport>(
         env: &E,
         settings: &Settings,
@@ -195,7 +195,7 @@ impl<M: Machine> Consensus<M> {
             leadership,
             health,
             stopping,
-            heard: Mutex::new(Instant::now()),
+            last_heard: Mutex::new(Instant::now()),
             silence_max: settings.election_max.saturating_mul(SILENT_ELECTIONS),
             abstains: Mutex::default(),
             observer,
@@ -206,16 +206,15 @@ impl<M: Machine> Consensus<M> {
         })
     }
 
-    /// Proposes a command under this node's leadership of `term`, and waits until it is applied
-    /// here.
+    /// Proposes a command as the leader of `term`, and waits until this node has applied it.
     ///
-    /// Durable on a majority when it returns. Without an answer from a majority it waits until
-    /// there is one; a caller with a deadline drops the future, and the command may still take
-    /// effect. Use [`submit`](Self::submit) to keep several commands in flight in a known order.
+    /// On success the command is durable on a majority. The call waits indefinitely for a majority:
+    /// a caller with a deadline drops the future, and the command may still take effect. Use
+    /// [`submit`](Self::submit) to keep several commands in flight in a known order.
     ///
     /// # Errors
     ///
-    /// After [`ProposeError::Unknown`] alone the command may take effect.
+    /// [`ProposeError::Unknown`] is the only error after which the command may take effect.
     pub async fn propose(
         &self,
         command: Bytes,
@@ -224,7 +223,7 @@ impl<M: Machine> Consensus<M> {
         self.submit(command, term).await?.outcome().await
     }
 
-    /// Hands a command over; commands enter the log in the order of these calls.
+    /// Submits a command without waiting for its result. Commands enter the log in call order.
     ///
     /// # Errors
     ///
@@ -252,9 +251,9 @@ impl<M: Machine> Consensus<M> {
         }
     }
 
-    /// Founds a cluster: `members` become its voters, this node one of them.
+    /// Initializes a cluster with `members` as its voters, which must include this node.
     ///
-    /// Called on one node, or on several with the same members.
+    /// Call it on one node, or on several with the same members.
     ///
     /// # Errors
     ///
@@ -279,13 +278,14 @@ impl<M: Machine> Consensus<M> {
             })
     }
 
-    /// Adds a member that receives the log and has no vote; returns once that is committed.
+    /// Adds a learner, which receives the log but does not vote. Returns once the change is
+    /// committed.
     ///
-    /// [`Status::peers`] shows how far it has got.
+    /// [`Status::peers`] shows its replication progress.
     ///
     /// # Errors
     ///
-    /// [`ChangeError::OtherAddress`] for a node that is a member elsewhere.
+    /// [`ChangeError::OtherAddress`] if the node is already a member at another address.
     pub async fn add_learner(&self, id: u64, peer: Peer) -> Result<LogPos, ChangeError> {
         let known = self.status().peers;
         check_members(known.len() + usize::from(!known.contains_key(&id)), [&peer])?;
@@ -299,7 +299,7 @@ impl<M: Machine> Consensus<M> {
         added.map(|done| done.log_id.into()).map_err(change_error)
     }
 
-    /// Gives a member another address, at which the same node must be listening already.
+    /// Changes a member's address. The same node must already be listening at the new one.
     ///
     /// # Errors
     ///
@@ -314,7 +314,7 @@ impl<M: Machine> Consensus<M> {
         self.change(ChangeMembers::SetNodes(moved), true).await
     }
 
-    /// Gives learners a vote, through joint consensus; returns once the new voters alone decide.
+    /// Promotes learners to voters through joint consensus. Returns once the joint phase has ended.
     ///
     /// # Errors
     ///
@@ -323,7 +323,7 @@ impl<M: Machine> Consensus<M> {
         self.change(ChangeMembers::AddVoterIds(ids), true).await
     }
 
-    /// Makes `voters`, all of them members, the voters; others stay members without a vote.
+    /// Replaces the voters with `voters`, which must all be members. Other voters become learners.
     ///
     /// # Errors
     ///
@@ -336,7 +336,7 @@ impl<M: Machine> Consensus<M> {
             .await
     }
 
-    /// Removes a member, voter or not; a leader that removes itself hands over.
+    /// Removes a voter or learner. A leader that removes itself steps down.
     ///
     /// # Errors
     ///
@@ -353,11 +353,11 @@ impl<M: Machine> Consensus<M> {
         }
     }
 
-    /// Asks the voter `to` to take over; returns when the request is on its way.
+    /// Transfers leadership to the voter `to`. Returns once the request is sent.
     ///
-    /// From here on this node refuses proposals and sends no heartbeats: `to` leads next or, if it
-    /// cannot, whoever is elected after an election timeout. [`leadership`](Self::leadership)
-    /// tells.
+    /// From then on this node refuses proposals and sends no heartbeats. The next leader is `to`
+    /// or, if it cannot take over, the winner of an election after the timeout. Watch
+    /// [`leadership`](Self::leadership) for the result.
     ///
     /// # Errors
     ///
@@ -384,32 +384,32 @@ impl<M: Machine> Consensus<M> {
             .map_err(|_| ChangeError::Stopped)
     }
 
-    /// From now on, until [`resume`](Self::resume), this node stands for no election, neither after
-    /// a silence nor when a leader hands over to it. It goes on voting and following.
+    /// Stops this node from standing for election until [`resume`](Self::resume), whether after a
+    /// timeout or a leadership transfer. It still votes and follows.
     ///
-    /// A leader stays one until it has handed over.
-    pub fn abstain(&self, why: Abstention) {
+    /// A current leader remains the leader until it transfers leadership.
+    pub fn abstain(&self, reason: Abstention) {
         let mut reasons = self.inner.abstains();
-        reasons.insert(why);
+        reasons.insert(reason);
         self.inner.raft.runtime_config().elect(false);
     }
 
-    /// Ends an abstention; the node stands for elections again once no other is left.
-    pub fn resume(&self, why: Abstention) {
+    /// Clears one reason to abstain. The node stands for election again once none is left.
+    pub fn resume(&self, reason: Abstention) {
         let mut reasons = self.inner.abstains();
-        reasons.remove(&why);
+        reasons.remove(&reason);
         if reasons.is_empty() {
             self.inner.raft.runtime_config().elect(true);
         }
     }
 
-    /// Whether this node stands for no election at present.
+    /// Returns whether this node currently abstains from elections.
     pub fn abstains(&self) -> bool {
         !self.inner.abstains().is_empty()
     }
 
-    /// Drops the log up to index `upto`, or up to the newest snapshot if that is less; the files go
-    /// a segment at a time, and on a leader once no member is being sent what is in them.
+    /// Purges the log up to index `upto`, or up to the newest snapshot if that is lower. Files are
+    /// deleted in whole segments, and on a leader only once they are no longer being replicated.
     pub async fn purge(&self, upto: u64) -> Result<(), ChangeError> {
         let raft = &self.inner.raft;
         let stopped = |_| ChangeError::Stopped;
@@ -420,11 +420,11 @@ impl<M: Machine> Consensus<M> {
         };
         if !known() {
             raft.trigger().snapshot().await.map_err(stopped)?;
-            for _ in 0..SNAPSHOT_LOOKS {
+            for _ in 0..SNAPSHOT_POLLS_MAX {
                 if known() {
                     break;
                 }
-                tokio::time::sleep(SNAPSHOT_LOOK_EVERY).await;
+                tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
         }
         if known() {
@@ -433,40 +433,40 @@ impl<M: Machine> Consensus<M> {
         Ok(())
     }
 
-    /// Who leads, as it changes.
+    /// Watches the leadership.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// Whether consensus runs, as it changes; [`Health::Failed`] asks the owner to end the process.
+    /// Watches whether consensus is running. On [`Health::Failed`] the owner must end the process.
     pub fn health(&self) -> watch::Receiver<Health> {
         self.inner.health.clone()
     }
 
-    /// One look at this node's consensus.
+    /// Returns the current status of this node's consensus.
     ///
-    /// Raft remembers the leader of its term for ever; a node that nobody speaks to any more,
-    /// because it is cut off or was removed, is told of none here.
+    /// Raft remembers the leader of a term indefinitely. A node that no longer hears from it,
+    /// because the node is partitioned or was removed, reports no leader here.
     pub fn status(&self) -> Status {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let mut status = status(&metrics);
-        let silent = self.inner.heard().elapsed() > self.inner.silence_max;
+        let silent = self.inner.last_heard().elapsed() > self.inner.silence_max;
         if silent && status.role != Role::Leader {
             status.leader = None;
         }
         status
     }
 
-    /// What shows this node's Raft at any moment, for as long as somebody holds it.
-    pub fn glass<D: Disk>(&self, wal: Wal<D>) -> Glass {
-        Glass::new(self.inner.raft.metrics(), wal)
+    /// Returns an inspector for this node's Raft state.
+    pub fn inspector<D: Disk>(&self, wal: Wal<D>) -> Inspector {
+        Inspector::new(self.inner.raft.metrics(), wal)
     }
 
-    /// Answers a call of peer `from`, whose identity the peer service has established.
+    /// Handles a Raft call from peer `from`, which the peer service has authenticated.
     ///
     /// # Errors
     ///
-    /// [`HandleError`]; the peer service tells the peer that the call was refused.
+    /// [`HandleError`], which the peer service reports to the peer as a refused call.
     pub async fn handle(
         &self,
         call: RaftCall,
@@ -486,49 +486,49 @@ impl<M: Machine> Consensus<M> {
                     .await
                     .map_err(|_| HandleError::Stopped)?;
                 if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
-                    *self.inner.heard() = Instant::now();
+                    *self.inner.last_heard() = Instant::now();
                 }
-                Ok(codec::encode_appended(&reply))
+                Ok(codec::encode_append_response(&reply))
             }
             RaftCall::Vote => {
-                let request = codec::decode_ballot::<M::Reply>(body)?;
+                let request = codec::decode_vote_request::<M::Reply>(body)?;
                 check_sender(from, request.vote.leader_id.node_id)?;
                 let reply = raft.vote(request).await.map_err(|_| HandleError::Stopped)?;
-                Ok(codec::encode_answer(&reply))
+                Ok(codec::encode_vote_response(&reply))
             }
             RaftCall::PreVote => {
-                let request = codec::decode_ballot::<M::Reply>(body)?;
+                let request = codec::decode_vote_request::<M::Reply>(body)?;
                 check_sender(from, request.vote.leader_id.node_id)?;
                 let reply = raft
                     .pre_vote(request)
                     .await
                     .map_err(|_| HandleError::Stopped)?;
-                Ok(codec::encode_answer(&reply))
+                Ok(codec::encode_vote_response(&reply))
             }
             RaftCall::TransferLeader => {
                 let request = codec::decode_transfer::<M::Reply>(body)?;
                 check_sender(from, request.from_leader().leader_id.node_id)?;
-                // openraft would stand for this election whatever its configuration says.
+                // openraft would stand for this election even with elections disabled.
                 let to_self = *request.to_node_id() == self.inner.node;
                 if to_self && !self.inner.abstains().is_empty() {
                     return Err(HandleError::Abstains);
                 }
                 let reply = raft.handle_transfer_leader(request).await;
-                Ok(codec::encode_transferred(
+                Ok(codec::encode_transfer_response(
                     &reply.map_err(|_| HandleError::Stopped)?,
                 ))
             }
-            RaftCall::Snapshot => self.receive(from, codec::decode_offer(body)?),
+            RaftCall::Snapshot => self.handle_snapshot_offer(from, codec::decode_offer(body)?),
         }
     }
 
     /// Stops consensus on this node and waits until its tasks have ended.
     ///
-    /// The machine is dropped; the write-ahead log stays open for its owner to close.
-    /// Proposals without a result end as [`ProposeError::Unknown`].
+    /// Drops the state machine, and leaves the write-ahead log open for its owner to close. Pending
+    /// proposals end with [`ProposeError::Unknown`].
     pub async fn shutdown(&self) {
         self.inner.stopping.store(true, Ordering::SeqCst);
-        // The join error carries nothing the observer does not report.
+        // The observer already reports everything that the join error could.
         let _ = self.inner.raft.shutdown().await;
         let observer = self
             .inner
@@ -541,15 +541,15 @@ impl<M: Machine> Consensus<M> {
         }
     }
 
-    /// Answers a leader's question after its snapshot. openraft is not asked: what is received goes
-    /// into force by a start of consensus after it.
-    fn receive(&self, from: u64, offer: codec::Offer) -> Result<Bytes, HandleError> {
+    /// Handles a leader's snapshot offer or progress poll. This bypasses openraft: a received
+    /// snapshot takes effect by restarting consensus after it.
+    fn handle_snapshot_offer(&self, from: u64, offer: codec::Offer) -> Result<Bytes, HandleError> {
         check_sender(from, offer.vote.leader_id.node_id)?;
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         if metrics.vote > offer.vote {
             return Ok(codec::encode_receiving(&metrics.vote, Receiving::Unknown));
         }
-        *self.inner.heard() = Instant::now();
+        *self.inner.last_heard() = Instant::now();
         let applied = metrics.last_applied.map(LogPos::from);
         let receiving = if applied >= Some(offer.at) {
             Receiving::Installed
@@ -575,11 +575,13 @@ impl<M: Machine> Inner<M> {
         self.abstains.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn heard(&self) -> MutexGuard<'_, Instant> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_heard(&self) -> MutexGuard<'_, Instant> {
+        self.last_heard
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What to tell somebody who found consensus stopped.
+    /// Waits until consensus has stopped, and returns the error to give a proposer.
     async fn stopped(&self) -> ProposeError {
         let mut health = self.health.clone();
         let ended = health.wait_for(|health| *health != Health::Running).await;
@@ -590,12 +592,12 @@ impl<M: Machine> Inner<M> {
     }
 }
 
-/// Position of the newest entry that is on this node's own disk, or that was and has been purged;
-/// `None` for an empty log.
+/// Returns the position of the newest entry that is durable on this node or has been purged; `None`
+/// for an empty log.
 ///
 /// # Errors
 ///
-/// The disk's, or `InvalidData` when the bytes are not ours.
+/// An I/O error, or `InvalidData` if the log cannot be decoded.
 pub fn last_on_disk<D: Disk>(wal: &Wal<D>) -> std::io::Result<Option<LogPos>> {
     let invalid = |e| std::io::Error::new(std::io::ErrorKind::InvalidData, e);
     let hard = wal.vote().map(codec::decode_hard_state).transpose();
@@ -611,7 +613,7 @@ pub fn last_on_disk<D: Disk>(wal: &Wal<D>) -> std::io::Result<Option<LogPos>> {
     Ok(entry.max(purged).map(LogPos::from))
 }
 
-/// The members that encoded membership bytes name, with their addresses.
+/// Decodes a stored membership into member ids and addresses.
 pub fn members_of(membership: Bytes) -> Result<BTreeMap<u64, String>, CodecError> {
     let stored = codec::decode_stored_membership(membership)?;
     let nodes = stored.membership().nodes();
@@ -620,7 +622,7 @@ pub fn members_of(membership: Bytes) -> Result<BTreeMap<u64, String>, CodecError
         .collect())
 }
 
-/// The encoded membership of these voters.
+/// Encodes a membership with these voters.
 #[cfg(test)]
 pub(crate) fn membership_of(members: BTreeMap<u64, String>) -> Bytes {
     let voters: BTreeSet<u64> = members.keys().copied().collect();
@@ -631,15 +633,16 @@ pub(crate) fn membership_of(members: BTreeMap<u64, String>) -> Bytes {
     codec::encode_stored_membership(&types::StoredMembership::new(None, membership))
 }
 
-/// Makes a log begin after `at`, where the ledger was made anew from a snapshot, unless it holds
-/// that very entry. Called before [`Consensus::start`], and again after a crash within.
+/// Resets the log to begin after `at`, the position of an installed snapshot, unless the log
+/// contains exactly that entry. Call it before [`Consensus::start`], and again if a crash
+/// interrupts it.
 ///
-/// Nothing acknowledged is lost: an entry up to `at` is committed or never will be, and one after
-/// `at` in a log without `at` follows another history, so no majority has it.
+/// No acknowledged entry is lost. An entry up to `at` is either committed or never will be. An
+/// entry after `at`, in a log without `at`, belongs to another history, so no majority has it.
 ///
 /// # Errors
 ///
-/// The disk's, or `InvalidData` when the bytes are not ours.
+/// An I/O error, or `InvalidData` if the log cannot be decoded.
 pub async fn begin_log_after<D: Disk>(
     wal: &Wal<D>,
     recovered: &mut Recovered,
@@ -651,16 +654,16 @@ pub async fn begin_log_after<D: Disk>(
     if hard.purged.map(LogPos::from) >= Some(at) {
         return Ok(());
     }
-    let held = wal.read(at.index..at.index.saturating_add(1), u64::MAX)?;
-    let held = held
+    let stored = wal.read(at.index..at.index.saturating_add(1), u64::MAX)?;
+    let stored = stored
         .into_iter()
         .map(|(_, bytes)| codec::decode_entry(bytes));
-    let held: Result<Vec<_>, _> = held.collect();
-    let is_held = |entry: &types::Entry| LogPos::from(entry.log_id) == at;
-    if held.map_err(invalid)?.iter().any(is_held) {
+    let stored: Result<Vec<_>, _> = stored.collect();
+    let is_snapshot_entry = |entry: &types::Entry| LogPos::from(entry.log_id) == at;
+    if stored.map_err(invalid)?.iter().any(is_snapshot_entry) {
         return Ok(());
     }
-    // First the entries: a crash in between leaves an empty log, which this call then marks.
+    // Truncate first: a crash in between leaves an empty log, and the next call records the purge.
     wal.truncate_after(None).await?;
     let purged = Some(at.into());
     let vote = codec::encode_hard_state(&codec::HardState { purged, ..hard });
@@ -670,13 +673,13 @@ pub async fn begin_log_after<D: Disk>(
     Ok(())
 }
 
-/// A command that was handed over.
+/// A submitted command whose result is pending.
 pub struct Proposal<R: Send + Sync + 'static> {
     outcome: oneshot::Receiver<ClientWriteResult<TypeConfig<R>>>,
 }
 
 impl<R: Send + Sync + 'static> Proposal<R> {
-    /// Waits until the command is applied here, or it is known that this will not be learnt.
+    /// Waits until this node has applied the command, or can no longer learn its outcome.
     ///
     /// # Errors
     ///
@@ -688,19 +691,19 @@ impl<R: Send + Sync + 'static> Proposal<R> {
                 reply: data,
             }),
             Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Err(not_leader(forward)),
-            // Appended and then replaced, or cut off by the end of consensus: another node may
-            // have it. The other errors belong to membership changes.
+            // The entry was appended and then replaced, or consensus stopped: another node may
+            // still have it. The other errors occur only for membership changes.
             Ok(Err(_)) | Err(_) => Err(ProposeError::Unknown),
         }
     }
 }
 
-/// A command that was applied on this node.
+/// The result of a command that this node has applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppliedAt<R> {
-    /// Its place in the Raft log.
+    /// The command's position in the Raft log.
     pub at: LogPos,
-    /// What the machine answered.
+    /// The state machine's reply.
     pub reply: R,
 }
 
@@ -713,15 +716,15 @@ fn raft_config(settings: &Settings) -> Result<Config, StartError> {
         election_timeout_min: millis(settings.election_min)?,
         election_timeout_max: millis(settings.election_max)?,
         max_payload_entries: APPEND_ENTRIES_MAX,
-        // The owner says when, and how much of the log then goes.
+        // The owner decides when to take a snapshot and how much of the log to purge.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        // Followers write while the leader does.
+        // Followers write in parallel with the leader.
         broadcast_submitted_on_append: Some(true),
         enable_pre_vote: Some(true),
-        // After a restart an election is what tells a leader that it still is one.
+        // A restarted leader must win a new election.
         enable_leader_restore: Some(false),
-        // A log that went backwards has lost what it acknowledged.
+        // A log that went backwards has lost acknowledged entries.
         allow_log_reversion: None,
         ..Config::default()
     };
@@ -730,7 +733,7 @@ fn raft_config(settings: &Settings) -> Result<Config, StartError> {
         .map_err(|e| StartError::Settings(e.to_string()))
 }
 
-/// The log must still hold what the machine says was applied from it, or have purged just that.
+/// Checks that the log contains the last applied entry, or was purged exactly up to it.
 fn check_log<D: Disk>(applied: Option<LogPos>, log: &LogStore<D>) -> Result<(), StartError> {
     let purged = log.purged().map(LogPos::from);
     if let Some(purged) = purged.filter(|purged| applied < Some(*purged)) {
@@ -778,6 +781,10 @@ fn check_sender(from: u64, claimed: u64) -> Result<(), HandleError> {
         Err(HandleError::Impostor { from, claimed })
     }
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{Inspection as Look, Inspector as Glass, force_single_member as end_log_alone};
 
 #[cfg(test)]
 mod tests;

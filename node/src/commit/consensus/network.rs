@@ -1,11 +1,11 @@
-//! Calls to the other members, over a transport named elsewhere, and the answers to theirs.
+//! openraft's network layer, implemented on a [`PeerTransport`].
 //!
-//! Appends go one at a time per member (openraft batches by itself while one is on its way), each
-//! bounded in bytes by the log store. openraft's own time limit for an append is one heartbeat
-//! interval: far too short for a large batch on a busy disk, and giving up there throws work away
-//! that is then done again. So an append may stall for [`APPEND_STALL_MAX`]; votes and heartbeats
-//! keep openraft's short limits. Heartbeats go by their own kind of call, so that the transport can
-//! keep them from queueing behind a large append.
+//! Each member has one append in flight (openraft batches entries meanwhile), and the log store
+//! bounds its size. openraft's own timeout for an append is one heartbeat interval. That is far too
+//! short for a large batch on a busy disk, and timing out discards work that must then be repeated.
+//! So appends time out after [`APPEND_STALL_MAX`], while votes and heartbeats keep openraft's short
+//! timeouts. Heartbeats are a separate kind of call, so that the transport can keep them from
+//! queueing behind a large append.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -29,39 +29,39 @@ use super::codec::{self, CodecError, Reply};
 use super::state_machine::{Snapshot, SnapshotData};
 use super::types::{LogPos, Peer, Receiving, Snapshots, TypeConfig, Vote};
 
-/// How long one append may take before the member counts as unreachable.
+/// The timeout of one append, after which the member counts as unreachable.
 pub const APPEND_STALL_MAX: Duration = Duration::from_secs(10);
 
-/// How long the news of a commit waits for an append that tells it too.
+/// How long a commit notification waits for an append that can carry it.
 const COMMIT_WAIT_MAX: Duration = Duration::from_millis(3);
 
-/// How often a receiver of a snapshot is asked how far it is.
-const SNAPSHOT_ASK_EVERY: Duration = Duration::from_millis(500);
+/// The interval at which a snapshot's receiver is polled for progress.
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long one such question may take; the first one carries the manifest.
-const SNAPSHOT_ASK_MAX: Duration = Duration::from_secs(5);
+/// The timeout of one such poll, which may carry the manifest.
+const SNAPSHOT_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a receiver may make no progress before it is given up, and the log with it that is kept
-/// for it. There is no bound on the whole: a ledger may take days.
+/// How long a receiver may make no progress before the transfer is abandoned and the log retained
+/// for it is released. The total time is unbounded: a large ledger may take days.
 pub const SNAPSHOT_STALL_MAX: Duration = Duration::from_mins(1);
 
-/// The same while it installs: it folds all it has received, and says nothing meanwhile.
+/// The same limit during the install, when the receiver replays the ledger and reports no progress.
 const INSTALL_STALL_MAX: Duration = Duration::from_hours(1);
 
-/// What one call of a member asks; a `u8` on the wire.
+/// The kind of a Raft call; a `u8` on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftCall {
-    /// Store these entries.
+    /// Appends entries.
     Append,
-    /// The same message without entries, to be carried apart from appends.
+    /// An append without entries, sent separately from other appends.
     Heartbeat,
-    /// Vote for the sender.
+    /// Requests a vote.
     Vote,
-    /// Would you vote for the sender?
+    /// Asks whether the receiver would grant a vote.
     PreVote,
-    /// Take over from the sender.
+    /// Transfers leadership to the receiver.
     TransferLeader,
-    /// How far are you with this snapshot of the sender?
+    /// Offers a snapshot, or polls the receiver's progress with it.
     Snapshot,
 }
 
@@ -94,14 +94,14 @@ impl TryFrom<u8> for RaftCall {
     }
 }
 
-/// Carries calls to the other members.
+/// The transport for Raft calls to other members.
 ///
-/// A call may be carried out any number of times, or after its caller gave up: Raft allows for it.
+/// A call may be delivered any number of times, or after its caller gave up: Raft tolerates both.
 pub trait PeerTransport: Clone + Send + Sync + 'static {
-    /// Sends `body` to node `to` at `address` and returns its answer, or fails within `timeout`.
+    /// Sends `body` to node `to` at `address` and returns the response, or fails within `timeout`.
     ///
-    /// It must not return the answer of any other node, of another cluster, or of an earlier
-    /// incarnation of this one. Bodies and answers are at most
+    /// It must never return a response from another node, another cluster, or an earlier
+    /// incarnation of this cluster. Requests and responses are at most
     /// [`PEER_MESSAGE_LEN_MAX`](super::PEER_MESSAGE_LEN_MAX) bytes.
     fn call(
         &self,
@@ -113,27 +113,27 @@ pub trait PeerTransport: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Bytes, PeerError>> + Send;
 }
 
-/// Why a member did not answer.
+/// An error calling another member.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// No connection, or it broke. Retried with growing pauses.
+    /// Connecting failed or the connection broke. Retried with backoff.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The member refused this node or could not handle the call. Retried with growing pauses.
+    /// The member refused this node or could not handle the call. Retried with backoff.
     #[error("refused: {0}")]
     Refused(String),
-    /// No answer in time.
-    #[error("no answer within `{0:?}`")]
+    /// The call timed out.
+    #[error("no response within `{0:?}`")]
     Timeout(Duration),
 }
 
-/// The answers to a stream of appends.
-type Appending<'s, R> = Result<
+/// The responses to a stream of appends.
+type AppendResponses<'s, R> = Result<
     BoxStream<'s, Result<StreamAppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>>,
     RPCError<TypeConfig<R>>,
 >;
 
-/// Makes a [`Link`] per member.
+/// Creates a [`Link`] for each member.
 pub(super) struct Links<T> {
     pub(super) node: u64,
     pub(super) transport: T,
@@ -166,12 +166,12 @@ impl<R: Reply, T: PeerTransport> RaftNetworkFactory<TypeConfig<R>> for Links<T> 
     }
 }
 
-/// Calls to one member.
+/// The Raft client for one member.
 pub(super) struct Link<T> {
     node: u64,
     to: u64,
     address: String,
-    /// How this link sends appends: as what they are, or as heartbeats.
+    /// The call kind with which this link sends appends: `Append` or `Heartbeat`.
     append: RaftCall,
     transport: T,
     snapshots: Arc<dyn Snapshots>,
@@ -185,11 +185,11 @@ impl<T: PeerTransport> Link<T> {
         timeout: Duration,
         decode: impl Fn(Bytes) -> Result<A, CodecError> + Send,
     ) -> Result<A, RPCError<TypeConfig<R>>> {
-        let answer = self
+        let response = self
             .transport
             .call(self.to, &self.address, kind, body, timeout)
             .await;
-        match answer {
+        match response {
             Ok(bytes) => decode(bytes).map_err(|e| RPCError::Network(NetworkError::from_string(e))),
             Err(PeerError::Timeout(timeout)) => Err(RPCError::Timeout(Timeout {
                 action: action(kind),
@@ -203,38 +203,38 @@ impl<T: PeerTransport> Link<T> {
 }
 
 impl<T: PeerTransport> Link<T> {
-    /// Offers a snapshot and asks after it until the member has applied it; returns the member's
-    /// vote, or the one given.
-    async fn carry<R: Reply>(
+    /// Offers a snapshot and polls until the member has installed it. Returns the member's vote if
+    /// it is higher, and otherwise `vote`.
+    async fn send_snapshot<R: Reply>(
         &self,
-        sending: &mut Sending,
+        transfer: &mut SnapshotTransfer,
         vote: &Vote,
         manifest: Bytes,
     ) -> Result<Vote, StreamingError<TypeConfig<R>>> {
-        let (mut offer, mut last, mut moved) = (false, None, Instant::now());
+        let (mut offer, mut last, mut progressed_at) = (false, None, Instant::now());
         loop {
-            let asked_again = offer;
+            let sent_manifest = offer;
             let manifest = offer.then_some(&manifest);
-            let body = codec::encode_offer(vote, sending.at, manifest);
-            let answer = self
+            let body = codec::encode_offer(vote, transfer.at, manifest);
+            let response = self
                 .call::<R, _>(
                     RaftCall::Snapshot,
                     body,
-                    SNAPSHOT_ASK_MAX,
+                    SNAPSHOT_POLL_TIMEOUT,
                     codec::decode_receiving,
                 )
                 .await;
-            match answer {
+            match response {
                 Ok((theirs, _)) if theirs > *vote => return Ok(theirs),
                 Ok((_, Receiving::Installed)) => return Ok(*vote),
                 Ok((_, receiving)) => {
                     offer = receiving == Receiving::Unknown;
                     if last != Some(receiving) {
-                        (last, moved) = (Some(receiving), Instant::now());
+                        (last, progressed_at) = (Some(receiving), Instant::now());
                     }
-                    sending.tell(receiving);
+                    transfer.report(receiving);
                 }
-                // It never answered: openraft tries again with growing pauses.
+                // The member has never responded: openraft retries with backoff.
                 Err(e) if last.is_none() => return Err(e.into()),
                 Err(_) => {}
             }
@@ -242,32 +242,32 @@ impl<T: PeerTransport> Link<T> {
                 Some(Receiving::Installing) => INSTALL_STALL_MAX,
                 _ => SNAPSHOT_STALL_MAX,
             };
-            if moved.elapsed() > stall {
-                let why = format!("node {} makes no progress with a snapshot", self.to);
-                tracing::warn!(at = %sending.at, "{why}");
-                return Err(Unreachable::from_string(why).into());
+            if progressed_at.elapsed() > stall {
+                let reason = format!("snapshot transfer to node {} has stalled", self.to);
+                tracing::warn!(at = %transfer.at, "{reason}");
+                return Err(Unreachable::from_string(reason).into());
             }
-            if asked_again || last != Some(Receiving::Unknown) {
-                tokio::time::sleep(SNAPSHOT_ASK_EVERY).await;
+            if sent_manifest || last != Some(Receiving::Unknown) {
+                tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
         }
     }
 }
 
-/// A snapshot on its way; however it ends, the owner hears of it.
-struct Sending {
+/// A snapshot transfer in progress. Dropping it notifies the owner, however the transfer ends.
+struct SnapshotTransfer {
     at: LogPos,
     to: u64,
     snapshots: Arc<dyn Snapshots>,
 }
 
-impl Sending {
-    fn tell(&self, receiving: Receiving) {
+impl SnapshotTransfer {
+    fn report(&self, receiving: Receiving) {
         self.snapshots.sent(self.to, self.at, Some(receiving));
     }
 }
 
-impl Drop for Sending {
+impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
         self.snapshots.sent(self.to, self.at, None);
     }
@@ -287,22 +287,26 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
         };
         let body = codec::encode_append(&request);
         let reply = self
-            .call(self.append, body, timeout, codec::decode_appended)
+            .call(self.append, body, timeout, codec::decode_append_response)
             .await?;
-        if is_possible(&request, &reply) {
+        if matches_request(&request, &reply) {
             Ok(reply)
         } else {
             Err(RPCError::Network(NetworkError::from_string(
-                "an answer to another append",
+                "the response does not match the append request",
             )))
         }
     }
 
-    fn stream_append<S>(&mut self, input: S, option: RPCOption) -> BoxFuture<'_, Appending<'_, R>>
+    fn stream_append<S>(
+        &mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'_, AppendResponses<'_, R>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + Send + Unpin + 'static,
     {
-        stream_append_sequential(self, without_mere_commits(input), option)
+        stream_append_sequential(self, coalesce_commit_notices(input), option)
     }
 
     async fn vote(
@@ -310,12 +314,12 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
         request: VoteRequest<TypeConfig<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
-        let body = codec::encode_ballot(&request);
+        let body = codec::encode_vote_request(&request);
         self.call(
             RaftCall::Vote,
             body,
             option.soft_ttl(),
-            codec::decode_answer,
+            codec::decode_vote_response,
         )
         .await
     }
@@ -325,12 +329,12 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
         request: VoteRequest<TypeConfig<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
-        let body = codec::encode_ballot(&request);
+        let body = codec::encode_vote_request(&request);
         self.call(
             RaftCall::PreVote,
             body,
             option.soft_ttl(),
-            codec::decode_answer,
+            codec::decode_vote_response,
         )
         .await
     }
@@ -343,18 +347,18 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig<R>>, StreamingError<TypeConfig<R>>> {
         let (Some(manifest), Some(at)) = (snapshot.snapshot, snapshot.meta.last_log_id) else {
-            let why = "this node has no snapshot to offer yet";
-            return Err(Unreachable::from_string(why).into());
+            let reason = "this node has no snapshot to send yet";
+            return Err(Unreachable::from_string(reason).into());
         };
-        let mut sending = Sending {
+        let mut transfer = SnapshotTransfer {
             at: at.into(),
             to: self.to,
             snapshots: Arc::clone(&self.snapshots),
         };
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            seen = self.carry(&mut sending, &vote, manifest) => {
-                Ok(SnapshotResponse { vote: seen? })
+            result = self.send_snapshot(&mut transfer, &vote, manifest) => {
+                Ok(SnapshotResponse { vote: result? })
             }
         }
     }
@@ -370,15 +374,15 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
             RaftCall::TransferLeader,
             body,
             timeout,
-            codec::decode_transferred,
+            codec::decode_transfer_response,
         )
         .await
     }
 }
 
-/// The same appends, but for those that only tell of a commit and are soon followed by another. openraft takes the
-/// answer to that one for an answer to both.
-fn without_mere_commits<R: Reply>(
+/// Drops an append that only announces a commit if another append follows soon. openraft treats the
+/// response to the later one as a response to both.
+fn coalesce_commit_notices<R: Reply>(
     appends: impl Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + Send + Unpin + 'static,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + Send + Unpin + 'static {
     let appends = appends.fuse();
@@ -394,8 +398,8 @@ fn without_mere_commits<R: Reply>(
     }))
 }
 
-/// Whether `reply` can be meant for `request`; openraft takes that for granted.
-fn is_possible<R: Reply>(
+/// Returns whether `reply` is a possible response to `request`, which openraft assumes.
+fn matches_request<R: Reply>(
     request: &AppendEntriesRequest<TypeConfig<R>>,
     reply: &AppendEntriesResponse<TypeConfig<R>>,
 ) -> bool {
@@ -432,7 +436,7 @@ mod tests {
     type C = TypeConfig<()>;
 
     #[tokio::test]
-    async fn the_news_of_a_commit_travels_with_the_next_append_or_else_alone() {
+    async fn a_commit_notice_is_merged_into_the_next_append_or_sent_alone() {
         let leader_id = LeaderId {
             term: 1,
             node_id: 1,
@@ -448,7 +452,7 @@ mod tests {
             entries,
         };
         let (from_raft, appends) = mpsc::unbounded();
-        let mut sent = without_mere_commits::<()>(appends);
+        let mut sent = coalesce_commit_notices::<()>(appends);
         let entry = Entry::new(at(3), EntryPayload::Blank);
         for append in [append(1, vec![]), append(2, vec![entry]), append(3, vec![])] {
             from_raft.unbounded_send(append).unwrap();
@@ -457,8 +461,12 @@ mod tests {
             let append = sent.next().await.unwrap();
             (append.leader_commit.unwrap().index, append.entries.len())
         };
-        assert_eq!(next().await, (2, 1), "the first says no more than this one");
-        // More may come, and does not.
+        assert_eq!(
+            next().await,
+            (2, 1),
+            "the second append supersedes the first"
+        );
+        // The stream is still open, but no further append arrives.
         assert_eq!(next().await, (3, 0));
         drop(from_raft);
         assert!(sent.next().await.is_none());

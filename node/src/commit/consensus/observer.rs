@@ -1,5 +1,4 @@
-//! What the rest of the node sees of consensus: who leads, whether it runs, and one look at all of
-//! it.
+//! Derives leadership, health and status from openraft's metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +16,7 @@ use super::types::{
     Failure, Health, Leadership, LogPos, Machine, PeerStatus, Role, Status, TypeConfig,
 };
 
-/// Turns openraft's metrics into what the rest of the node watches.
+/// The task that publishes leadership and health changes to the rest of the node.
 pub(super) struct Observer<M: Machine> {
     pub(super) node: u64,
     pub(super) server: Watched<M, RaftServerMetrics<TypeConfig<M::Reply>>>,
@@ -38,18 +37,18 @@ impl<M: Machine> Observer<M> {
             self.publish(leadership(self.node, &server, opened));
             tokio::select! {
                 changed = self.server.changed() => if changed.is_err() { break },
-                // The machine is dropped after the core, unless it panicked.
+                // The state machine is dropped after the core, unless it panicked.
                 opened = self.signals.opened.changed() => if opened.is_err() { break },
             }
         }
-        // Nobody leads here any more, whatever the reason.
+        // Consensus has stopped, so there is no known leader.
         self.publish(Leadership::None);
         let ended = self.metrics.borrow_watched().running_state.clone();
-        let asked = self.stopping.load(Ordering::SeqCst);
+        let requested = self.stopping.load(Ordering::SeqCst);
         self.health.send_replace(match ended {
-            Err(Fatal::Stopped) if asked => Health::Stopped,
+            Err(Fatal::Stopped) if requested => Health::Stopped,
             Err(fatal) => Health::Failed(failure(&fatal, &self.signals.failed)),
-            // A panic leaves no last word, and a machine ends before the core hears of it.
+            // A panic records no error, and a failed state machine ends before the core notices.
             Ok(()) => Health::Failed(failure(
                 &Fatal::<TypeConfig<M::Reply>>::Panicked,
                 &self.signals.failed,
@@ -141,7 +140,7 @@ pub(super) fn failure<R: Reply>(
     }
     match fatal {
         Fatal::StorageError(e) => Failure::Log(e.to_string()),
-        // Stopping unasked: a task the core depends on is gone.
+        // An unrequested stop means that a task the core depends on is gone.
         Fatal::Panicked | Fatal::Stopped => Failure::Panicked,
     }
 }

@@ -1,4 +1,4 @@
-//! A log that ends with this node as the only member: how one goes on that lost the others for good.
+//! Forces a single-member cluster, to recover after the other members are permanently lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,27 +10,28 @@ use super::{begin_log_after, codec, last_on_disk};
 use crate::data::wal::{Recovered, Wal};
 use crate::env::Disk;
 
-/// Ends the log with a membership of this node alone, durable on return. Consensus, which must not run,
-/// then commits every entry that the log holds, the others' consent or not.
+/// Appends a membership entry with this node as the only member, and makes it durable. Consensus
+/// must not be running. Once started, it commits every entry in the log, whether or not the other
+/// members acknowledged it.
 ///
-/// `applied` is where the ledger stands; a log without any entry begins after it.
+/// `applied` is the ledger's log position. An empty log is made to begin after it.
 ///
 /// # Errors
-/// The disk's, or `InvalidData` when the bytes are not ours.
-pub async fn end_log_alone<D: Disk>(
+/// An I/O error, or `InvalidData` if the log cannot be decoded.
+pub async fn force_single_member<D: Disk>(
     wal: &Wal<D>,
     recovered: &mut Recovered,
     applied: Option<LogPos>,
     (node, peer): (u64, Peer),
 ) -> io::Result<()> {
-    let invalid = |problem| io::Error::new(io::ErrorKind::InvalidData, problem);
+    let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
     if let Some(applied) = applied.filter(|_| recovered.last.is_none()) {
         begin_log_after(wal, recovered, applied).await?;
     }
     let last = last_on_disk(wal)?;
     let hard = wal.vote().map(codec::decode_hard_state).transpose();
     let hard = hard.map_err(invalid)?.unwrap_or_default();
-    // Above every term that this node has heard of, as if it had won an election there.
+    // Use a term above every term this node has seen, as if it had won that election.
     let voted = hard.vote.map_or(0, |vote| vote.leader_id.term);
     let term = voted.max(last.map_or(0, |last| last.term)) + 1;
     let vote = Some(Vote::new_committed(term, node));
@@ -38,7 +39,7 @@ pub async fn end_log_alone<D: Disk>(
     wal.save_vote(saved).await?;
 
     let members = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, peer)]));
-    let members = members.map_err(|problem| io::Error::other(problem.to_string()))?;
+    let members = members.map_err(|error| io::Error::other(error.to_string()))?;
     let index = last.map_or(0, |last| last.index + 1);
     let leader_id = LeaderId {
         term,

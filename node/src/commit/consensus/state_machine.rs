@@ -1,12 +1,12 @@
-//! Drives the owner's [`Machine`] with what openraft has committed.
+//! Applies the entries that openraft has committed to the owner's [`Machine`].
 //!
-//! openraft may hand entries over before this node has them on disk; the machine's own marker is
-//! what must wait for the write-ahead log, not the apply step.
+//! openraft may deliver entries before they are durable on this node. Apply does not wait for the
+//! write-ahead log; the state machine's marker must.
 //!
-//! Snapshots are the owner's: openraft is told where the newest one stands, so that it purges no
-//! more of the log, and hands it to the network when a member needs what is gone. None is ever
-//! installed through here: a receiver makes the ledger anew and starts consensus again after it
-//! ([`begin_log_after`](super::begin_log_after)).
+//! The owner manages snapshots. openraft learns the position of the newest one, so that it purges
+//! no further, and passes it to the network when a member needs purged entries. Snapshots are never
+//! installed through openraft: the receiver rebuilds its ledger and restarts consensus after the
+//! snapshot ([`begin_log_after`](super::begin_log_after)).
 
 use std::io;
 use std::sync::Arc;
@@ -24,29 +24,29 @@ use super::types::{
 };
 use crate::env::give_way;
 
-/// The machine as openraft sees it.
+/// Adapts a [`Machine`] to openraft's state machine trait.
 pub(super) struct RaftMachine<M> {
     machine: M,
     node: u64,
     applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: Arc<dyn Snapshots>,
-    /// Part of the log is gone, so openraft insists on a snapshot.
+    /// Whether part of the log is purged, in which case openraft requires a snapshot.
     purged: bool,
-    /// Position of the newest blank entry that this node proposed and has now applied.
+    /// The position of the newest blank entry that this node proposed and has applied.
     opened: watch::Sender<Option<LogPos>>,
-    /// Why the machine stopped; written once.
+    /// The failure that stopped the state machine; written once.
     failed: watch::Sender<Option<Failure>>,
 }
 
-/// What the rest of consensus learns from the apply step.
+/// The notifications from apply to the rest of consensus.
 pub(super) struct Signals {
     pub(super) opened: watch::Receiver<Option<LogPos>>,
     pub(super) failed: watch::Receiver<Option<Failure>>,
 }
 
 impl<M: Machine> RaftMachine<M> {
-    /// Takes over a machine where it left off.
+    /// Wraps a state machine, resuming after its last applied entry.
     pub(super) fn new(
         node: u64,
         machine: M,
@@ -108,9 +108,9 @@ impl<M: Machine> RaftMachine<M> {
         }
         Ok(reply)
     }
-    /// The newest snapshot of the owner. When the log is purged and there is none, because its file
-    /// was lost, an empty one at the last entry applied: nobody can be sent it, and the next real one
-    /// takes its place.
+    /// Returns the owner's newest snapshot. If the log is purged and the snapshot file was lost,
+    /// returns an empty placeholder at the last applied entry: it cannot be sent, and the next real
+    /// snapshot replaces it.
     fn current(&self) -> io::Result<Option<Snapshot>> {
         let newest = self.snapshots.newest();
         let reached = |at: LogPos| self.applied >= Some(LogId::from(at));
@@ -149,8 +149,8 @@ impl<M: Machine> RaftStateMachine<TypeConfig<M::Reply>> for RaftMachine<M> {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             if responder.is_none() {
-                // Nobody waits for this; the leader does for the append that came with it, which the log's own thread
-                // is about to write.
+                // No client waits for this entry, but the leader waits for the append that came
+                // with it, so yield to the thread that is about to write it.
                 give_way();
             }
             let reply = self.apply_one(entry).await?;
@@ -172,8 +172,8 @@ impl<M: Machine> RaftStateMachine<TypeConfig<M::Reply>> for RaftMachine<M> {
     }
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, _: SnapshotData) -> io::Result<()> {
-        let why = "snapshots are installed by the node, never through Raft";
-        Err(io::Error::new(io::ErrorKind::Unsupported, why))
+        let reason = "snapshots are installed by the node, never through Raft";
+        Err(io::Error::new(io::ErrorKind::Unsupported, reason))
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
@@ -181,10 +181,10 @@ impl<M: Machine> RaftStateMachine<TypeConfig<M::Reply>> for RaftMachine<M> {
     }
 }
 
-/// What openraft carries for us: the owner's manifest, or nothing that could be sent.
+/// The snapshot data given to openraft: the owner's manifest, or `None` for a placeholder.
 pub(super) type SnapshotData = Option<Bytes>;
 
-/// A snapshot that is there already: nothing is built.
+/// A snapshot builder that returns an existing snapshot.
 pub(super) struct Builder(io::Result<Option<Snapshot>>);
 
 impl<R: codec::Reply> RaftSnapshotBuilder<TypeConfig<R>> for Builder {
@@ -192,7 +192,7 @@ impl<R: codec::Reply> RaftSnapshotBuilder<TypeConfig<R>> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let built = std::mem::replace(&mut self.0, Ok(None))?;
-        built.ok_or_else(|| io::Error::other("there is no snapshot"))
+        built.ok_or_else(|| io::Error::other("no snapshot exists"))
     }
 }
 

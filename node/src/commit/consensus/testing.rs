@@ -1,5 +1,5 @@
-//! What the tests of consensus put around it: a machine that writes down what it is given, nodes
-//! whose power can be cut, and links that can be cut one way or both.
+//! The consensus test harness: a state machine that records its commands, nodes that can lose
+//! power, and links that can be cut in one or both directions.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,72 +14,72 @@ use super::*;
 use crate::data::wal::{Limits, Wal};
 use crate::env::sim::{Crash, SimDisk, SimEnv};
 
-/// A machine that keeps every command in order; what it persisted survives [`Cluster::crash`].
+/// A state machine that records every command in order. [`Cluster::crash`] resets it.
 #[derive(Clone, Default)]
-pub(super) struct Journal(Arc<Mutex<Pages>>);
+pub(super) struct Journal(Arc<Mutex<JournalState>>);
 
 #[derive(Clone, Default)]
-pub(super) struct Pages {
+pub(super) struct JournalState {
     pub(super) commands: Vec<Bytes>,
     pub(super) applied: Option<LogPos>,
     pub(super) membership: Option<Bytes>,
-    /// The machine refuses this command.
+    /// A command that the state machine fails on.
     pub(super) poison: Option<Bytes>,
 }
 
 impl Journal {
-    pub(super) fn pages(&self) -> MutexGuard<'_, Pages> {
+    pub(super) fn state(&self) -> MutexGuard<'_, JournalState> {
         self.0.lock().unwrap()
     }
 
     pub(super) fn commands(&self) -> Vec<Bytes> {
-        self.pages().commands.clone()
+        self.state().commands.clone()
     }
 }
 
 impl Machine for Journal {
-    /// How many commands were applied, this one included.
+    /// The number of commands applied, including this one.
     type Reply = u64;
 
     fn applied(&self) -> (Option<LogPos>, Option<Bytes>) {
-        let pages = self.pages();
-        (pages.applied, pages.membership.clone())
+        let state = self.state();
+        (state.applied, state.membership.clone())
     }
 
     async fn apply(&mut self, at: LogPos, payload: Payload) -> Result<u64, MachineError> {
-        let mut pages = self.pages();
+        let mut state = self.state();
         assert!(
-            pages.applied < Some(at),
+            state.applied < Some(at),
             "`{at}` after `{:?}`",
-            pages.applied
+            state.applied
         );
         match payload {
             Payload::Blank => {}
-            Payload::Membership(bytes) => pages.membership = Some(bytes),
-            Payload::Command(bytes) if pages.poison.as_ref() == Some(&bytes) => {
-                drop(pages);
-                assert_ne!(bytes, "panic", "told to");
+            Payload::Membership(bytes) => state.membership = Some(bytes),
+            Payload::Command(bytes) if state.poison.as_ref() == Some(&bytes) => {
+                drop(state);
+                assert_ne!(bytes, "panic", "injected panic");
                 return Err(MachineError {
                     reason: "poisoned".into(),
                 });
             }
-            Payload::Command(bytes) => pages.commands.push(bytes),
+            Payload::Command(bytes) => state.commands.push(bytes),
         }
-        pages.applied = Some(at);
-        Ok(u64::try_from(pages.commands.len()).unwrap())
+        state.applied = Some(at);
+        Ok(u64::try_from(state.commands.len()).unwrap())
     }
 }
 
-/// Snapshots that carry what they stand for: all commands applied so far.
+/// Snapshots whose manifest contains all commands applied so far.
 #[derive(Clone, Default)]
-pub(super) struct Copies {
+pub(super) struct TestSnapshots {
     journal: Journal,
-    /// Whether there is one to offer.
+    /// Whether a snapshot is available.
     offers: Arc<AtomicBool>,
     received: Arc<Mutex<Option<(LogPos, Bytes)>>>,
 }
 
-impl Copies {
+impl TestSnapshots {
     pub(super) fn offer(&self) {
         self.offers.store(true, Ordering::SeqCst);
     }
@@ -88,11 +88,11 @@ impl Copies {
         self.received.lock().unwrap().clone()
     }
 
-    /// The journal that a snapshot stands for.
-    pub(super) fn pages(at: LogPos, manifest: &Bytes, membership: Option<Bytes>) -> Pages {
+    /// Decodes a snapshot into the journal state that it covers.
+    pub(super) fn decode(at: LogPos, manifest: &Bytes, membership: Option<Bytes>) -> JournalState {
         let lines = manifest.split(|byte| *byte == b'\n');
         let commands = lines.filter(|line| !line.is_empty());
-        Pages {
+        JournalState {
             commands: commands.map(Bytes::copy_from_slice).collect(),
             applied: Some(at),
             membership,
@@ -101,20 +101,20 @@ impl Copies {
     }
 }
 
-impl Snapshots for Copies {
+impl Snapshots for TestSnapshots {
     fn newest(&self) -> Option<Snapshot> {
         if !self.offers.load(Ordering::SeqCst) {
             return None;
         }
-        let pages = self.journal.pages();
+        let state = self.journal.state();
         let mut manifest = Vec::new();
-        for command in &pages.commands {
+        for command in &state.commands {
             manifest.extend_from_slice(command);
             manifest.push(b'\n');
         }
         Some(Snapshot {
-            at: pages.applied?,
-            membership: pages.membership.clone()?,
+            at: state.applied?,
+            membership: state.membership.clone()?,
             manifest: manifest.into(),
         })
     }
@@ -125,7 +125,7 @@ impl Snapshots for Copies {
             *received = Some((at, manifest));
         }
         match &*received {
-            Some((held, _)) if *held >= at => Receiving::Installing,
+            Some((received_at, _)) if *received_at >= at => Receiving::Installing,
             _ => Receiving::Unknown,
         }
     }
@@ -133,18 +133,19 @@ impl Snapshots for Copies {
     fn sent(&self, _: u64, _: LogPos, _: Option<Receiving>) {}
 }
 
-/// Calls go straight to the other node's `handle`, unless the link is cut.
+/// The in-memory network: calls go directly to the other node's `handle`, unless the link is cut.
 #[derive(Clone, Default)]
-pub(super) struct Hub(Arc<Mutex<Links>>);
+pub(super) struct Network(Arc<Mutex<Links>>);
 
 #[derive(Default)]
 struct Links {
     nodes: BTreeMap<u64, (Consensus<Journal>, Power)>,
-    /// Directions that carry nothing.
+    /// The directions in which links are cut.
     cut: BTreeSet<(u64, u64)>,
 }
 
-/// Turned off at the moment of a crash: nothing that a node does afterwards is seen by others.
+/// Turned off at the moment of a crash, so that other nodes see nothing that the node does
+/// afterwards.
 #[derive(Clone, Default)]
 struct Power(Arc<AtomicBool>);
 
@@ -163,7 +164,7 @@ impl Power {
     }
 }
 
-impl Hub {
+impl Network {
     fn links(&self) -> MutexGuard<'_, Links> {
         self.0.lock().unwrap()
     }
@@ -179,24 +180,24 @@ impl Hub {
 }
 
 #[derive(Clone)]
-pub(super) struct Plug {
+pub(super) struct TestTransport {
     node: u64,
     power: Power,
-    hub: Hub,
+    network: Network,
 }
 
-impl Plug {
-    /// Of a node that knows no other.
-    pub(super) fn alone(node: u64) -> Self {
+impl TestTransport {
+    /// Creates a transport that is connected to no other node.
+    pub(super) fn isolated(node: u64) -> Self {
         Self {
             node,
             power: Power::default(),
-            hub: Hub::default(),
+            network: Network::default(),
         }
     }
 }
 
-impl PeerTransport for Plug {
+impl PeerTransport for TestTransport {
     async fn call(
         &self,
         to: u64,
@@ -224,44 +225,44 @@ impl PeerTransport for Plug {
         }
         let kind = RaftCall::try_from(u8::from(kind)).unwrap();
         self.power.check()?;
-        self.hub.check(self.node, to)?;
-        let target = self.hub.links().nodes.get(&to).cloned();
+        self.network.check(self.node, to)?;
+        let target = self.network.links().nodes.get(&to).cloned();
         let (target, power) = target.ok_or(PeerError::Unreachable("down".into()))?;
-        let answer = target.handle(kind, self.node, body).await;
-        let answer = answer.map_err(|e| PeerError::Refused(e.to_string()))?;
-        // The call has taken effect, but its answer may be lost.
+        let response = target.handle(kind, self.node, body).await;
+        let response = response.map_err(|e| PeerError::Refused(e.to_string()))?;
+        // The call has taken effect, but its response may be lost.
         power.check()?;
-        self.hub.check(to, self.node)?;
-        Ok(answer)
+        self.network.check(to, self.node)?;
+        Ok(response)
     }
 }
 
-/// Nodes of one process, with what each of them has on disk.
+/// Nodes in one process, with their disks.
 #[derive(Default)]
 pub(super) struct Cluster {
-    /// Nodes started from now on stand for no election unless asked to, however busy the machine.
-    pub(super) calm: bool,
-    hub: Hub,
+    /// Gives nodes started from now on timeouts so long that load cannot trigger an election.
+    pub(super) stable: bool,
+    network: Network,
     pub(super) disks: BTreeMap<u64, SimDisk>,
     pub(super) wals: BTreeMap<u64, Wal<SimDisk>>,
     pub(super) journals: BTreeMap<u64, Journal>,
-    pub(super) copies: BTreeMap<u64, Copies>,
+    pub(super) snapshots: BTreeMap<u64, TestSnapshots>,
 }
 
 impl Cluster {
-    /// Three nodes, one of them leading.
-    pub(super) async fn founded() -> Self {
-        Self::found(false).await
+    /// Starts and initializes three nodes.
+    pub(super) async fn initialized() -> Self {
+        Self::create(false).await
     }
 
-    /// The same for a test that needs no second leader.
-    pub(super) async fn calm() -> Self {
-        Self::found(true).await
+    /// Like `initialized`, for tests that need no second election.
+    pub(super) async fn stable() -> Self {
+        Self::create(true).await
     }
 
-    async fn found(calm: bool) -> Self {
+    async fn create(stable: bool) -> Self {
         let mut cluster = Self::default();
-        cluster.calm = calm;
+        cluster.stable = stable;
         for id in 1..=3 {
             cluster.start(id).await;
         }
@@ -277,7 +278,7 @@ impl Cluster {
     }
 
     pub(super) fn node(&self, id: u64) -> Consensus<Journal> {
-        self.hub.links().nodes.get(&id).unwrap().0.clone()
+        self.network.links().nodes.get(&id).unwrap().0.clone()
     }
 
     pub(super) fn journal(&self, id: u64) -> &Journal {
@@ -288,12 +289,12 @@ impl Cluster {
         self.disks.get(&id).unwrap()
     }
 
-    /// Index of the last entry in a node's log, on disk or not.
+    /// Returns the index of the last entry in a node's log, durable or not.
     pub(super) fn last(&self, id: u64) -> Option<u64> {
         self.wals.get(&id).unwrap().last_index()
     }
 
-    /// Starts a node on whatever its disk holds.
+    /// Starts a node from the contents of its disk.
     pub(super) async fn start(&mut self, id: u64) {
         let disk = self.disks.entry(id).or_default().clone();
         let journal = self.journals.entry(id).or_default().clone();
@@ -301,47 +302,54 @@ impl Cluster {
         let (wal, recovered) = Wal::open(&env, "raft", Limits::default()).unwrap();
         self.wals.insert(id, wal.clone());
         let power = Power::default();
-        let plug = Plug {
+        let transport = TestTransport {
             node: id,
             power: power.clone(),
-            hub: self.hub.clone(),
+            network: self.network.clone(),
         };
         let log = (wal, &recovered);
-        let copies = Copies {
+        let snapshots = TestSnapshots {
             journal: journal.clone(),
-            ..Copies::default()
+            ..TestSnapshots::default()
         };
-        self.copies.insert(id, copies.clone());
-        let copies = Arc::new(copies);
-        let node = Consensus::start(&env, &settings(id, self.calm), log, journal, plug, copies)
-            .await
-            .unwrap();
-        self.hub.links().nodes.insert(id, (node, power));
+        self.snapshots.insert(id, snapshots.clone());
+        let snapshots = Arc::new(snapshots);
+        let node = Consensus::start(
+            &env,
+            &settings(id, self.stable),
+            log,
+            journal,
+            transport,
+            snapshots,
+        )
+        .await
+        .unwrap();
+        self.network.links().nodes.insert(id, (node, power));
     }
 
-    /// Cuts the power of a node: its memory is gone, and of what was not synced `crash` decides.
+    /// Cuts a node's power. Its memory is lost, and `crash` decides which unsynced writes survive.
     pub(super) async fn crash(&mut self, id: u64, crash: &Crash) {
-        let (node, power) = self.hub.links().nodes.remove(&id).unwrap();
+        let (node, power) = self.network.links().nodes.remove(&id).unwrap();
         power.turn_off();
         let disk = self.disk(id).fork();
         disk.crash(crash);
         self.journals.insert(id, Journal::default());
-        // What is left of the old node runs on a disk nobody will look at again.
+        // The remains of the old node run on a disk that is never read again.
         self.disks.insert(id, disk).unwrap().release_syncs();
         node.shutdown().await;
         self.wals.remove(&id).unwrap().close().await;
     }
 
-    /// Stops one node in good order; its journal stays.
+    /// Shuts one node down cleanly, keeping its journal.
     pub(super) async fn stop_one(&mut self, id: u64) {
-        let (node, _) = self.hub.links().nodes.remove(&id).unwrap();
+        let (node, _) = self.network.links().nodes.remove(&id).unwrap();
         node.shutdown().await;
         self.wals.remove(&id).unwrap().close().await;
     }
 
-    /// Stops every node in good order.
+    /// Shuts every node down cleanly.
     pub(super) async fn stop(&self) {
-        let nodes = std::mem::take(&mut self.hub.links().nodes);
+        let nodes = std::mem::take(&mut self.network.links().nodes);
         for (node, _) in nodes.into_values() {
             node.shutdown().await;
         }
@@ -352,7 +360,7 @@ impl Cluster {
 
     /// Cuts one direction.
     pub(super) fn cut(&self, from: u64, to: u64) {
-        self.hub.links().cut.insert((from, to));
+        self.network.links().cut.insert((from, to));
     }
 
     pub(super) fn isolate(&self, id: u64) {
@@ -363,7 +371,7 @@ impl Cluster {
     }
 
     pub(super) fn heal(&self) {
-        self.hub.links().cut.clear();
+        self.network.links().cut.clear();
     }
 
     /// Waits until one of `among` may propose.
@@ -382,10 +390,11 @@ impl Cluster {
         .await
     }
 
-    /// Proposes under whichever of `among` leads, until it is known to have been applied.
+    /// Proposes on whichever of `among` is the leader, retrying until the command is known to be
+    /// applied.
     ///
-    /// The command must be unlike any other.
-    pub(super) async fn insist(&self, among: &[u64], command: impl Into<Bytes>) {
+    /// The command must be unique.
+    pub(super) async fn propose_until_applied(&self, among: &[u64], command: impl Into<Bytes>) {
         let command = command.into();
         loop {
             let (leader, term) = self.leader(among).await;
@@ -395,7 +404,8 @@ impl Cluster {
                 Err(ProposeError::NotLeader { .. } | ProposeError::NoQuorum) => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
-                // What a new leader has not applied before it may propose is gone for good.
+                // A command that a new leader has not applied by the time it may propose is lost
+                // permanently.
                 Err(ProposeError::Unknown) => {
                     if self.settle(among).await.contains(&command) {
                         return;
@@ -406,14 +416,14 @@ impl Cluster {
         }
     }
 
-    /// Waits until `ids` have applied everything committed so far; returns what that is.
+    /// Waits until `ids` have applied everything committed so far, and returns those commands.
     pub(super) async fn settle(&self, ids: &[u64]) -> Vec<Bytes> {
         let (leader, _) = self.leader(ids).await;
         let count = self.journal(leader.status().node).commands().len();
         self.agree(ids, count).await
     }
 
-    /// Waits until the logs of `ids` are on disk: a node may have applied what it only has in
+    /// Waits until the logs of `ids` are durable. A node may apply entries that it has only in
     /// memory.
     pub(super) async fn synced(&self, ids: &[u64]) {
         until("every log is on disk", || {
@@ -442,7 +452,7 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// Lets a test that fails end: its runtime waits for threads in a held sync.
+    /// Lets a failing test end: its runtime would wait for threads blocked in a held sync.
     fn drop(&mut self) {
         for disk in self.disks.values() {
             disk.release_syncs();
@@ -450,8 +460,8 @@ impl Drop for Cluster {
     }
 }
 
-pub(super) fn settings(id: u64, calm: bool) -> Settings {
-    let slower = if calm { 20 } else { 1 };
+pub(super) fn settings(id: u64, stable: bool) -> Settings {
+    let slower = if stable { 20 } else { 1 };
     Settings {
         heartbeat: Duration::from_millis(300),
         election_min: Duration::from_millis(1500) * slower,
@@ -460,31 +470,32 @@ pub(super) fn settings(id: u64, calm: bool) -> Settings {
     }
 }
 
-/// Waits for `check`, far longer than it can take; what is waited for, not how long, is the test.
+/// Polls `check` with a generous timeout. The tests assert that a condition occurs, not how
+/// quickly.
 pub(super) async fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     for _ in 0..6000 {
-        if let Some(found) = check() {
-            return found;
+        if let Some(value) = check() {
+            return value;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    panic!("waited in vain for: {what}");
+    panic!("timed out waiting for: {what}");
 }
 
-/// The Raft log as consensus keeps it, for tests of what stands beside it on one disk.
+/// The Raft log as consensus stores it, for tests of other components that share its disk.
 pub(crate) struct LogOnDisk {
     pub(crate) wal: Wal<SimDisk>,
     log: LogStore<SimDisk>,
 }
 
 impl LogOnDisk {
-    /// Takes over a log as [`Consensus::start`] does.
+    /// Opens a log as [`Consensus::start`] does.
     pub(crate) async fn open(wal: Wal<SimDisk>, recovered: &Recovered) -> Self {
         let log = LogStore::open(wal.clone(), recovered).await.unwrap();
         Self { wal, log }
     }
 
-    /// Appends one command, which is on disk on return.
+    /// Appends one command durably.
     pub(crate) async fn append(&mut self, at: LogPos, command: Bytes) {
         let entry = types::Entry {
             log_id: at.into(),
@@ -508,7 +519,7 @@ impl LogOnDisk {
         self.log.purged().map(LogPos::from)
     }
 
-    /// The entries that a start would apply from `index` on.
+    /// Returns the entries that a start would apply from `index` on.
     pub(crate) fn from(&self, index: u64) -> Vec<LogPos> {
         let last = self.log.last().map_or(0, |last| last.index);
         let entry = |index| LogPos::from(self.log.entry(index).unwrap().log_id);

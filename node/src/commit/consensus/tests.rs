@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::poll;
 
-use super::testing::{Cluster, Journal, Plug, settings, until};
+use super::testing::{Cluster, Journal, TestTransport, settings, until};
 use super::*;
 use crate::data::wal::Limits;
 use crate::env::sim::{Crash, SimDisk, SimEnv};
@@ -26,7 +26,7 @@ fn named(name: &str, count: usize) -> Vec<Bytes> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_are_applied_everywhere_in_the_order_they_were_submitted() {
-    let cluster = Cluster::calm().await;
+    let cluster = Cluster::stable().await;
     let (leader, term) = cluster.leader(ALL).await;
     let commands = named("c", 300);
     let mut proposals = Vec::new();
@@ -36,13 +36,13 @@ async fn commands_are_applied_everywhere_in_the_order_they_were_submitted() {
     let mut before = None;
     for (n, proposal) in (1..).zip(proposals) {
         let applied = proposal.outcome().await.unwrap();
-        assert_eq!(applied.reply, n, "the reply is of this command");
+        assert_eq!(applied.reply, n, "the reply belongs to this command");
         assert!(before < Some(applied.at));
         before = Some(applied.at);
     }
     assert_eq!(cluster.agree(ALL, 300).await, commands);
 
-    // Neither another term nor another node appends anything.
+    // Proposing in another term or on another node appends nothing.
     let me = leader.status().node;
     let other = cluster.node(if me == 1 { 2 } else { 1 });
     for (node, term) in [(&leader, term - 1), (&leader, term + 1), (&other, term)] {
@@ -58,7 +58,7 @@ async fn commands_are_applied_everywhere_in_the_order_they_were_submitted() {
         leader.propose(long, term).await.unwrap_err(),
         ProposeError::TooLong(COMMAND_LEN_MAX + 1)
     );
-    cluster.insist(ALL, "last").await;
+    cluster.propose_until_applied(ALL, "last").await;
     assert_eq!(cluster.agree(ALL, 301).await.last().unwrap(), "last");
 
     let status = leader.status();
@@ -68,11 +68,11 @@ async fn commands_are_applied_everywhere_in_the_order_they_were_submitted() {
     );
     assert_eq!(status.voters, BTreeSet::from([1, 2, 3]));
     assert!(!status.changing && status.learners.is_empty());
-    let founded = cluster
+    let result = cluster
         .node(1)
         .initialize(BTreeMap::from([(1, Cluster::peer(1))]))
         .await;
-    assert_eq!(founded, Err(ChangeError::AlreadyInitialized));
+    assert_eq!(result, Err(ChangeError::AlreadyInitialized));
 
     cluster.stop().await;
     assert_eq!(*leader.health().borrow(), Health::Stopped);
@@ -84,15 +84,15 @@ async fn commands_are_applied_everywhere_in_the_order_they_were_submitted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_cut_off_loses_nothing_it_acknowledged() {
-    let cluster = Cluster::founded().await;
+async fn a_partitioned_leader_loses_nothing_it_acknowledged() {
+    let cluster = Cluster::initialized().await;
     let (old, term) = cluster.leader(ALL).await;
     let me = old.status().node;
     let others: Vec<u64> = ALL.iter().copied().filter(|id| *id != me).collect();
-    cluster.insist(ALL, "before").await;
+    cluster.propose_until_applied(ALL, "before").await;
 
     let before = cluster.last(me).unwrap();
-    // First the answers are lost: what is proposed now reaches the others all the same.
+    // First drop only the responses, so that these proposals still reach the followers.
     cluster.cut(others[0], me);
     cluster.cut(others[1], me);
     let mut proposals = Vec::new();
@@ -104,7 +104,7 @@ async fn a_leader_that_is_cut_off_loses_nothing_it_acknowledged() {
         ));
     }
     let sent = Some(before + 5);
-    until("the followers hold what was proposed", || {
+    until("the followers have the proposals", || {
         let held = others
             .iter()
             .filter(|id| cluster.last(**id) >= sent)
@@ -112,7 +112,7 @@ async fn a_leader_that_is_cut_off_loses_nothing_it_acknowledged() {
         (held == 2).then_some(())
     })
     .await;
-    // Then nothing passes: what is proposed now cannot be anywhere else.
+    // Then isolate the leader, so that these proposals reach no other node.
     cluster.isolate(me);
     let lost = named("lost", 5);
     for command in &lost {
@@ -122,8 +122,8 @@ async fn a_leader_that_is_cut_off_loses_nothing_it_acknowledged() {
         ));
     }
 
-    cluster.insist(&others, "after").await;
-    // Without a majority the leader stops accepting, once it can no longer believe it has one.
+    cluster.propose_until_applied(&others, "after").await;
+    // Without a majority the leader stops accepting proposals once its lease expires.
     let mut waiting: Vec<(Bytes, Outcome)> = Vec::new();
     for (command, proposal) in proposals {
         waiting.push((command, Box::pin(proposal.outcome())));
@@ -138,15 +138,15 @@ async fn a_leader_that_is_cut_off_loses_nothing_it_acknowledged() {
         }
     }
     cluster.heal();
-    cluster.insist(ALL, "healed").await;
+    cluster.propose_until_applied(ALL, "healed").await;
     let applied = cluster.settle(ALL).await;
 
     for (command, outcome) in waiting {
-        let there = applied.contains(&command);
+        let is_applied = applied.contains(&command);
         match outcome.await {
-            Ok(_) => assert!(there, "{command:?} was acknowledged and lost"),
+            Ok(_) => assert!(is_applied, "{command:?} was acknowledged and lost"),
             Err(ProposeError::NotLeader { .. } | ProposeError::NoQuorum) => {
-                assert!(!there, "{command:?} was refused and took effect");
+                assert!(!is_applied, "{command:?} was refused and took effect");
             }
             Err(ProposeError::Unknown) => {}
             Err(e) => panic!("{e}"),
@@ -160,22 +160,22 @@ async fn a_leader_that_is_cut_off_loses_nothing_it_acknowledged() {
         !lost.iter().any(|command| applied.contains(command)),
         "no majority had them"
     );
-    for told in ["before", "after", "healed"] {
-        assert!(applied.contains(&Bytes::from(told)), "{told}");
+    for command in ["before", "after", "healed"] {
+        assert!(applied.contains(&Bytes::from(command)), "{command}");
     }
     cluster.stop().await;
 }
 
-/// The links check that no append is longer than it may be.
+/// The test transport asserts that no append exceeds the size limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_was_away_catches_up_in_bounded_steps() {
-    let cluster = Cluster::calm().await;
+async fn a_lagging_follower_catches_up_in_bounded_appends() {
+    let cluster = Cluster::stable().await;
     let (leader, term) = cluster.leader(ALL).await;
     let away = if leader.status().node == 1 { 2 } else { 1 };
     cluster.isolate(away);
     let mut lengths = vec![200 << 10; 40];
     lengths.extend([COMMAND_LEN_MAX, 0, 3 << 20, 1]);
-    // More small ones than one append takes.
+    // More small entries than fit in one append.
     lengths.extend(vec![10; 2000]);
     let mut proposals = Vec::new();
     for len in &lengths {
@@ -192,17 +192,17 @@ async fn a_follower_that_was_away_catches_up_in_bounded_steps() {
     cluster.stop().await;
 }
 
-// A held sync blocks its thread, as it does in the real world; hence the threads.
+// A held sync blocks its thread, as a real one does, so this test needs extra threads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 6)]
 async fn nothing_is_acknowledged_before_a_majority_has_it_on_disk() {
-    let mut cluster = Cluster::calm().await;
+    let mut cluster = Cluster::stable().await;
     let (leader, term) = cluster.leader(ALL).await;
-    cluster.insist(ALL, "kept").await;
+    cluster.propose_until_applied(ALL, "kept").await;
     cluster.agree(ALL, 1).await;
     let me = leader.status().node;
     let others: Vec<u64> = ALL.iter().copied().filter(|id| *id != me).collect();
 
-    // A follower in whose log a sync is still held is sent nothing more.
+    // A follower that is still blocked in a sync is sent nothing more.
     cluster.synced(ALL).await;
     for id in &others {
         cluster.disk(*id).hold_syncs();
@@ -232,8 +232,8 @@ async fn nothing_is_acknowledged_before_a_majority_has_it_on_disk() {
     let applied = proposal.await.unwrap();
     assert_eq!(applied.at.index, sent);
 
-    // All lose power: what two disks had is there again, on all three.
-    cluster.calm = false; // The next leader comes soon.
+    // All nodes lose power. The entry that two disks had reappears on all three.
+    cluster.stable = false; // Elect the next leader quickly.
     for id in ALL {
         cluster.crash(*id, &Crash::DropAll).await;
     }
@@ -250,18 +250,18 @@ async fn nothing_is_acknowledged_before_a_majority_has_it_on_disk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_power_cut_of_all_nodes_keeps_everything_acknowledged() {
-    let mut cluster = Cluster::founded().await;
+    let mut cluster = Cluster::initialized().await;
     let mut acknowledged = Vec::new();
     for round in 0..4 {
         for command in named(&format!("round-{round}"), 20) {
-            cluster.insist(ALL, command.clone()).await;
+            cluster.propose_until_applied(ALL, command.clone()).await;
             acknowledged.push(command);
         }
-        // Node 1 keeps its state as of here, the others lose theirs and apply everything again.
+        // Node 1 keeps its state from this point. The others lose theirs and replay everything.
         let (leader, term) = cluster.leader(ALL).await;
-        let saved = cluster.journal(1).pages().clone();
+        let saved = cluster.journal(1).state().clone();
         cluster.synced(&[1]).await;
-        // These are on their way when the power goes.
+        // These are in flight when the power fails.
         for command in named(&format!("maybe-{round}"), 10) {
             drop(leader.submit(command, term).await.unwrap());
         }
@@ -270,7 +270,7 @@ async fn a_power_cut_of_all_nodes_keeps_everything_acknowledged() {
             println!("node {id} crashes with seed {seed}");
             cluster.crash(*id, &Crash::Seeded(seed)).await;
         }
-        *cluster.journal(1).pages() = saved;
+        *cluster.journal(1).state() = saved;
         for id in ALL {
             cluster.start(*id).await;
         }
@@ -285,9 +285,9 @@ async fn a_power_cut_of_all_nodes_keeps_everything_acknowledged() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_join_lead_and_leave() {
-    let mut cluster = Cluster::calm().await;
+    let mut cluster = Cluster::stable().await;
     for command in named("c", 50) {
-        cluster.insist(ALL, command.clone()).await;
+        cluster.propose_until_applied(ALL, command.clone()).await;
     }
     let (leader, _) = cluster.leader(ALL).await;
     let me = leader.status().node;
@@ -309,7 +309,7 @@ async fn members_join_lead_and_leave() {
     leader.add_learner(4, Cluster::peer(4)).await.unwrap();
     cluster.agree(&[1, 2, 3, 4], 50).await;
     assert_eq!(leader.status().learners, BTreeSet::from([4]));
-    until("the leader knows how far the learner is", || {
+    until("the leader knows the learner's progress", || {
         let status = leader.status();
         (status.peers[&4].matched?.index == status.last_log?).then_some(())
     })
@@ -345,14 +345,16 @@ async fn members_join_lead_and_leave() {
     assert_eq!(status.voters, BTreeSet::from([rest[0], 4]));
     assert_eq!(status.learners, BTreeSet::from([rest[1]]));
     assert!(!status.peers.contains_key(&me));
-    cluster.insist(&[rest[0], 4], "after the removal").await;
+    cluster
+        .propose_until_applied(&[rest[0], 4], "after the removal")
+        .await;
     cluster.agree(&rest, 52).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_abstains_follows_and_is_never_elected() {
-    let cluster = Cluster::founded().await;
+    let cluster = Cluster::initialized().await;
     let (leader, _) = cluster.leader(ALL).await;
     let me = leader.status().node;
     let others: Vec<u64> = ALL.iter().copied().filter(|id| *id != me).collect();
@@ -360,7 +362,7 @@ async fn a_node_that_abstains_follows_and_is_never_elected() {
     leader.transfer_leader(others[0]).await.unwrap();
     let (new, term) = cluster.leader(&others).await;
 
-    // Asked to take over, it refuses; the silence that follows makes one of the others lead.
+    // It refuses a leadership transfer, and after the timeout one of the others is elected.
     new.transfer_leader(me).await.unwrap();
     until("one of the others leads again", || {
         let mut leaders = others.iter().filter(|id| {
@@ -370,13 +372,13 @@ async fn a_node_that_abstains_follows_and_is_never_elected() {
         leaders.next().copied()
     })
     .await;
-    // Nor does it stand for election when nobody is heard of, while its own vote still counts.
+    // It does not stand for election after a timeout either, but its vote still counts.
     let (last, _) = cluster.leader(&others).await;
     let down = last.status().node;
     cluster.isolate(down);
     let third: Vec<u64> = others.iter().copied().filter(|id| *id != down).collect();
     cluster.leader(&third).await;
-    cluster.insist(&third, "with its vote").await;
+    cluster.propose_until_applied(&third, "with its vote").await;
     cluster.heal();
     cluster.agree(ALL, 1).await;
     assert!(!matches!(
@@ -387,19 +389,19 @@ async fn a_node_that_abstains_follows_and_is_never_elected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_machine_that_cannot_go_on_stops_its_node_alone() {
-    let cluster = Cluster::calm().await;
+async fn a_state_machine_error_stops_only_its_own_node() {
+    let cluster = Cluster::stable().await;
     let (leader, _) = cluster.leader(ALL).await;
-    let sick = ALL
+    let failing = ALL
         .iter()
         .copied()
         .find(|id| *id != leader.status().node)
         .unwrap();
     let poison = Bytes::from_static(b"poison");
-    cluster.journal(sick).pages().poison = Some(poison.clone());
-    cluster.insist(ALL, "poison").await;
+    cluster.journal(failing).state().poison = Some(poison.clone());
+    cluster.propose_until_applied(ALL, "poison").await;
 
-    let mut health = cluster.node(sick).health();
+    let mut health = cluster.node(failing).health();
     let failed = health
         .wait_for(|health| *health != Health::Running)
         .await
@@ -411,26 +413,26 @@ async fn a_machine_that_cannot_go_on_stops_its_node_alone() {
     assert!(matches!(&failure, Failure::Machine { error, .. } if error.reason == "poisoned"));
     assert_eq!(
         cluster
-            .node(sick)
+            .node(failing)
             .propose(Bytes::new(), 1)
             .await
             .unwrap_err(),
         ProposeError::Fatal(failure)
     );
-    let rest: Vec<u64> = ALL.iter().copied().filter(|id| *id != sick).collect();
-    cluster.insist(&rest, "without it").await;
+    let rest: Vec<u64> = ALL.iter().copied().filter(|id| *id != failing).collect();
+    cluster.propose_until_applied(&rest, "without it").await;
     assert_eq!(cluster.agree(&rest, 2).await, ["poison", "without it"]);
     cluster.stop().await;
 }
 
 #[tokio::test]
-async fn a_machine_that_panics_is_noticed_at_once() {
+async fn a_state_machine_panic_is_detected_immediately() {
     let mut cluster = Cluster::default();
     cluster.start(1).await;
     let members = BTreeMap::from([(1, Cluster::peer(1))]);
     cluster.node(1).initialize(members).await.unwrap();
-    cluster.insist(&[1], "one").await;
-    cluster.journal(1).pages().poison = Some(Bytes::from_static(b"panic"));
+    cluster.propose_until_applied(&[1], "one").await;
+    cluster.journal(1).state().poison = Some(Bytes::from_static(b"panic"));
 
     let (node, term) = cluster.leader(&[1]).await;
     let lost = node.propose(Bytes::from_static(b"panic"), term).await;
@@ -447,13 +449,13 @@ async fn a_machine_that_panics_is_noticed_at_once() {
 }
 
 #[tokio::test]
-async fn a_node_refuses_peers_that_speak_for_others_or_make_no_sense() {
+async fn a_node_rejects_spoofed_and_malformed_messages() {
     let mut cluster = Cluster::default();
     cluster.start(1).await;
     let node = cluster.node(1);
     let vote = types::Vote::new(7, 2);
-    let ballot = openraft::raft::VoteRequest::<TypeConfig<u64>>::new(vote, None);
-    let body = codec::encode_ballot(&ballot);
+    let request = openraft::raft::VoteRequest::<TypeConfig<u64>>::new(vote, None);
+    let body = codec::encode_vote_request(&request);
     for call in [RaftCall::Vote, RaftCall::PreVote] {
         let refused = node.handle(call, 3, body.clone()).await.unwrap_err();
         assert_eq!(
@@ -484,31 +486,31 @@ async fn a_node_refuses_peers_that_speak_for_others_or_make_no_sense() {
     let long = Bytes::from(vec![0; PEER_MESSAGE_LEN_MAX + 1]);
     let refused = node.handle(RaftCall::Append, 2, long).await.unwrap_err();
     assert_eq!(refused, HandleError::TooLong(PEER_MESSAGE_LEN_MAX + 1));
-    assert_eq!(node.status().term, 0, "none of it counted");
+    assert_eq!(node.status().term, 0, "no rejected message had any effect");
     cluster.stop().await;
     let refused = node.handle(RaftCall::Vote, 2, body).await.unwrap_err();
     assert_eq!(refused, HandleError::Stopped);
 }
 
-/// A member that needs what is gone is offered a snapshot, begins its log after it and goes on from
-/// the log; the vote it gave stays given.
+/// A member that needs purged entries is offered a snapshot, begins its log after it, and catches
+/// up from the log. Its vote is preserved.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_away_for_longer_than_the_log_goes_on_behind_a_snapshot() {
-    let mut cluster = Cluster::calm().await;
+async fn a_member_behind_the_purged_log_catches_up_from_a_snapshot() {
+    let mut cluster = Cluster::stable().await;
     let (leader, _) = cluster.leader(ALL).await;
     let me = leader.status().node;
     let absent = if me == 3 { 2 } else { 3 };
     let others: Vec<u64> = ALL.iter().copied().filter(|id| *id != absent).collect();
-    cluster.insist(ALL, "before").await;
+    cluster.propose_until_applied(ALL, "before").await;
     cluster.settle(ALL).await;
     cluster.isolate(absent);
     for command in named("away", 20) {
-        cluster.insist(&others, command).await;
+        cluster.propose_until_applied(&others, command).await;
     }
     cluster.settle(&others).await;
-    let upto = cluster.journal(me).pages().applied.unwrap();
+    let upto = cluster.journal(me).state().applied.unwrap();
     for id in &others {
-        cluster.copies[id].offer();
+        cluster.snapshots[id].offer();
         cluster.node(*id).purge(upto.index).await.unwrap();
     }
     until("both logs are purged", || {
@@ -519,61 +521,63 @@ async fn a_member_that_was_away_for_longer_than_the_log_goes_on_behind_a_snapsho
     assert_eq!(
         last_on_disk(&cluster.wals[&me]).unwrap(),
         Some(upto),
-        "what is gone still counts"
+        "purged entries still count"
     );
-    cluster.insist(&others, "behind the snapshot").await;
+    cluster
+        .propose_until_applied(&others, "behind the snapshot")
+        .await;
     cluster.heal();
     let (at, manifest) = until("a snapshot is offered", || {
-        cluster.copies[&absent].received()
+        cluster.snapshots[&absent].received()
     })
     .await;
     assert!(at >= upto, "{at}");
 
-    // What the owner does then, twice: a crash may come between.
+    // Install as the owner does, twice, because a crash may force a repeat.
     cluster.stop_one(absent).await;
-    let membership = cluster.journal(me).pages().membership.clone();
-    *cluster.journal(absent).pages() = testing::Copies::pages(at, &manifest, membership);
+    let membership = cluster.journal(me).state().membership.clone();
+    *cluster.journal(absent).state() = testing::TestSnapshots::decode(at, &manifest, membership);
     for _ in 0..2 {
         let env = SimEnv::new(cluster.disk(absent).clone(), absent);
         let (wal, mut recovered) = Wal::open(&env, "raft", Limits::default()).unwrap();
         begin_log_after(&wal, &mut recovered, at).await.unwrap();
         assert_eq!(last_on_disk(&wal).unwrap(), Some(at));
         let hard = codec::decode_hard_state(wal.vote().unwrap()).unwrap();
-        assert!(hard.vote.is_some(), "the vote is forgotten");
+        assert!(hard.vote.is_some(), "the vote was lost");
         wal.close().await;
     }
     cluster.start(absent).await;
-    cluster.insist(ALL, "together").await;
+    cluster.propose_until_applied(ALL, "together").await;
     assert_eq!(cluster.agree(ALL, 23).await.last().unwrap(), "together");
-    // A start of a node whose log begins in the middle, with and without a snapshot of its own.
+    // Restart a node whose log begins after a snapshot, with and without a snapshot of its own.
     cluster.stop_one(absent).await;
     cluster.start(absent).await;
-    cluster.insist(ALL, "again").await;
+    cluster.propose_until_applied(ALL, "again").await;
     cluster.agree(ALL, 24).await;
     cluster.stop().await;
 }
 
 #[tokio::test]
-async fn a_log_that_does_not_fit_the_machine_is_refused_at_start() {
+async fn a_log_that_does_not_match_the_state_machine_is_rejected_at_start() {
     let mut cluster = Cluster::default();
     cluster.start(1).await;
     let members = BTreeMap::from([(1, Cluster::peer(1))]);
     cluster.node(1).initialize(members).await.unwrap();
-    cluster.insist(&[1], "one").await;
+    cluster.propose_until_applied(&[1], "one").await;
     cluster.stop().await;
-    let applied = cluster.journal(1).pages().applied.unwrap();
+    let applied = cluster.journal(1).state().applied.unwrap();
 
     let start = async |disk: &SimDisk, journal: &Journal| {
         let env = SimEnv::new(disk.clone(), 1);
         let (wal, recovered) = Wal::open(&env, "raft", Limits::default()).unwrap();
         let log = (wal.clone(), &recovered);
-        let alone = Plug::alone(1);
+        let transport = TestTransport::isolated(1);
         let started = Consensus::start(
             &env,
             &settings(1, true),
             log,
             journal.clone(),
-            alone,
+            transport,
             Arc::new(()),
         )
         .await;
@@ -592,7 +596,7 @@ async fn a_log_that_does_not_fit_the_machine_is_refused_at_start() {
         term: applied.term + 1,
         ..applied
     };
-    cluster.journal(1).pages().applied = Some(other);
+    cluster.journal(1).state().applied = Some(other);
     let refused = start(cluster.disk(1), cluster.journal(1))
         .await
         .unwrap_err();
@@ -601,8 +605,8 @@ async fn a_log_that_does_not_fit_the_machine_is_refused_at_start() {
         "{refused}"
     );
 
-    cluster.journal(1).pages().applied = Some(applied);
-    cluster.journal(1).pages().membership = Some(Bytes::from_static(b"\x01junk"));
+    cluster.journal(1).state().applied = Some(applied);
+    cluster.journal(1).state().membership = Some(Bytes::from_static(b"\x01junk"));
     let refused = start(cluster.disk(1), cluster.journal(1))
         .await
         .unwrap_err();

@@ -1,4 +1,4 @@
-//! The words of consensus the rest of the node uses, and the type parameters openraft gets.
+//! The public types of consensus, and openraft's type configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,7 +34,7 @@ impl From<LogPos> for LogId {
     }
 }
 
-/// What the membership says about one node, beside its id.
+/// A member's data in the Raft membership, apart from its id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Peer {
     /// `host:port` where the node's peer service listens; at most [`ADDRESS_LEN_MAX`] bytes.
@@ -43,23 +43,23 @@ pub struct Peer {
     pub address: String,
 }
 
-/// The state machine Raft drives: the owner's apply step.
+/// The state machine that Raft drives.
 pub trait Machine: Send + Sync + 'static {
-    /// What applying an entry answers to whoever proposed it.
+    /// The result of applying an entry, returned to its proposer.
     type Reply: Send + Sync + 'static;
 
-    /// The last entry applied before this start, and the membership bytes kept with it.
+    /// Returns the last entry applied before this start, and the membership stored with it.
     ///
-    /// The bytes are those of the last [`Payload::Membership`] at or below that entry, unread. The
-    /// position must be one the write-ahead log had on disk when it was recorded; every later
-    /// entry is applied again, in the same order with the same bytes.
+    /// The membership is the opaque bytes of the last [`Payload::Membership`] at or below that
+    /// entry. The position must have been durable in the write-ahead log when it was recorded.
+    /// Every later entry is applied again, in the same order and with the same bytes.
     fn applied(&self) -> (Option<LogPos>, Option<Bytes>);
 
     /// Applies one committed entry; called once per index, in order, one at a time.
     ///
     /// # Errors
     ///
-    /// Any error stops this node's consensus for good: its state is unknown until the next start.
+    /// Any error stops consensus on this node: the state is unknown until the next start.
     fn apply(
         &mut self,
         at: LogPos,
@@ -67,62 +67,63 @@ pub trait Machine: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Self::Reply, MachineError>> + Send;
 }
 
-/// What a committed entry holds.
+/// The payload of a committed entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
-    /// The entry a leader opens its term with.
+    /// The entry with which a leader starts its term.
     Blank,
-    /// The membership from here on, to be kept and handed back by [`Machine::applied`], unread.
+    /// A new membership: opaque bytes to store and return from [`Machine::applied`].
     Membership(Bytes),
     /// A command, as it was proposed.
     Command(Bytes),
 }
 
-/// A snapshot: a place in the Raft log, and what lets another node make anew what the log up to
-/// there made here. No state travels with it.
+/// A snapshot: a position in the Raft log, and a manifest from which another node can rebuild the
+/// result of applying the log up to there. It contains no state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The last entry it stands for.
+    /// The last entry that the snapshot covers.
     pub at: LogPos,
-    /// The membership there, as [`Machine::applied`] hands it back.
+    /// The membership at that entry, as returned by [`Machine::applied`].
     pub membership: Bytes,
-    /// What the receiver is told, unread here.
+    /// The manifest sent to the receiver; opaque to consensus.
     pub manifest: Bytes,
 }
 
-/// How far a receiver of a snapshot has got.
+/// The progress of a snapshot's receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Receiving {
-    /// It does not know of this snapshot: offer it.
+    /// The receiver does not know this snapshot, so the leader must offer it.
     Unknown,
-    /// It fetches what it lacks.
+    /// The receiver is fetching the data it lacks.
     Fetching {
-        /// Entries it has of those the snapshot stands for, and after them notes of checkpoints:
-        /// only that it moves counts.
+        /// The number of entries, and then checkpoint notes, that the receiver has. The leader
+        /// checks only that it changes.
         done: u64,
-        /// Entries the snapshot stands for.
+        /// The number of entries that the snapshot covers.
         total: u64,
     },
-    /// It has all, and makes it its own; it may not answer for a while.
+    /// The receiver has all data and is installing it. It may not respond for a while.
     Installing,
-    /// It has applied that entry.
+    /// The receiver has applied the snapshot's last entry.
     Installed,
 }
 
-/// Snapshots of this node and those that others offer it: the owner's business, not Raft's.
+/// Access to this node's snapshots and to those offered to it, which the owner manages.
 ///
-/// None of these may block.
+/// These methods must not block.
 pub trait Snapshots: Send + Sync + 'static {
-    /// The newest snapshot that this node can stand for, at or below what it has applied durably.
+    /// Returns the newest snapshot that this node can send, at or below its durably applied
+    /// position.
     fn newest(&self) -> Option<Snapshot>;
-    /// Node `from`, which leads, asks how far this node is with its snapshot at `at`; with a
-    /// manifest it offers it.
+    /// Handles leader `from`'s poll for the snapshot at `at`. A poll with a manifest is an offer.
     fn offered(&self, from: u64, at: LogPos, manifest: Option<Bytes>) -> Receiving;
-    /// Node `to` receives this node's snapshot at `at`, or does so no more (`None`).
+    /// Reports the progress of node `to` with this node's snapshot at `at`; `None` ends the
+    /// transfer.
     fn sent(&self, to: u64, at: LogPos, receiving: Option<Receiving>);
 }
 
-/// Nothing to offer and nothing to receive.
+/// Neither offers nor receives snapshots.
 impl Snapshots for () {
     fn newest(&self) -> Option<Snapshot> {
         None
@@ -133,124 +134,124 @@ impl Snapshots for () {
     fn sent(&self, _: u64, _: LogPos, _: Option<Receiving>) {}
 }
 
-/// Why the machine cannot go on. It stops the node.
+/// A fatal state machine error, which stops the node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct MachineError {
-    /// What the operator is told.
+    /// The message for the operator.
     pub reason: String,
 }
 
-/// Who leads, as far as this node knows.
+/// The leadership, as far as this node knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
-    /// Nobody is known to lead.
+    /// No leader is known.
     None,
-    /// Another node leads.
+    /// Another node is the leader.
     Follower {
         /// The leader's term.
         term: u64,
         /// The leader's id.
         leader: u64,
-        /// The leader's peer address, unless this node's membership does not name it yet.
+        /// The leader's peer address, unless this node's membership does not include it yet.
         address: Option<String>,
     },
-    /// This node leads.
+    /// This node is the leader.
     Leader {
-        /// The term it leads, to be handed to `propose`.
+        /// The term to pass to `propose`.
         term: u64,
-        /// Index of the blank entry of this term, once it was applied here; nothing may be
-        /// proposed before. Every entry of earlier terms is applied by then.
+        /// The index of this term's blank entry, once this node has applied it and therefore every
+        /// entry of earlier terms. Nothing may be proposed before that.
         since: Option<u64>,
     },
 }
 
-/// Whether consensus still runs on this node.
+/// Whether consensus is running on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
-    /// It runs.
+    /// Consensus is running.
     Running,
-    /// It was asked to stop, and did.
+    /// Consensus was shut down on request.
     Stopped,
-    /// It stopped by itself: the process must end, so that the next start recovers.
+    /// Consensus failed. The process must end, so that the next start recovers.
     Failed(Failure),
 }
 
-/// Why consensus stopped by itself.
+/// The cause of a consensus failure.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The machine refused a committed entry.
+    /// The state machine failed to apply a committed entry.
     #[error("applying the entry at `{at}` failed: {error}")]
     Machine {
         /// The entry.
         at: LogPos,
-        /// What the machine said.
+        /// The state machine's error.
         error: MachineError,
     },
-    /// The write-ahead log failed, or held something else than was written.
+    /// The write-ahead log failed, or returned different data than was written.
     #[error("the raft log failed: {0}")]
     Log(String),
-    /// A defect: a task of consensus, or the machine within, panicked.
-    #[error("a task of consensus panicked")]
+    /// A bug: a consensus task or the state machine panicked.
+    #[error("a consensus task panicked")]
     Panicked,
 }
 
-/// What this node is in its cluster.
+/// This node's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Receives the log and has no vote, or belongs to no cluster yet.
+    /// Receives the log without voting, or belongs to no cluster yet.
     Learner,
     /// Votes and follows.
     Follower,
-    /// Asks for votes.
+    /// Requests votes.
     Candidate,
-    /// Leads.
+    /// Leads the cluster.
     Leader,
     /// Consensus has stopped.
     Stopped,
 }
 
-/// One look at consensus on this node.
+/// The status of consensus on this node at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// This node.
+    /// This node's id.
     pub node: u64,
-    /// What it is.
+    /// Its role.
     pub role: Role,
     /// Its current term.
     pub term: u64,
-    /// The node it takes for the leader, possibly itself.
+    /// The leader as far as it knows, possibly itself.
     pub leader: Option<u64>,
-    /// Index of the last entry in its log, committed or not.
+    /// The index of the last entry in its log, committed or not.
     pub last_log: Option<u64>,
-    /// Last entry it knows to be committed.
+    /// The last entry that it knows to be committed.
     pub committed: Option<LogPos>,
-    /// Last entry it has applied.
+    /// The last entry that it has applied.
     pub applied: Option<LogPos>,
-    /// Last entry that its log does not hold any more.
+    /// The last entry purged from its log.
     pub purged: Option<LogPos>,
-    /// Voters; while a change is under way those of both sides.
+    /// The voters; during joint consensus, those of both configurations.
     pub voters: BTreeSet<u64>,
-    /// Nodes that receive the log without a vote.
+    /// The nodes that receive the log without voting.
     pub learners: BTreeSet<u64>,
-    /// True until the newest membership is committed and has one set of voters only.
+    /// True until the newest membership is committed and is not a joint configuration.
     pub changing: bool,
     /// Every member, this node included.
     pub peers: BTreeMap<u64, PeerStatus>,
 }
 
-/// What the leader knows about one member; on other nodes the address alone is known.
+/// The leader's view of one member. Other nodes know only the address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Where its peer service listens.
+    /// The address of its peer service.
     pub address: String,
-    /// Last entry it has acknowledged to hold on disk.
+    /// The last entry that it has acknowledged as durable.
     pub matched: Option<LogPos>,
-    /// Time since the sending of the last request it acknowledged.
+    /// The time since the last request that it acknowledged was sent.
     pub silent: Option<Duration>,
 }
 
-/// The command of one log entry, opaque here.
+/// The command of one log entry; opaque to consensus.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Command(pub(super) Bytes);
 
@@ -299,7 +300,7 @@ pub(super) type Entry = openraft::Entry<LeaderId, EntryPayload>;
 pub(super) type Membership = openraft::Membership<u64, Peer>;
 pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, u64, Peer>;
 
-// openraft wants these of a type configuration; deriving them would ask the same of `R`.
+// openraft requires these traits of a type configuration; deriving them would require them of `R`.
 impl<R> fmt::Debug for TypeConfig<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("TypeConfig")

@@ -6,7 +6,7 @@ use candor_ledger::rules::{Item, MemoryState, RULES_V1, Stamp, decide};
 use candor_ledger::time::Micros;
 
 use super::*;
-use crate::data::store::{Ledger, Opened};
+use crate::data::store::{Ledger, OpenedLedger};
 use crate::env::sim::{SimDisk, SimEnv};
 
 const ORIGIN: &str = "candor.example/log";
@@ -38,7 +38,7 @@ fn a_node_cosigns_no_checkpoint_older_than_the_newest_it_knows() {
     let keys = SigningKeys::generate(ORIGIN, &mut fill).unwrap();
     let cosigner = CosignerKey::generate(ORIGIN, NodeId(1), &mut fill).unwrap();
     let env = SimEnv::new(SimDisk::new(), 1);
-    let Opened { mut ledger, .. } = Ledger::open(env.disk().clone()).unwrap();
+    let OpenedLedger { mut ledger, .. } = Ledger::open(env.disk().clone()).unwrap();
     let reader = ledger.reader();
     let mut state = MemoryState::new();
     let mut close = |ledger: &mut Ledger<SimDisk>, items: &[Item]| {
@@ -55,18 +55,19 @@ fn a_node_cosigns_no_checkpoint_older_than_the_newest_it_knows() {
     };
     let older = close(&mut ledger, &[genesis(&keys, &cosigner)]);
     let newer = close(&mut ledger, &[]);
-    let ask = |of: &Checkpoint| answer_cosign(&env, &reader, &cosigner, of.size, &of.root).unwrap();
+    let cosign =
+        |of: &Checkpoint| handle_cosign(&env, &reader, &cosigner, of.size, &of.root).unwrap();
 
-    // The seal after it has no checkpoint yet, so this is still the newest.
+    // The next seal has no checkpoint yet, so this one is still the newest.
     ledger.put_checkpoint(&older, &older.text()).unwrap();
-    assert!(matches!(ask(&older), CosignAnswer::Cosigned(_)));
+    assert!(matches!(cosign(&older), CosignResponse::Cosigned(_)));
     ledger.put_checkpoint(&newer, &newer.text()).unwrap();
-    assert_eq!(ask(&older), CosignAnswer::Passed);
-    assert!(matches!(ask(&newer), CosignAnswer::Cosigned(_)));
-    // Another root is told all the same: one of the two has diverged.
+    assert_eq!(cosign(&older), CosignResponse::Passed);
+    assert!(matches!(cosign(&newer), CosignResponse::Cosigned(_)));
+    // A different root is still reported, because one of the two nodes has diverged.
     let other = Checkpoint {
         root: newer.root,
         ..older.clone()
     };
-    assert_eq!(ask(&other), CosignAnswer::Differs(older.root));
+    assert_eq!(cosign(&other), CosignResponse::Differs(older.root));
 }

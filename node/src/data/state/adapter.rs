@@ -1,29 +1,31 @@
-//! What every store of another crate is wrapped in.
+//! Helpers shared by the adapters for third-party storage engines.
 
 use std::fmt::Display;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Claim;
-use super::store::{KeepError, unreadable};
+use super::store::{StateStoreError, unreadable};
 
-/// The key of the claim; it starts no other key, and every other key comes after it.
+/// The key of the claim. It sorts before every other key, and is a prefix of none.
 pub(super) const CLAIM: &[u8] = &[0];
 
-/// Calls another crate's store; a panic in there is an error like any other.
-pub(super) fn fenced<T, E: Display>(call: impl FnOnce() -> Result<T, E>) -> Result<T, KeepError> {
+/// Calls into a storage engine, and converts a panic into an error.
+pub(super) fn catch_panic<T, E: Display>(
+    call: impl FnOnce() -> Result<T, E>,
+) -> Result<T, StateStoreError> {
     match catch_unwind(AssertUnwindSafe(call)) {
-        Ok(done) => done.map_err(unreadable),
+        Ok(result) => result.map_err(unreadable),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
             let text = text.unwrap_or("no message");
-            Err(KeepError(format!("the store panicked: {text}")))
+            Err(StateStoreError(format!("the store panicked: {text}")))
         }
     }
 }
 
-/// The same place, or the first after the claim.
+/// Moves a lower bound past the claim's key if necessary.
 pub(super) fn after_claim(from: Bound<&[u8]>) -> Bound<&[u8]> {
     match from {
         Bound::Included(key) | Bound::Excluded(key) if key > CLAIM => from,
@@ -31,8 +33,10 @@ pub(super) fn after_claim(from: Bound<&[u8]>) -> Bound<&[u8]> {
     }
 }
 
-/// Reads a claim that was kept.
-pub(super) fn from_claim(bytes: &[u8]) -> Result<Claim, KeepError> {
+/// Decodes a stored claim.
+pub(super) fn decode_claim(bytes: &[u8]) -> Result<Claim, StateStoreError> {
     let claim = Claim::from_bytes(bytes);
-    claim.ok_or_else(|| KeepError("its claim is none of this version".to_owned()))
+    claim.ok_or_else(|| {
+        StateStoreError("the stored claim is invalid or has an unsupported version".to_owned())
+    })
 }

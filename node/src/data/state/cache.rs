@@ -1,25 +1,25 @@
-//! Records that were lately asked for, bounded in bytes.
+//! A cache of recently read records, bounded in bytes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::store::{Lookup, OVERHEAD_BYTES, Octets};
+use super::store::{Lookup, OVERHEAD_BYTES, SharedBytes};
 
-/// What the store holds for some keys, and which of those it does not hold.
+/// Caches the store's records, including the absence of a record.
 ///
-/// Second chance: the oldest entry goes first, unless it was asked for since it came or was last
-/// spared. Every step costs the same, so no answer waits for a sweep.
+/// Eviction is second-chance: the oldest entry is evicted unless it was read since it was inserted
+/// or last spared. Every step has the same cost, so no read waits for a sweep.
 pub(super) struct Cache {
-    entries: BTreeMap<Octets, Entry>,
-    /// Every entry once, the oldest first.
-    queue: VecDeque<Octets>,
+    entries: BTreeMap<SharedBytes, Entry>,
+    /// Every key once, oldest first.
+    queue: VecDeque<SharedBytes>,
     bytes: usize,
     bytes_max: usize,
 }
 
 struct Entry {
-    record: Option<Octets>,
-    asked: bool,
+    record: Option<SharedBytes>,
+    referenced: bool,
 }
 
 impl Cache {
@@ -32,20 +32,19 @@ impl Cache {
         }
     }
 
-    /// What is known of a key.
     pub(super) fn get(&mut self, key: &[u8]) -> Lookup {
         let Some(entry) = self.entries.get_mut(key) else {
             return Lookup::Unknown;
         };
-        entry.asked = true;
+        entry.referenced = true;
         Lookup::from(&entry.record)
     }
 
-    /// Takes in what the store holds now.
-    pub(super) fn put(&mut self, key: &Octets, record: Option<Octets>) {
+    /// Records the store's current value for a key.
+    pub(super) fn put(&mut self, key: &SharedBytes, record: Option<SharedBytes>) {
         let entry = Entry {
             record,
-            asked: false,
+            referenced: false,
         };
         self.bytes += cost(key, &entry);
         if let Some(before) = self.entries.insert(Arc::clone(key), entry) {
@@ -65,8 +64,8 @@ impl Cache {
             && let Some(key) = self.queue.pop_front()
         {
             match self.entries.get_mut(&key) {
-                Some(entry) if entry.asked => {
-                    entry.asked = false;
+                Some(entry) if entry.referenced => {
+                    entry.referenced = false;
                     self.queue.push_back(key);
                 }
                 _ => {

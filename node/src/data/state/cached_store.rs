@@ -1,4 +1,4 @@
-//! The persisted fold as the live state reads it.
+//! The state store behind its cache and Bloom filter.
 
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,115 +6,119 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use candor_ledger::rules::{Key, ViewError};
 
 use super::cache::Cache;
-use super::filter::{Filter, Place};
-use super::store::{Change, KeepError, Lookup, Octets, Pair, StateStore, open_record, seal_record};
+use super::filter::{BitPositions, BloomFilter};
+use super::store::{
+    Change, Lookup, Pair, SharedBytes, StateStore, StateStoreError, add_checksum, verify_checksum,
+};
 use super::{Claim, MemoryLimits};
 
-/// One store, with the memory that answers most questions about it.
+/// One store, with the cache and Bloom filter that serve most reads.
 ///
-/// The first error ends it: from then on it answers nothing, because a record that is wrongly
-/// absent would make this node decide otherwise than the others.
-pub(super) struct Kept {
+/// The first error is permanent: every later read fails, because a record that is wrongly absent
+/// would make this node decide differently from the others.
+pub(super) struct CachedStore {
     store: Arc<dyn StateStore>,
-    /// Records as the store holds them; a key that is unkept is never read here.
+    /// Records as the store holds them. A key in the write buffer is never read from here.
     cache: Mutex<Cache>,
-    /// Every subject in the store or on its way there.
-    subjects: Filter,
-    /// What the store holds; `None` before the first cut has arrived.
-    reached: Mutex<Option<Claim>>,
-    failed: Mutex<Option<KeepError>>,
+    /// Every subject in the store or in the write buffer.
+    subjects: BloomFilter,
+    /// The claim of the store's contents; `None` before the first flush.
+    flushed_claim: Mutex<Option<Claim>>,
+    failed: Mutex<Option<StateStoreError>>,
 }
 
-impl Kept {
+impl CachedStore {
     pub(super) fn new(store: Arc<dyn StateStore>, limits: &MemoryLimits) -> Self {
         Self {
             store,
             cache: Mutex::new(Cache::new(limits.cache_bytes)),
-            subjects: Filter::new(limits.filter_bytes),
-            reached: Mutex::new(None),
+            subjects: BloomFilter::new(limits.filter_bytes),
+            flushed_claim: Mutex::new(None),
             failed: Mutex::new(None),
         }
     }
 
-    /// A record, from memory if it can be.
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Octets>, ViewError> {
-        if Key::is_subject(key) && !self.subjects.may_hold(key) {
+    /// Reads a record, from memory if possible.
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<SharedBytes>, ViewError> {
+        if Key::is_subject(key) && !self.subjects.may_contain(key) {
             return Ok(None);
         }
-        let known = lock(&self.cache).get(key);
-        match known {
+        let cached = lock(&self.cache).get(key);
+        match cached {
             Lookup::Nothing => return Ok(None),
             Lookup::Record(record) => return Ok(Some(record)),
             Lookup::Unknown => {}
         }
         let record = self.guarded(|store| {
-            let kept = store.get(key)?;
-            let record = kept.as_deref().map(|kept| open_record(key, kept));
+            let stored = store.get(key)?;
+            let record = stored.as_deref().map(|stored| verify_checksum(key, stored));
             Ok(record.transpose()?.map(Arc::from))
         })?;
         lock(&self.cache).put(&Arc::from(key), record.clone());
         Ok(record)
     }
 
-    /// The first records from a place on.
+    /// Reads up to `limit` records, starting at `from`.
     pub(super) fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<Vec<Pair>, ViewError> {
         self.guarded(|store| {
-            let found = store.range(from, limit)?.into_iter();
-            found
-                .map(|(key, kept)| {
-                    let record = Arc::from(open_record(&key, &kept)?);
+            let pairs = store.range(from, limit)?.into_iter();
+            pairs
+                .map(|(key, stored)| {
+                    let record = Arc::from(verify_checksum(&key, &stored)?);
                     Ok((Arc::from(key), record))
                 })
                 .collect()
         })
     }
 
-    /// The store will hold this key.
-    pub(super) fn expect(&self, key: &[u8]) {
+    /// Adds a key to the Bloom filter if it is a subject.
+    pub(super) fn add_subject(&self, key: &[u8]) {
         if Key::is_subject(key) {
             self.subjects.add(key);
         }
     }
 
-    /// Where a key is to be expected, if it is a subject.
-    pub(super) fn place(&self, key: &[u8]) -> Option<Place> {
-        Key::is_subject(key).then(|| self.subjects.place(key))
+    /// Returns a key's Bloom filter positions if it is a subject.
+    pub(super) fn positions(&self, key: &[u8]) -> Option<BitPositions> {
+        Key::is_subject(key).then(|| self.subjects.positions(key))
     }
 
-    /// The store holds the keys of these places.
-    pub(super) fn expect_all(&self, places: &[Place]) {
-        self.subjects.add_all(places);
+    /// Adds subjects to the Bloom filter by their positions.
+    pub(super) fn add_subjects(&self, keys: &[BitPositions]) {
+        self.subjects.add_all(keys);
     }
 
-    /// Writes a cut, which must be the one after the last.
-    pub(super) fn keep(
+    /// Writes a flush batch, which must directly follow the previous one.
+    pub(super) fn flush(
         &self,
         from: Option<Claim>,
         changes: &[Change],
         to: &Claim,
-    ) -> Result<(), KeepError> {
-        let done = self.guarded(|store| {
-            if *lock(&self.reached) != from {
-                return Err(KeepError("a cut is missing before this one".to_owned()));
+    ) -> Result<(), StateStoreError> {
+        let result = self.guarded(|store| {
+            if *lock(&self.flushed_claim) != from {
+                return Err(StateStoreError(
+                    "the previous flush batch is missing".to_owned(),
+                ));
             }
-            let sealed: Vec<Change> = changes
+            let checksummed: Vec<Change> = changes
                 .iter()
                 .map(|(key, record)| {
-                    let kept = record.as_ref().map(|record| seal_record(key, record));
-                    (Arc::clone(key), kept.map(Arc::from))
+                    let stored = record.as_ref().map(|record| add_checksum(key, record));
+                    (Arc::clone(key), stored.map(Arc::from))
                 })
                 .collect();
-            store.keep(&sealed, to)
+            store.keep(&checksummed, to)
         });
-        done.map_err(|error| KeepError(error.0))?;
-        *lock(&self.reached) = Some(*to);
+        result.map_err(|error| StateStoreError(error.0))?;
+        *lock(&self.flushed_claim) = Some(*to);
         Ok(())
     }
 
-    /// Takes in what the store holds by now.
-    pub(super) fn remember(&self, changes: &[Change]) {
+    /// Updates the cache with changes that the store now holds.
+    pub(super) fn update_cache(&self, changes: &[Change]) {
         let mut cache = lock(&self.cache);
-        // An index is read in ranges, which the cache knows nothing of.
+        // Indexes are read by range, which bypasses the cache.
         let changes = changes.iter();
         for (key, record) in changes.filter(|(key, _)| Key::indexed_entry(key).is_none()) {
             cache.put(key, record.clone());
@@ -122,32 +126,32 @@ impl Kept {
     }
 
     pub(super) fn start_from(&self, claim: Claim) {
-        *lock(&self.reached) = Some(claim);
+        *lock(&self.flushed_claim) = Some(claim);
     }
 
     pub(super) fn cache_bytes(&self) -> usize {
         lock(&self.cache).bytes()
     }
 
-    pub(super) fn failed(&self) -> Option<KeepError> {
+    pub(super) fn failed(&self) -> Option<StateStoreError> {
         lock(&self.failed).clone()
     }
 
-    /// Ends it.
-    pub(super) fn fail(&self, error: KeepError) -> KeepError {
+    /// Marks the store as permanently failed.
+    pub(super) fn fail(&self, error: StateStoreError) -> StateStoreError {
         lock(&self.failed).get_or_insert_with(|| error.clone());
         error
     }
 
     fn guarded<T>(
         &self,
-        ask: impl FnOnce(&dyn StateStore) -> Result<T, KeepError>,
+        operation: impl FnOnce(&dyn StateStore) -> Result<T, StateStoreError>,
     ) -> Result<T, ViewError> {
-        let answer = match self.failed() {
+        let result = match self.failed() {
             Some(error) => return Err(ViewError(error.0)),
-            None => ask(self.store.as_ref()),
+            None => operation(self.store.as_ref()),
         };
-        answer.map_err(|error| ViewError(self.fail(error).0))
+        result.map_err(|error| ViewError(self.fail(error).0))
     }
 }
 

@@ -1,27 +1,31 @@
-//! Reading a whole store at a start, on all cores.
+//! Reads the whole store at startup, on all cores.
 //!
-//! The digest is a sum, so anybody may read any stretch of the keys. Where the keys lie nobody knows
-//! beforehand: whoever has nothing left to read is given half of what another has left.
+//! The digest is a sum, so any reader may take any key range. The key distribution is unknown in
+//! advance, so an idle reader is given half of another reader's remaining range.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use candor_ledger::rules::{StateDigest, StateHasher};
 
-use super::cached_store::Kept;
-use super::filter::Place;
-use super::store::{CHECK_RECORDS, open_record};
-use super::{KeepError, StateStore};
+use super::cached_store::CachedStore;
+use super::filter::BitPositions;
+use super::store::{CHECK_RECORDS, verify_checksum};
+use super::{StateStore, StateStoreError};
 use crate::env::on_each_core;
 
-/// Records or entries between two lines of the log.
+/// The number of records or entries between two progress messages.
 pub(super) const PROGRESS: u64 = 1_000_000;
 
-/// The digest of all records of a store; each subject among them is told to `kept`.
-pub(super) fn read_all(store: &dyn StateStore, kept: &Kept) -> Result<StateDigest, KeepError> {
-    let readers = Readers::of(Stretch::default());
+/// Returns the digest of all records in a store, and adds each subject to the Bloom filter of
+/// `cached`.
+pub(super) fn read_all(
+    store: &dyn StateStore,
+    cached: &CachedStore,
+) -> Result<StateDigest, StateStoreError> {
+    let readers = Readers::of(KeyRange::default());
     on_each_core(|| {
         while let Some(reader) = readers.next() {
-            reader.read(store, kept);
+            reader.read(store, cached);
         }
     });
     let shared = readers.shared.into_inner();
@@ -29,49 +33,49 @@ pub(super) fn read_all(store: &dyn StateStore, kept: &Kept) -> Result<StateDiges
     shared.failed.map_or(Ok(shared.digest), Err)
 }
 
-/// Those who read one store.
+/// The parallel readers of one store.
 struct Readers {
     shared: Mutex<Shared>,
-    /// There is a stretch to read, or there will be none.
+    /// Signals that a range is available, or that no more will be.
     changed: Condvar,
 }
 
 struct Shared {
-    /// Stretches that nobody reads yet.
-    open: Vec<Stretch>,
+    /// The ranges that no reader has taken yet.
+    unassigned: Vec<KeyRange>,
     reading: usize,
     waiting: usize,
     records: u64,
-    /// Of the stretches that have been read.
+    /// The digest of the completed ranges.
     digest: StateDigest,
-    failed: Option<KeepError>,
+    failed: Option<StateStoreError>,
 }
 
-/// Keys that follow each other; at first all.
+/// A contiguous range of keys; by default, all keys.
 #[derive(Default)]
-struct Stretch {
+struct KeyRange {
     from: Vec<u8>,
-    /// The first key that is none of them; `None` where all others are.
+    /// The exclusive upper bound; `None` if unbounded.
     until: Option<Vec<u8>>,
 }
 
-/// Somebody with a stretch to read.
+/// The reader of one key range.
 struct Reader<'a> {
     readers: &'a Readers,
-    stretch: Stretch,
-    /// The key read last; empty before the first.
+    range: KeyRange,
+    /// The last key read; empty before the first.
     last: Vec<u8>,
     hasher: StateHasher,
-    /// Read since the others were last thought of.
+    /// Records read since this reader last checked for idle readers.
     records: usize,
-    /// Subjects among those.
-    subjects: Vec<Place>,
+    /// The subjects among those records.
+    subjects: Vec<BitPositions>,
 }
 
 impl Readers {
-    fn of(all: Stretch) -> Self {
+    fn of(all: KeyRange) -> Self {
         let shared = Shared {
-            open: vec![all],
+            unassigned: vec![all],
             reading: 0,
             waiting: 0,
             records: 0,
@@ -84,18 +88,18 @@ impl Readers {
         }
     }
 
-    /// Waits for a stretch; `None` once all are read, or one could not be.
+    /// Waits for a range; `None` once all are read or one has failed.
     fn next(&self) -> Option<Reader<'_>> {
         let mut shared = self.shared();
         loop {
             if shared.failed.is_some() {
                 return None;
             }
-            if let Some(stretch) = shared.open.pop() {
+            if let Some(range) = shared.unassigned.pop() {
                 shared.reading += 1;
                 return Some(Reader {
                     readers: self,
-                    stretch,
+                    range,
                     last: Vec::new(),
                     hasher: StateHasher::default(),
                     records: 0,
@@ -118,24 +122,29 @@ impl Readers {
 }
 
 impl Reader<'_> {
-    fn read(mut self, store: &dyn StateStore, kept: &Kept) {
-        let (from, mut seen) = (std::mem::take(&mut self.stretch.from), Ok(true));
-        let read = store.each(&from, &mut |key, sealed| {
-            seen = self.see(key, sealed, kept);
-            matches!(seen, Ok(true))
+    fn read(mut self, store: &dyn StateStore, cached: &CachedStore) {
+        let (from, mut visited) = (std::mem::take(&mut self.range.from), Ok(true));
+        let read = store.each(&from, &mut |key, stored| {
+            visited = self.visit(key, stored, cached);
+            matches!(visited, Ok(true))
         });
-        kept.expect_all(&self.subjects);
+        cached.add_subjects(&self.subjects);
         let mut shared = self.readers.shared();
-        match read.and(seen) {
+        match read.and(visited) {
             Ok(_) => shared.digest.add_all(self.hasher.digest()),
             Err(error) => drop(shared.failed.get_or_insert(error)),
         }
     }
 
-    /// Takes a record in; `false` when it is none of the stretch, and nor are those after it.
-    fn see(&mut self, key: &[u8], sealed: &[u8], kept: &Kept) -> Result<bool, KeepError> {
+    /// Hashes a record; returns `false` if it is past the end of the range.
+    fn visit(
+        &mut self,
+        key: &[u8],
+        stored: &[u8],
+        cached: &CachedStore,
+    ) -> Result<bool, StateStoreError> {
         if self
-            .stretch
+            .range
             .until
             .as_deref()
             .is_some_and(|until| key >= until)
@@ -143,33 +152,33 @@ impl Reader<'_> {
             return Ok(false);
         }
         if key <= &self.last[..] {
-            return Err(KeepError("its keys are out of order".to_owned()));
+            return Err(StateStoreError("keys are out of order".to_owned()));
         }
-        self.hasher.add(key, open_record(key, sealed)?);
-        self.subjects.extend(kept.place(key));
+        self.hasher.add(key, verify_checksum(key, stored)?);
+        self.subjects.extend(cached.positions(key));
         self.last.clear();
         self.last.extend_from_slice(key);
         self.records += 1;
         if self.records == CHECK_RECORDS {
-            kept.expect_all(&self.subjects);
+            cached.add_subjects(&self.subjects);
             self.subjects.clear();
             self.share();
         }
         Ok(true)
     }
 
-    /// Leaves half of the stretch to somebody who waits for one.
+    /// Gives half of the remaining range to an idle reader, if there is one.
     fn share(&mut self) {
         let mut shared = self.readers.shared();
         let before = shared.records;
         shared.records += u64::try_from(std::mem::take(&mut self.records)).unwrap_or_default();
         if before / PROGRESS != shared.records / PROGRESS {
-            tracing::info!(records = shared.records, "checking the kept state");
+            tracing::info!(records = shared.records, "verifying the state store");
         }
-        if shared.waiting > shared.open.len()
-            && let Some(half) = self.stretch.split(&self.last)
+        if shared.waiting > shared.unassigned.len()
+            && let Some(half) = self.range.split(&self.last)
         {
-            shared.open.push(half);
+            shared.unassigned.push(half);
             self.readers.changed.notify_one();
         }
     }
@@ -182,8 +191,8 @@ impl Drop for Reader<'_> {
     }
 }
 
-impl Stretch {
-    /// Splits off the upper half of what lies after a key.
+impl KeyRange {
+    /// Splits off the upper half of the range after `last`.
     fn split(&mut self, last: &[u8]) -> Option<Self> {
         let from = middle(last, self.until.as_deref())?;
         let until = self.until.replace(from.clone());
@@ -191,20 +200,20 @@ impl Stretch {
     }
 }
 
-/// A key above one and below another, in the middle by the eight bytes after their common beginning;
-/// `None` where those leave no room.
+/// Returns a key between `low` and `high`: the midpoint of the eight bytes after their common
+/// prefix, or `None` if those bytes leave no key in between.
 fn middle(low: &[u8], high: Option<&[u8]>) -> Option<Vec<u8>> {
-    let alike = low.iter().zip(high.unwrap_or_default());
-    let alike = alike.take_while(|(low, high)| low == high).count();
+    let common_len = low.iter().zip(high.unwrap_or_default());
+    let common_len = common_len.take_while(|(low, high)| low == high).count();
     let number = |key: &[u8]| {
         let mut bytes = [0; 8];
-        for (to, from) in bytes.iter_mut().zip(key.iter().skip(alike)) {
+        for (to, from) in bytes.iter_mut().zip(key.iter().skip(common_len)) {
             *to = *from;
         }
         u64::from_be_bytes(bytes)
     };
     let low_number = number(low);
     let middle = low_number.midpoint(high.map_or(u64::MAX, number));
-    let common = low.get(..alike).unwrap_or_default();
+    let common = low.get(..common_len).unwrap_or_default();
     (middle > low_number).then(|| [common, &middle.to_be_bytes()].concat())
 }

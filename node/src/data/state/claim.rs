@@ -1,4 +1,4 @@
-//! What a copy of the state claims to be.
+//! The summary that identifies a copy of the state.
 
 use std::fmt;
 
@@ -6,30 +6,30 @@ use candor_ledger::digest::ChainHash;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{RECORD_VERSION, StateDigest};
 
-/// Version of the byte form.
+/// The version of the encoding.
 const VERSION: u8 = 2;
 
-/// Which prefix of which ledger a set of records is the fold of, and which records these are.
+/// Identifies a set of records by their digest and by the ledger prefix that they derive from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Entries folded.
+    /// The number of ledger entries applied.
     pub size: TreeSize,
-    /// Chain head of the ledger at that size.
+    /// The ledger's chain head at that size.
     pub head: ChainHash,
-    /// Digest of all records.
+    /// The digest of all records.
     pub digest: StateDigest,
 }
 
 impl Claim {
-    /// One byte version, one byte version of the records, u64 little-endian size, 32 bytes head,
-    /// 32 bytes digest.
+    /// Encodes the claim: u8 version, u8 record version, u64 little-endian size, 32-byte head,
+    /// 32-byte digest.
     pub(super) fn to_bytes(self) -> Vec<u8> {
         let size = self.size.0.to_le_bytes();
         let versions = [VERSION, RECORD_VERSION];
         [&versions[..], &size, &self.head.0, &self.digest.0].concat()
     }
 
-    /// Reads the byte form.
+    /// Decodes the output of [`Claim::to_bytes`].
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (versions, rest) = bytes.split_first_chunk::<2>()?;
         let (size, rest) = rest.split_first_chunk::<8>()?;

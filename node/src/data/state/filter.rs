@@ -1,4 +1,4 @@
-//! Which subjects were surely never seen.
+//! A Bloom filter of the subjects in the store.
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::hint::black_box;
@@ -6,70 +6,71 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use zerocopy::FromZeros as _;
 
-/// Bits that one key sets. At 13 bits a key, 10^7 keys in 16 MiB, one absent key in 260 is looked
-/// up in the store after all; at 5 bits one in 10.
+/// The number of bits set per key. At 13 bits per key (10^7 keys in 16 MiB) the false positive rate
+/// is 1 in 260; at 5 bits per key it is 1 in 10.
 const PROBES: u32 = 5;
 
-/// Words in a line of the processor's cache. All bits of a key lie in one: a filter is larger than the
-/// cache, and each line that is not there costs more than all else.
+/// The number of words in a CPU cache line. All bits of a key are in one line, because the filter
+/// is larger than the CPU cache and cache misses dominate its cost.
 const LINE_WORDS: usize = 8;
 
-/// Lines that are asked for together.
-const TOGETHER: usize = 64;
+/// The number of cache lines prefetched together.
+const PREFETCH_LINES: usize = 64;
 
-/// A Bloom filter of fixed size: it grows less sure, never larger.
+/// A fixed-size Bloom filter: as it fills, its false positive rate grows, but not its memory.
 ///
-/// It holds only keys that are never forgotten, so nothing is ever taken out of it.
-pub(super) struct Filter {
+/// It holds only keys that are never deleted, so it needs no removal.
+pub(super) struct BloomFilter {
     words: Box<[AtomicU64]>,
 }
 
-/// Where the bits of a key are.
+/// The positions of a key's bits.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
-    /// First word of the line.
+pub(super) struct BitPositions {
+    /// The first word of the cache line.
     first: usize,
-    /// Nine bits for each probe, which name one of the 512 in a line.
+    /// Nine bits per probe, which select one of the line's 512 bits.
     bits: u64,
 }
 
-impl Filter {
-    /// An empty filter of so many bytes or a little less. A page of it takes memory once a key is in it.
+impl BloomFilter {
+    /// Creates an empty filter of about `bytes` bytes. A page takes memory only once a key is in
+    /// it.
     pub(super) fn new(bytes: usize) -> Self {
         let words = (bytes / 8 / LINE_WORDS).max(1) * LINE_WORDS;
         Self {
             words: <[AtomicU64]>::new_box_zeroed_with_elems(words)
-                .expect("invariant: an allocation does not fail"),
+                .expect("invariant: allocation does not fail"),
         }
     }
 
     pub(super) fn add(&self, key: &[u8]) {
-        self.set(self.place(key));
+        self.set(self.positions(key));
     }
 
-    /// Adds many keys by their places, several times quicker than one by one.
-    pub(super) fn add_all(&self, places: &[Place]) {
-        for places in places.chunks(TOGETHER) {
-            // Each change waits for its line, but lines that are only looked at come all at once.
-            for place in places {
-                let word = self.words.get(place.first);
+    /// Adds many keys by their positions, several times faster than one by one.
+    pub(super) fn add_all(&self, keys: &[BitPositions]) {
+        for keys in keys.chunks(PREFETCH_LINES) {
+            // Prefetch: each atomic update waits for its cache line, but plain loads overlap.
+            for positions in keys {
+                let word = self.words.get(positions.first);
                 black_box(word.map(|word| word.load(Ordering::Relaxed)));
             }
-            for place in places {
-                self.set(*place);
+            for positions in keys {
+                self.set(*positions);
             }
         }
     }
 
-    /// Whether the key may have been added; `false` is certain.
-    pub(super) fn may_hold(&self, key: &[u8]) -> bool {
-        self.place(key).words().all(|(word, bit)| {
+    /// Returns whether the key may have been added; `false` is certain.
+    pub(super) fn may_contain(&self, key: &[u8]) -> bool {
+        self.positions(key).words().all(|(word, bit)| {
             let word = self.words.get(word);
             word.is_some_and(|word| word.load(Ordering::Relaxed) & bit != 0)
         })
     }
 
-    pub(super) fn place(&self, key: &[u8]) -> Place {
+    pub(super) fn positions(&self, key: &[u8]) -> BitPositions {
         let mut hasher = DefaultHasher::new();
         hasher.write(key);
         let line = hasher.finish();
@@ -77,11 +78,11 @@ impl Filter {
         let bits = hasher.finish();
         let lines = u64::try_from(self.words.len() / LINE_WORDS).unwrap_or(u64::MAX);
         let first = usize::try_from(line % lines).unwrap_or_default() * LINE_WORDS;
-        Place { first, bits }
+        BitPositions { first, bits }
     }
 
-    fn set(&self, place: Place) {
-        for (word, bit) in place.words() {
+    fn set(&self, positions: BitPositions) {
+        for (word, bit) in positions.words() {
             if let Some(word) = self.words.get(word) {
                 word.fetch_or(bit, Ordering::Relaxed);
             }
@@ -89,7 +90,7 @@ impl Filter {
     }
 }
 
-impl Place {
+impl BitPositions {
     fn words(self) -> impl Iterator<Item = (usize, u64)> {
         (0..PROBES).map(move |probe| {
             let at = self.bits >> (9 * probe);
@@ -105,16 +106,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_was_added_is_found_and_little_else() {
-        let filter = Filter::new(16 * 1024);
+    fn there_are_no_false_negatives_and_few_false_positives() {
+        let filter = BloomFilter::new(16 * 1024);
         let key = |at: u32| at.to_be_bytes();
         for at in 0..5_000 {
             filter.add(&key(at));
         }
-        let others: Vec<_> = (5_000..10_000).map(|at| filter.place(&key(at))).collect();
+        let others: Vec<_> = (5_000..10_000)
+            .map(|at| filter.positions(&key(at)))
+            .collect();
         filter.add_all(&others);
-        assert!((0..10_000).all(|at| filter.may_hold(&key(at))));
-        let others = (10_000..60_000).filter(|at| filter.may_hold(&key(*at)));
+        assert!((0..10_000).all(|at| filter.may_contain(&key(at))));
+        let others = (10_000..60_000).filter(|at| filter.may_contain(&key(*at)));
         assert!(others.count() < 500);
     }
 }

@@ -1,9 +1,9 @@
-//! The persisted fold in fjall 3, a log-structured merge tree.
+//! The state store on fjall 3, a log-structured merge tree.
 //!
-//! Trusted as little as sled: every call is fenced, and whatever it returns goes through checksum
-//! and digest. One keyspace: records under their keys, and the claim under the byte 0x00, which
-//! starts no key. A cut and its claim are one batch of its journal, so a start finds the store
-//! before a cut or after it.
+//! fjall is trusted as little as sled: panics are caught, and all data is verified by checksum and
+//! digest. One keyspace holds the records, and the claim under the key 0x00, which is a prefix of
+//! no other key. A flush batch and its claim are one journal batch, so a restart finds the store
+//! either before or after the flush.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -11,22 +11,22 @@ use std::sync::Arc;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use super::Claim;
-use super::adapter::{CLAIM, after_claim, fenced, from_claim};
-use super::directory::Folder;
-use super::store::{Change, Engine, Found, KeepError, StateStore};
+use super::adapter::{CLAIM, after_claim, catch_panic, decode_claim};
+use super::directory::StoreDir;
+use super::store::{Change, Engine, RawPairs, StateStore, StateStoreError};
 use crate::env::Disk;
 
-/// The one keyspace.
+/// The name of the only keyspace.
 const KEYSPACE: &str = "fold";
 
-/// Its journal may grow to this before tables are written for its sake; the least that fjall takes.
+/// The journal size that forces memtables to be flushed; the minimum that fjall accepts.
 const JOURNAL_BYTES: u64 = 64 << 20;
 
-/// Stores in the folder `state/fjall.<number>/`.
+/// Creates stores in the directory `state/fjall.<number>/`.
 pub struct FjallEngine<D: Disk> {
-    folder: Folder<D>,
+    dir: StoreDir<D>,
     cache_bytes: u64,
-    /// A table in memory of this size is written to disk.
+    /// The size at which a memtable is flushed to disk.
     pub(super) table_bytes: u64,
 }
 
@@ -36,13 +36,13 @@ struct FjallStore {
 }
 
 impl<D: Disk> FjallEngine<D> {
-    /// In a node's folder, with so many bytes of memory: half of it for blocks of tables, a quarter
-    /// for the table being filled, as much for those being written. `None` for a disk that is none
-    /// of the operating system.
+    /// Creates an engine in a node's directory. Half of `memory_bytes` is for the block cache, a
+    /// quarter for the active memtable, and a quarter for memtables being flushed. Returns `None`
+    /// for a simulated disk.
     pub fn new(disk: &D, memory_bytes: usize) -> Option<Self> {
         let memory_bytes = u64::try_from(memory_bytes).unwrap_or(u64::MAX);
         Some(Self {
-            folder: Folder::new(disk, "fjall")?,
+            dir: StoreDir::new(disk, "fjall")?,
             cache_bytes: memory_bytes / 2,
             table_bytes: memory_bytes / 4,
         })
@@ -50,9 +50,9 @@ impl<D: Disk> FjallEngine<D> {
 }
 
 impl<D: Disk> Engine for FjallEngine<D> {
-    fn open(&self) -> Result<Arc<dyn StateStore>, KeepError> {
-        let path = self.folder.current()?;
-        fenced(|| {
+    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
+        let path = self.dir.current()?;
+        catch_panic(|| {
             let database = Database::builder(path)
                 .cache_size(self.cache_bytes)
                 .max_journaling_size(JOURNAL_BYTES)
@@ -66,29 +66,29 @@ impl<D: Disk> Engine for FjallEngine<D> {
         })
     }
 
-    fn wipe(&self) -> Result<(), KeepError> {
-        self.folder.wipe()
+    fn wipe(&self) -> Result<(), StateStoreError> {
+        self.dir.wipe()
     }
 }
 
 impl StateStore for FjallStore {
-    fn claim(&self) -> Result<Option<Claim>, KeepError> {
-        let claim = fenced(|| self.records.get(CLAIM))?;
-        claim.map(|claim| from_claim(&claim)).transpose()
+    fn claim(&self) -> Result<Option<Claim>, StateStoreError> {
+        let claim = catch_panic(|| self.records.get(CLAIM))?;
+        claim.map(|claim| decode_claim(&claim)).transpose()
     }
 
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeepError> {
-        let record = fenced(|| self.records.get(key))?;
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateStoreError> {
+        let record = catch_panic(|| self.records.get(key))?;
         Ok(record.map(|record| record.to_vec()))
     }
 
-    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<Found, KeepError> {
+    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<RawPairs, StateStoreError> {
         let range = (after_claim(from), Bound::Unbounded);
         let pair = |guard: fjall::Guard| {
             let (key, record) = guard.into_inner()?;
             Ok::<_, fjall::Error>((key.to_vec(), record.to_vec()))
         };
-        fenced(|| {
+        catch_panic(|| {
             self.records
                 .range::<&[u8], _>(range)
                 .take(limit)
@@ -97,17 +97,17 @@ impl StateStore for FjallStore {
         })
     }
 
-    /// In one walk and without copies: a start reads millions of records.
+    /// Uses one iterator and no copies, because startup reads millions of records.
     fn each(
         &self,
         from: &[u8],
-        see: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), KeepError> {
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StateStoreError> {
         let range = (after_claim(Bound::Included(from)), Bound::Unbounded);
-        fenced(|| {
+        catch_panic(|| {
             for guard in self.records.range::<&[u8], _>(range) {
                 let (key, record) = guard.into_inner()?;
-                if !see(&key, &record) {
+                if !visit(&key, &record) {
                     break;
                 }
             }
@@ -115,8 +115,8 @@ impl StateStore for FjallStore {
         })
     }
 
-    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), KeepError> {
-        fenced(|| {
+    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), StateStoreError> {
+        catch_panic(|| {
             let mut batch = self.database.batch();
             for (key, record) in changes {
                 match record {

@@ -1,20 +1,20 @@
-//! How memory is shared out.
+//! The state's memory budget.
 
-/// How much memory the state may take.
+/// The memory limits of the state's components.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
-    /// Changes that the store has not taken in yet; beyond this apply waits.
+    /// The limit for unflushed changes. Above it, apply waits.
     pub unkept_bytes: usize,
-    /// Records lately asked for.
+    /// The limit for the record cache.
     pub cache_bytes: usize,
-    /// What tells subjects that were never seen.
+    /// The size of the Bloom filter of subjects.
     pub filter_bytes: usize,
-    /// The store's own.
+    /// The limit for the storage engine.
     pub store_bytes: usize,
     pub(super) windows: WindowLimits,
 }
 
-/// How many ranges have a window, and how much of a range it shows.
+/// The maximum number of windows, and of keys in each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WindowLimits {
     pub(super) windows_max: usize,
@@ -22,15 +22,15 @@ pub(super) struct WindowLimits {
 }
 
 impl MemoryLimits {
-    /// Shares out so many bytes: a quarter to changes on their way, an eighth each to the cache and
-    /// the filter, a half to the store.
+    /// Divides `bytes`: a quarter for unflushed changes, an eighth each for the cache and the Bloom
+    /// filter, and half for the storage engine.
     pub fn of(bytes: usize) -> Self {
         Self {
             unkept_bytes: bytes / 4,
             cache_bytes: bytes / 8,
             filter_bytes: bytes / 8,
             store_bytes: bytes / 2,
-            // 32 windows of 1,024 keys of 300 bytes are 10 MB; a tick takes 1,000 keys.
+            // 32 windows of 1,024 keys of 300 bytes take 10 MB. A tick reads 1,000 keys.
             windows: WindowLimits {
                 windows_max: 32,
                 keys_max: 1_024,

@@ -1,4 +1,4 @@
-//! The state as apply changes it and the rules read it, over its store.
+//! The live state, which apply changes and the rules read: a write buffer over the store.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -7,36 +7,38 @@ use candor_ledger::entry::Subject;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Changes, Key, Prefix, Record, StateDigest, StateView, ViewError};
 
-use super::cached_store::Kept;
+use super::cached_store::CachedStore;
 use super::check::read_all;
 use super::store::{Lookup, start};
-use super::windows::{Seen, Windows};
-use super::write_buffer::Unkept;
-use super::{Change, Claim, KeepError, MemoryLimits, Octets, Pair, StateStore, StoredWalk};
+use super::windows::{WindowLookup, Windows};
+use super::write_buffer::WriteBuffer;
+use super::{
+    Change, Claim, MemoryLimits, Pair, SharedBytes, StateStore, StateStoreError, StoreScan,
+};
 
-/// Records that one look at the store brings, when more than one is wanted.
-const CHUNK: usize = 256;
-/// The same when one is wanted, and some of them may have been forgotten since.
-const STEP: usize = 4;
-/// Keys of a cut that leave the first layer under one hold of the lock.
-const LET_GO: usize = 512;
+/// The number of records per store read when extending a window.
+const WINDOW_READ_RECORDS: usize = 256;
+/// The minimum number of records per store read, since some may be deleted in the write buffer.
+const READ_RECORDS_MIN: usize = 4;
+/// The number of flushed keys released from the write buffer per lock acquisition.
+const RELEASE_KEYS: usize = 512;
 
-/// All records of the fold at one size of the ledger; changed by apply alone.
+/// All state records at one ledger size. Only apply changes them.
 pub struct LiveState {
-    kept: Arc<Kept>,
-    unkept: Unkept,
+    store: Arc<CachedStore>,
+    buffer: WriteBuffer,
     windows: Mutex<Windows>,
     limits: MemoryLimits,
-    /// The last cut that was made; `None` before the first.
-    cut: Option<Claim>,
+    /// The claim of the last flush batch taken; `None` before the first.
+    last_batch: Option<Claim>,
     pub(super) size: TreeSize,
     head: ChainHash,
     digest: StateDigest,
 }
 
-/// What changed between two cuts.
-pub struct Cut {
-    kept: Arc<Kept>,
+/// The state changes between two marker drafts, which are flushed to the store together.
+pub struct FlushBatch {
+    store: Arc<CachedStore>,
     number: u64,
     from: Option<Claim>,
     to: Claim,
@@ -44,46 +46,49 @@ pub struct Cut {
 }
 
 impl LiveState {
-    /// The state of the empty ledger, over an empty store.
+    /// Creates the state of an empty ledger, over an empty store.
     pub(super) fn empty(store: Arc<dyn StateStore>, limits: MemoryLimits) -> Self {
         Self {
-            kept: Arc::new(Kept::new(store, &limits)),
-            unkept: Unkept::default(),
+            store: Arc::new(CachedStore::new(store, &limits)),
+            buffer: WriteBuffer::default(),
             windows: Mutex::new(Windows::new(limits.windows)),
             limits,
-            cut: None,
+            last_batch: None,
             size: TreeSize(0),
             head: ChainHash::EMPTY,
             digest: StateDigest::default(),
         }
     }
 
-    /// The state that a store claims to hold, if its records are those.
+    /// Loads the state from a store, verifying that its records match the claim's digest.
     pub(super) fn load(
         store: &Arc<dyn StateStore>,
         claim: Claim,
         limits: MemoryLimits,
-    ) -> Result<Self, KeepError> {
+    ) -> Result<Self, StateStoreError> {
         let mut state = Self::empty(Arc::clone(store), limits);
-        let digest = read_all(store.as_ref(), &state.kept)?;
+        let digest = read_all(store.as_ref(), &state.store)?;
         if claim.digest != digest {
-            let found = Claim { digest, ..claim };
-            return Err(KeepError(format!("it claims {claim} but holds {found}")));
+            let actual = Claim { digest, ..claim };
+            return Err(StateStoreError(format!(
+                "the store claims {claim} but contains {actual}"
+            )));
         }
-        state.kept.start_from(claim);
-        state.cut = Some(claim);
+        state.store.start_from(claim);
+        state.last_batch = Some(claim);
         (state.size, state.head, state.digest) = (claim.size, claim.head, claim.digest);
         Ok(state)
     }
 
-    /// Takes in what entries changed: all of it, or with an error nothing.
+    /// Applies changes atomically: all of them, or on error none.
     ///
     /// # Errors
-    /// [`ViewError`] when what stood there before cannot be read.
+    /// [`ViewError`] if a key's previous record cannot be read.
     pub fn apply(&mut self, changes: &Changes) -> Result<(), ViewError> {
-        let mut encoded: Vec<(Change, Option<Octets>)> = Vec::with_capacity(changes.len());
+        let mut encoded: Vec<(Change, Option<SharedBytes>)> = Vec::with_capacity(changes.len());
         for (key, record) in changes.by_bytes() {
-            // Nothing can stand where only a new entry writes, and to look for it costs more than all else.
+            // An index key of a new entry cannot exist yet, and looking it up would dominate the
+            // cost.
             let is_new = Key::indexed_entry(key).is_some_and(|seq| seq.0 >= self.size.0);
             let before = if is_new { None } else { self.find(key)? };
             let record = record.map(|record| Arc::from(record.to_bytes()));
@@ -104,13 +109,13 @@ impl LiveState {
         let windows = windows.unwrap_or_else(PoisonError::into_inner);
         for ((key, record), _) in encoded {
             windows.change(&key, record.as_ref());
-            self.kept.expect(&key);
-            self.unkept.put(key, record);
+            self.store.add_subject(&key);
+            self.buffer.put(key, record);
         }
         Ok(())
     }
 
-    /// Size, chain head and digest of the state.
+    /// Returns the size, chain head and digest of the state.
     pub fn claim(&self) -> Claim {
         Claim {
             size: self.size,
@@ -119,31 +124,31 @@ impl LiveState {
         }
     }
 
-    /// The digest of all records; equal on all nodes at one size.
+    /// Returns the digest of all records, which is equal on all nodes at the same size.
     pub fn digest(&self) -> StateDigest {
         self.digest
     }
 
-    /// Why the state cannot be read any more; it has to be folded again then.
-    pub fn failed(&self) -> Option<KeepError> {
-        self.kept.failed()
+    /// Returns the error that made the state unreadable, if any. The state must then be rebuilt.
+    pub fn failed(&self) -> Option<StateStoreError> {
+        self.store.failed()
     }
 
-    /// Whether what is on its way to the store takes more memory than it may.
+    /// Returns whether the unflushed changes exceed their memory limit.
     pub fn is_full(&self) -> bool {
-        self.unkept.bytes() > self.limits.unkept_bytes
+        self.buffer.bytes() > self.limits.unkept_bytes
     }
 
-    /// Whether a cut should be made soon, so that apply need never wait.
-    pub fn wants_cut(&self) -> bool {
-        self.unkept.pending_bytes() > self.limits.unkept_bytes / 4
+    /// Returns whether a batch should be flushed soon, so that apply never has to wait.
+    pub fn needs_flush(&self) -> bool {
+        self.buffer.pending_bytes() > self.limits.unkept_bytes / 4
     }
 
-    /// Whether anything was ever recorded of a subject.
+    /// Returns whether anything was ever recorded about a subject.
     ///
     /// # Errors
-    /// [`ViewError`] when that cannot be read.
-    pub fn knows(&self, tenant: &str, subject: &Subject) -> Result<bool, ViewError> {
+    /// [`ViewError`] if the store cannot be read.
+    pub fn has_subject(&self, tenant: &str, subject: &Subject) -> Result<bool, ViewError> {
         let tenant = tenant.to_owned();
         let key = match subject {
             Subject::Fingerprint(fingerprint) => Key::Result {
@@ -159,10 +164,10 @@ impl LiveState {
         Ok(self.find(&key.to_bytes())?.is_some())
     }
 
-    /// The first keys of a range after another, at most `limit`: fewer when there are no more.
+    /// Returns the first `limit` keys with a prefix after `after`, or fewer if there are no more.
     ///
     /// # Errors
-    /// [`ViewError`] when they cannot be read.
+    /// [`ViewError`] if the store cannot be read.
     pub fn keys(
         &self,
         within: &Prefix,
@@ -170,68 +175,68 @@ impl LiveState {
         limit: usize,
     ) -> Result<Vec<Key>, ViewError> {
         let after = after.map(Key::to_bytes);
-        let (found, _) = self.merged(within.as_bytes(), after.as_deref(), limit)?;
-        let keys = found.iter().map(|(key, _)| Key::from_bytes(key));
+        let (pairs, _) = self.merged(within.as_bytes(), after.as_deref(), limit)?;
+        let keys = pairs.iter().map(|(key, _)| Key::from_bytes(key));
         Ok(keys.collect::<Result<_, _>>()?)
     }
 
-    /// Begins a walk over what the store holds, with the first record.
-    pub fn stored(&self) -> StoredWalk {
-        StoredWalk::new(Arc::clone(&self.kept))
+    /// Starts a scan of the store's records from the first one.
+    pub fn scan_store(&self) -> StoreScan {
+        StoreScan::new(Arc::clone(&self.store))
     }
 
-    /// How much memory the state may take.
+    /// Returns the memory limits.
     pub fn limits(&self) -> MemoryLimits {
         self.limits
     }
 
-    /// Bytes of memory, as far as they grow with use: unkept changes, and the cache.
+    /// Returns the memory that grows with use, in bytes: the write buffer and the cache.
     pub fn memory_bytes(&self) -> (usize, usize) {
-        (self.unkept.bytes(), self.kept.cache_bytes())
+        (self.buffer.bytes(), self.store.cache_bytes())
     }
 
-    /// Splits off what has changed since the last cut, to be kept: made at the boundary at which
-    /// the marker is drafted, and kept in order, none left out.
-    pub fn cut(&mut self) -> Cut {
+    /// Takes the changes since the last batch. Call it at the log position where a marker is
+    /// drafted, and flush every batch, in order.
+    pub fn take_batch(&mut self) -> FlushBatch {
         let to = self.claim();
-        let (number, changes) = self.unkept.cut();
-        Cut {
-            kept: Arc::clone(&self.kept),
+        let (number, changes) = self.buffer.take_batch();
+        FlushBatch {
+            store: Arc::clone(&self.store),
             number,
-            from: self.cut.replace(to),
+            from: self.last_batch.replace(to),
             to,
             changes: changes.into_iter().collect(),
         }
     }
 
-    /// Whether the cut is one of this state, not of one that stood in its place.
-    pub(crate) fn made(&self, cut: &Cut) -> bool {
-        Arc::ptr_eq(&self.kept, &cut.kept)
+    /// Returns whether the batch belongs to this state, and not to one that it replaced.
+    pub(crate) fn owns(&self, batch: &FlushBatch) -> bool {
+        Arc::ptr_eq(&self.store, &batch.store)
     }
 
-    /// Lets go of a part of a cut that the store holds, and says whether there are more parts.
-    pub(crate) fn let_go(&mut self, cut: &Cut, part: usize) -> bool {
-        if !self.made(cut) {
+    /// Releases one chunk of a flushed batch from the write buffer; `false` once no chunk is left.
+    pub(crate) fn release(&mut self, batch: &FlushBatch, part: usize) -> bool {
+        if !self.owns(batch) {
             return false;
         }
-        let mut parts = cut.changes.chunks(LET_GO).skip(part);
+        let mut parts = batch.changes.chunks(RELEASE_KEYS).skip(part);
         if let Some(changes) = parts.next() {
-            self.unkept.let_go(cut.number, changes);
+            self.buffer.release(batch.number, changes);
             return true;
         }
-        self.unkept.arrived();
+        self.buffer.finish_flush();
         false
     }
 
-    fn find(&self, key: &[u8]) -> Result<Option<Octets>, ViewError> {
-        match self.unkept.get(key) {
+    fn find(&self, key: &[u8]) -> Result<Option<SharedBytes>, ViewError> {
+        match self.buffer.get(key) {
             Lookup::Nothing => Ok(None),
             Lookup::Record(record) => Ok(Some(record)),
-            Lookup::Unknown => self.kept.get(key),
+            Lookup::Unknown => self.store.get(key),
         }
     }
 
-    /// The first key of a range after another, through the range's window if it has one.
+    /// Returns the first key with a prefix after `after`, using the prefix's window if it has one.
     fn find_next(&self, within: &Prefix, after: Option<&[u8]>) -> Result<Option<Pair>, ViewError> {
         let bytes = within.as_bytes();
         if !within.is_queue() {
@@ -239,70 +244,77 @@ impl LiveState {
         }
         loop {
             let windows = || self.windows.lock().unwrap_or_else(PoisonError::into_inner);
-            let seen = windows().next(bytes, after);
-            match seen {
-                Seen::Next(next) => return Ok(next),
-                Seen::Unknown => return Ok(self.merged(bytes, after, 1)?.0.pop()),
-                Seen::Continue(from) => {
-                    // Not under the lock: nothing changes while the state is borrowed, and whoever
-                    // else extends the same window brings the same keys.
-                    let (found, whole) = self.merged(bytes, from.as_deref(), CHUNK)?;
-                    windows().extend(bytes, from.as_deref(), &found, whole);
+            let lookup = windows().next(bytes, after);
+            match lookup {
+                WindowLookup::Next(next) => return Ok(next),
+                WindowLookup::Unknown => return Ok(self.merged(bytes, after, 1)?.0.pop()),
+                WindowLookup::Continue(from) => {
+                    // Read without the lock: the state cannot change while it is borrowed, and
+                    // another reader that extends the same window adds the same keys.
+                    let (pairs, exhausted) =
+                        self.merged(bytes, from.as_deref(), WINDOW_READ_RECORDS)?;
+                    windows().extend(bytes, from.as_deref(), &pairs, exhausted);
                 }
             }
         }
     }
 
-    /// The first keys of a range after another, unkept and kept, at most `limit`; and whether the
-    /// range holds no more.
+    /// Merges the write buffer and the store: returns up to `limit` records with a prefix after
+    /// `after`, and whether the range is exhausted.
     fn merged(
         &self,
         within: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<(Vec<Pair>, bool), ViewError> {
-        let mut found = Vec::new();
-        let mut unkept = self.unkept.range(start(within, after)).peekable();
-        let mut from: Option<Octets> = after.map(Arc::from);
+        let mut pairs = Vec::new();
+        let mut buffer = self.buffer.range(start(within, after)).peekable();
+        let mut from: Option<SharedBytes> = after.map(Arc::from);
         loop {
-            let step = limit.max(STEP);
-            let kept = self.kept.range(start(within, from.as_deref()), step)?;
-            let last_look = kept.len() < step;
-            let here = |key: &[u8]| key.starts_with(within);
-            let beyond = kept.last().is_none_or(|(key, _)| !here(key));
-            let ends = last_look || beyond;
-            for (key, record) in kept.into_iter().filter(|(key, _)| here(key)) {
-                // Whatever changed before this key comes first, and a change of the key holds.
+            let step = limit.max(READ_RECORDS_MIN);
+            let stored = self.store.range(start(within, from.as_deref()), step)?;
+            let short_read = stored.len() < step;
+            let in_range = |key: &[u8]| key.starts_with(within);
+            let beyond = stored.last().is_none_or(|(key, _)| !in_range(key));
+            let ends = short_read || beyond;
+            for (key, record) in stored.into_iter().filter(|(key, _)| in_range(key)) {
+                // Buffered keys before this one come first, and a buffered change to this key
+                // overrides it.
                 let mut changed = false;
-                while let Some((new, record)) = unkept.next_if(|(new, _)| **new <= key) {
+                while let Some((new, record)) = buffer.next_if(|(new, _)| **new <= key) {
                     changed |= *new == key;
-                    if push(&mut found, limit, new, record) {
-                        return Ok((found, false));
+                    if push(&mut pairs, limit, new, record) {
+                        return Ok((pairs, false));
                     }
                 }
-                if !changed && push(&mut found, limit, &key, Some(&record)) {
-                    return Ok((found, false));
+                if !changed && push(&mut pairs, limit, &key, Some(&record)) {
+                    return Ok((pairs, false));
                 }
                 from = Some(key);
             }
             if ends {
-                while let Some((new, record)) = unkept.next_if(|(new, _)| here(new)) {
-                    if push(&mut found, limit, new, record) {
-                        return Ok((found, false));
+                while let Some((new, record)) = buffer.next_if(|(new, _)| in_range(new)) {
+                    if push(&mut pairs, limit, new, record) {
+                        return Ok((pairs, false));
                     }
                 }
-                return Ok((found, true));
+                return Ok((pairs, true));
             }
         }
     }
 }
 
-/// Takes a key in unless it is forgotten, and says whether there are enough.
-fn push(found: &mut Vec<Pair>, limit: usize, key: &Octets, record: Option<&Octets>) -> bool {
+/// Adds a key unless it is deleted, and returns whether `limit` is reached.
+fn push(
+    pairs: &mut Vec<Pair>,
+    limit: usize,
+    key: &SharedBytes,
+    record: Option<&SharedBytes>,
+) -> bool {
     if let Some(record) = record {
-        found.push((Arc::clone(key), Arc::clone(record)));
+        pairs.push((Arc::clone(key), Arc::clone(record)));
     }
-    found.len() >= limit
+    pairs.len() >= limit
 }
 
 impl StateView for LiveState {
@@ -325,20 +337,20 @@ impl StateView for LiveState {
     }
 }
 
-impl Cut {
-    /// Writes the cut into its store.
+impl FlushBatch {
+    /// Writes the batch to its store.
     ///
     /// # Errors
-    /// [`KeepError`] when the store fails, or when the cut does not follow the one before or is
-    /// ahead of the durable ledger. The state is unreadable then and has to be folded again.
-    pub(crate) fn write(&self, durable: TreeSize) -> Result<(), KeepError> {
+    /// [`StateStoreError`] if the store fails, or the batch does not follow the previous one or is
+    /// ahead of the durable ledger. The state is then unreadable and must be rebuilt.
+    pub(crate) fn write(&self, durable: TreeSize) -> Result<(), StateStoreError> {
         if self.to.size > durable {
             let size = self.to.size;
             let ahead = format!("size `{size}` is ahead of the durable marker at `{durable}`");
-            return Err(self.kept.fail(KeepError(ahead)));
+            return Err(self.store.fail(StateStoreError(ahead)));
         }
-        self.kept.keep(self.from, &self.changes, &self.to)?;
-        self.kept.remember(&self.changes);
+        self.store.flush(self.from, &self.changes, &self.to)?;
+        self.store.update_cache(&self.changes);
         Ok(())
     }
 }

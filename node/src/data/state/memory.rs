@@ -1,13 +1,13 @@
-//! A store that persists nothing: every start folds the ledger. For simulated disks.
+//! An in-memory store for simulated disks. Every start rebuilds the state from the ledger.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use super::Claim;
-use super::store::{Change, Engine, Found, KeepError, Octets, StateStore};
+use super::store::{Change, Engine, RawPairs, SharedBytes, StateStore, StateStoreError};
 
-/// Makes stores in memory, each empty.
+/// Creates empty in-memory stores.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryEngine;
 
@@ -16,39 +16,39 @@ struct MemoryStore(RwLock<Contents>);
 
 #[derive(Default)]
 struct Contents {
-    records: BTreeMap<Octets, Octets>,
+    records: BTreeMap<SharedBytes, SharedBytes>,
     claim: Option<Claim>,
 }
 
 impl Engine for MemoryEngine {
-    fn open(&self) -> Result<Arc<dyn StateStore>, KeepError> {
+    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
         Ok(Arc::new(MemoryStore::default()))
     }
 
-    fn wipe(&self) -> Result<(), KeepError> {
+    fn wipe(&self) -> Result<(), StateStoreError> {
         Ok(())
     }
 }
 
 impl StateStore for MemoryStore {
-    fn claim(&self) -> Result<Option<Claim>, KeepError> {
+    fn claim(&self) -> Result<Option<Claim>, StateStoreError> {
         let contents = self.0.read().unwrap_or_else(PoisonError::into_inner);
         Ok(contents.claim)
     }
 
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeepError> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateStoreError> {
         let contents = self.0.read().unwrap_or_else(PoisonError::into_inner);
         Ok(contents.records.get(key).map(|record| record.to_vec()))
     }
 
-    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<Found, KeepError> {
+    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<RawPairs, StateStoreError> {
         let contents = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let range = contents.records.range::<[u8], _>((from, Bound::Unbounded));
         let pairs = range.map(|(key, record)| (key.to_vec(), record.to_vec()));
         Ok(pairs.take(limit).collect())
     }
 
-    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), KeepError> {
+    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), StateStoreError> {
         let mut contents = self.0.write().unwrap_or_else(PoisonError::into_inner);
         for (key, record) in changes {
             match record {

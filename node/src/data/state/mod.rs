@@ -1,28 +1,29 @@
-//! The state: what the ledger's entries amount to, ready for the rules.
+//! The state: the records derived from the ledger's entries, which the rules read.
 //!
-//! The ledger is the only truth and the state is its fold (INV-5). It does not fit in memory: every
-//! distinct prompt ever asked is a subject. So the live state is three layers, each asked before
-//! the next:
-//!
-//! ```text
-//! unkept   what changed since the last cut, and what the store is still taking in   bounded: apply waits
-//! cache    records lately asked for; subjects surely never seen; fronts of queues   bounded: evicted
-//! store    the persisted fold at the last cut that has arrived                      on disk
-//! ```
-//!
-//! A cut is made where a marker is drafted and written once that marker is durable, beside apply
-//! and with what the store then claims to hold ([`Claim`]). Its keys leave the first layer only
-//! after the store has taken in all of it, so a reader never meets half a cut.
+//! The ledger is the source of truth, and the state is the result of replaying it (INV-5). The
+//! state does not fit in memory, because every distinct prompt is a subject. So it has three
+//! layers, which a read checks in order:
 //!
 //! ```text
-//! apply:   decide -> append -> LiveState::apply ... Ledger::draft_marker + LiveState::cut
-//! lane:    MarkerWriter::write(draft) -> Fold::keep(cut, durable marker)
+//! write buffer   changes since the last batch, and batches being flushed   bounded: apply waits
+//! caches         recent records; Bloom filter of subjects; queue fronts    bounded: evicted
+//! store          the state as of the last flushed batch                    on disk
 //! ```
 //!
-//! The store is never believed. A start reads all of it, computes the digest anew and compares size
-//! and chain head with the ledger; anything that disagrees, panics or cannot be read costs the
-//! store, which is deleted, and a fold from the first entry. A running node that meets an error
-//! there asks it nothing more, and folds again.
+//! A flush batch is taken when a marker is drafted. Once that marker is durable, the batch is
+//! written in the background, together with a [`Claim`] of the store's resulting contents. Its keys
+//! leave the write buffer only after the store holds all of them, so a reader never sees half a
+//! batch.
+//!
+//! ```text
+//! apply:           decide -> append -> LiveState::apply ... Ledger::draft_marker + take_batch
+//! marker thread:   MarkerWriter::write(draft) -> SharedState::flush(batch, durable marker)
+//! ```
+//!
+//! The store is never trusted. Startup reads all of it, recomputes the digest, and compares the
+//! size and chain head with the ledger. After any mismatch, panic or read error, the store is
+//! deleted and the state is rebuilt from the first entry. A running node that hits a store error
+//! stops reading the store and rebuilds too.
 
 mod adapter;
 mod cache;
@@ -48,18 +49,15 @@ use crate::env::Disk;
 pub use self::claim::Claim;
 pub use self::fjall::FjallEngine;
 pub use self::limits::MemoryLimits;
-/// The older name of [`LiveState`].
-#[doc(no_inline)]
-pub use self::live::LiveState as State;
-pub use self::live::{Cut, LiveState};
+pub use self::live::{FlushBatch, LiveState};
 pub use self::memory::MemoryEngine;
 pub use self::open::{Rebuild, StateError, StateOrigin, open};
 pub use self::sled::SledEngine;
-pub use self::store::{Change, Engine, Found, KeepError, Octets, Pair, StateStore};
-pub use self::verify::StoredWalk;
+pub use self::store::{Change, Engine, Pair, RawPairs, SharedBytes, StateStore, StateStoreError};
+pub use self::verify::StoreScan;
 
-/// The engine for a node's folder, and how much memory the state takes in all: in memory alone
-/// where the folder is none of the operating system.
+/// Returns the configured engine for a node's directory, and the state's memory limits. A simulated
+/// disk gets the in-memory engine.
 pub fn engine_in<D: Disk>(disk: &D, config: &StateSection) -> (Box<dyn Engine>, MemoryLimits) {
     let limits = MemoryLimits::of(config.memory_bytes);
     let engine: Option<Box<dyn Engine>> = match config.engine {
@@ -72,6 +70,13 @@ pub fn engine_in<D: Disk>(disk: &D, config: &StateSection) -> (Box<dyn Engine>, 
 fn boxed<E: Engine>(engine: Option<E>) -> Option<Box<dyn Engine>> {
     engine.map(|engine| -> Box<dyn Engine> { Box::new(engine) })
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{
+    FlushBatch as Cut, LiveState as State, RawPairs as Found, SharedBytes as Octets,
+    StateStoreError as KeepError, StoreScan as StoredWalk,
+};
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! How a node comes to its state: from the store if the ledger bears it out, else by folding.
+//! Opens the state: loads the store if it matches the ledger, and otherwise replays the ledger.
 
 use candor_ledger::entry::{Entry, EntryError};
 use candor_ledger::ids::{Seq, TreeSize};
@@ -6,62 +6,62 @@ use candor_ledger::rules::{EvolveError, ViewError, evolve_all};
 
 use super::check::PROGRESS;
 use super::store::unreadable;
-use super::{Engine, KeepError, LiveState, MemoryLimits};
+use super::{Engine, LiveState, MemoryLimits, StateStoreError};
 use crate::data::store::{LedgerReader, Marker, StoreError};
 use crate::env::Disk;
 
-/// Bytes of entries that a fold reads at a time.
+/// The bytes of entries read per replay step.
 const REPLAY_BYTES: u64 = 4 * 1024 * 1024;
-/// Entries whose changes are taken in together.
-const FOLD_ENTRIES: usize = 1_000;
+/// The number of entries whose changes are applied together.
+const REPLAY_BATCH_ENTRIES: usize = 1_000;
 
-/// Why there is no state.
+/// An error opening or rebuilding the state.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// An entry breaks the rules, or this program does not know the rules it follows.
+    /// An entry breaks the rules, or follows a rules version that this program does not support.
     #[error(transparent)]
     Fold(#[from] EvolveError),
-    /// An entry is none of this format.
-    #[error("entry `{seq}` of the ledger is none: {error}")]
+    /// An entry cannot be parsed.
+    #[error("invalid ledger entry `{seq}`: {error}")]
     Entry {
-        /// Which.
+        /// The entry's sequence number.
         seq: Seq,
-        /// What is wrong with it.
+        /// The parse error.
         error: EntryError,
     },
     /// The ledger could not be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The store could not be deleted, made or written.
+    /// The store could not be deleted, created or written.
     #[error(transparent)]
-    Keep(#[from] KeepError),
-    /// The store could not be read while entries were folded into it.
+    Keep(#[from] StateStoreError),
+    /// The store could not be read during the replay.
     #[error(transparent)]
     View(#[from] ViewError),
 }
 
-/// Where the state of a start came from.
+/// The source of the state at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateOrigin {
-    /// From the store at this size; what was appended later was folded on top.
+    /// Loaded from the store at this size, with later entries replayed on top.
     Loaded {
-        /// Size of the ledger when the store last took in a cut.
+        /// The ledger size at the store's last flush.
         size: TreeSize,
     },
-    /// Folded from the first entry.
+    /// Rebuilt from the first entry.
     Rebuilt {
-        /// What was wrong with the store.
+        /// The reason why the store was rejected.
         why: String,
     },
 }
 
-/// The state of a ledger that was just opened, at the size of its marker.
+/// Returns the state of a newly opened ledger, at the size of its marker.
 ///
-/// Cost: reads the store, or else folds every entry; memory within the limits either way.
+/// Cost: reads the whole store, or else replays every entry. Memory stays within the limits.
 ///
 /// # Errors
-/// [`StateError`] when the ledger cannot be folded, whatever the store says, or a new store cannot
-/// be made.
+/// [`StateError`] if the ledger cannot be replayed, regardless of the store's contents, or if a new
+/// store cannot be created.
 pub fn open<D: Disk>(
     engine: &dyn Engine,
     limits: MemoryLimits,
@@ -83,34 +83,34 @@ pub fn open<D: Disk>(
         }
         Err(why) => {
             let why = why.0;
-            tracing::warn!(%why, entries = %marker.size, "the state is folded from the first entry");
+            tracing::warn!(%why, entries = %marker.size, "rebuilding the state from the first entry");
             let rebuild = Rebuild::start(engine, limits, ledger, marker.size, marker.size)?;
             (rebuild, StateOrigin::Rebuilt { why })
         }
     };
     while rebuild.step()? {}
     if matches!(origin, StateOrigin::Rebuilt { .. }) && marker.size.0 > 0 {
-        // A node that applies nothing more would leave the work to its next start.
-        rebuild.keep()?;
+        // Flush now: if the node applied nothing more, the next start would repeat the rebuild.
+        rebuild.flush()?;
     }
     Ok((rebuild.finish(), origin))
 }
 
-/// A state being folded, a few entries at a time.
+/// An incremental replay of the ledger into a state.
 pub struct Rebuild<D: Disk> {
     state: LiveState,
     ledger: LedgerReader<D>,
-    /// Nothing beyond is kept.
+    /// Nothing beyond this size is flushed.
     durable: TreeSize,
     until: TreeSize,
 }
 
 impl<D: Disk> Rebuild<D> {
-    /// Deletes the store and starts with the first entry, to end at size `until`; the ledger is
+    /// Deletes the store and starts a replay from the first entry up to size `until`. The ledger is
     /// durable up to `durable`.
     ///
     /// # Errors
-    /// [`StateError`] when the store cannot be deleted or made anew.
+    /// [`StateError`] if the store cannot be deleted or recreated.
     pub fn start(
         engine: &dyn Engine,
         limits: MemoryLimits,
@@ -127,10 +127,10 @@ impl<D: Disk> Rebuild<D> {
         })
     }
 
-    /// Folds some megabytes of entries, and says whether more are to come.
+    /// Replays a few megabytes of entries, and returns whether more remain.
     ///
     /// # Errors
-    /// [`StateError`]; the rebuilding has failed then.
+    /// [`StateError`], after which the rebuild has failed.
     pub fn step(&mut self) -> Result<bool, StateError> {
         let next = self.state.size.0;
         if next >= self.until.0 {
@@ -138,22 +138,22 @@ impl<D: Disk> Rebuild<D> {
         }
         let range = Seq(next)..Seq(self.until.0);
         let lines = self.ledger.entries(range, REPLAY_BYTES)?;
-        for lines in lines.chunks(FOLD_ENTRIES) {
-            self.fold(lines)?;
+        for lines in lines.chunks(REPLAY_BATCH_ENTRIES) {
+            self.replay(lines)?;
         }
         let size = self.state.size;
         if next / PROGRESS != size.0 / PROGRESS {
-            tracing::info!(%size, until = %self.until, "folding the ledger");
+            tracing::info!(%size, until = %self.until, "replaying the ledger");
         }
         Ok(size < self.until)
     }
 
-    /// The state, once there are no more steps.
+    /// Returns the state. Call it once no steps remain.
     pub fn finish(self) -> LiveState {
         self.state
     }
 
-    fn fold<B: AsRef<[u8]>>(&mut self, lines: &[B]) -> Result<(), StateError> {
+    fn replay<B: AsRef<[u8]>>(&mut self, lines: &[B]) -> Result<(), StateError> {
         let mut entries = Vec::with_capacity(lines.len());
         for (seq, line) in (self.state.size.0..).zip(lines) {
             let seq = Seq(seq);
@@ -164,47 +164,47 @@ impl<D: Disk> Rebuild<D> {
         let entries = entries.iter().map(|(entry, line)| (entry, *line));
         let changes = evolve_all(&self.state, entries)?;
         self.state.apply(&changes)?;
-        if self.state.wants_cut() && self.state.size <= self.durable {
-            self.keep()?;
+        if self.state.needs_flush() && self.state.size <= self.durable {
+            self.flush()?;
         }
         Ok(())
     }
 
-    /// Writes what was folded since the last time into the store.
-    fn keep(&mut self) -> Result<(), KeepError> {
-        let cut = self.state.cut();
-        cut.write(self.durable)?;
+    /// Flushes the changes replayed since the last flush.
+    fn flush(&mut self) -> Result<(), StateStoreError> {
+        let batch = self.state.take_batch();
+        batch.write(self.durable)?;
         let mut part = 0;
-        while self.state.let_go(&cut, part) {
+        while self.state.release(&batch, part) {
             part += 1;
         }
         Ok(())
     }
 }
 
-/// Reads the whole store and believes it only as far as the ledger bears it out.
+/// Reads the whole store, and accepts it only if it matches the ledger.
 fn check<D: Disk>(
     engine: &dyn Engine,
     limits: MemoryLimits,
     ledger: &LedgerReader<D>,
     durable: TreeSize,
-) -> Result<LiveState, KeepError> {
-    let refused = |problem: String| Err(KeepError(problem));
+) -> Result<LiveState, StateStoreError> {
+    let refused = |problem: String| Err(StateStoreError(problem));
     let store = engine.open()?;
     let Some(claim) = store.claim()? else {
-        return refused("there is none".to_owned());
+        return refused("no saved state".to_owned());
     };
     if claim.size > durable {
         return refused(format!(
-            "it is of size `{}`, ahead of the marker at `{durable}`",
+            "size `{}` is ahead of the marker at `{durable}`",
             claim.size
         ));
     }
     let head = ledger.head_at(claim.size).map_err(unreadable)?;
     if claim.head != head {
-        let (size, kept) = (claim.size, claim.head);
+        let (size, stored) = (claim.size, claim.head);
         return refused(format!(
-            "at size `{size}` it has head `{kept}`, the ledger `{head}`"
+            "the chain head at size `{size}` is `{stored}`, but the ledger has `{head}`"
         ));
     }
     LiveState::load(&store, claim, limits)

@@ -1,27 +1,26 @@
-//! The persisted fold in sled 0.34.
+//! The state store on sled 0.34.
 //!
-//! sled is trusted with nothing: its `flush` issues no fsync, and damage can make it panic, on
-//! opening and later. So every call is fenced, and whatever it returns goes through checksum and
-//! digest.
+//! sled is not trusted: its `flush` issues no fsync, and corruption can make it panic, on opening
+//! or later. So panics are caught, and all data is verified by checksum and digest.
 //!
-//! One tree: records under their keys, and the claim under the byte 0x00, which starts no key.
+//! One tree holds the records, and the claim under the key 0x00, which is a prefix of no other key.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use super::Claim;
-use super::adapter::{CLAIM, fenced, from_claim};
-use super::directory::Folder;
-use super::store::{Change, Engine, Found, KeepError, StateStore};
+use super::adapter::{CLAIM, catch_panic, decode_claim};
+use super::directory::StoreDir;
+use super::store::{Change, Engine, RawPairs, StateStore, StateStoreError};
 use crate::env::Disk;
 
-/// Most records in one batch of sled, about 20 MiB. A larger change is written without a claim,
-/// which the last batch puts back, so a start in between finds no store.
+/// The maximum number of records in one sled batch, about 20 MiB. A larger flush removes the claim
+/// and restores it in the last batch, so a restart in between finds no valid store.
 const BATCH_MAX: usize = 50_000;
 
-/// Stores in the folder `state/sled.<number>/`.
+/// Creates stores in the directory `state/sled.<number>/`.
 pub struct SledEngine<D: Disk> {
-    folder: Folder<D>,
+    dir: StoreDir<D>,
     cache_bytes: u64,
     pub(super) batch_max: usize,
 }
@@ -32,11 +31,11 @@ struct SledStore {
 }
 
 impl<D: Disk> SledEngine<D> {
-    /// In a node's folder, with so many bytes of pages in memory as far as sled keeps to it; `None`
-    /// for a disk that is none of the operating system.
+    /// Creates an engine in a node's directory, with a page cache of `cache_bytes` (which sled may
+    /// exceed). Returns `None` for a simulated disk.
     pub fn new(disk: &D, cache_bytes: usize) -> Option<Self> {
         Some(Self {
-            folder: Folder::new(disk, "sled")?,
+            dir: StoreDir::new(disk, "sled")?,
             cache_bytes: u64::try_from(cache_bytes).unwrap_or(u64::MAX),
             batch_max: BATCH_MAX,
         })
@@ -44,39 +43,39 @@ impl<D: Disk> SledEngine<D> {
 }
 
 impl<D: Disk> Engine for SledEngine<D> {
-    fn open(&self) -> Result<Arc<dyn StateStore>, KeepError> {
+    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
         let config = ::sled::Config::new()
-            .path(self.folder.current()?)
+            .path(self.dir.current()?)
             .cache_capacity(self.cache_bytes)
             .flush_every_ms(None);
         Ok(Arc::new(SledStore {
-            db: fenced(|| config.open())?,
+            db: catch_panic(|| config.open())?,
             batch_max: self.batch_max,
         }))
     }
 
-    fn wipe(&self) -> Result<(), KeepError> {
-        self.folder.wipe()
+    fn wipe(&self) -> Result<(), StateStoreError> {
+        self.dir.wipe()
     }
 }
 
 impl StateStore for SledStore {
-    fn claim(&self) -> Result<Option<Claim>, KeepError> {
-        let claim = fenced(|| self.db.get(CLAIM))?;
-        claim.map(|claim| from_claim(&claim)).transpose()
+    fn claim(&self) -> Result<Option<Claim>, StateStoreError> {
+        let claim = catch_panic(|| self.db.get(CLAIM))?;
+        claim.map(|claim| decode_claim(&claim)).transpose()
     }
 
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeepError> {
-        let record = fenced(|| self.db.get(key))?;
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateStoreError> {
+        let record = catch_panic(|| self.db.get(key))?;
         Ok(record.map(|record| record.to_vec()))
     }
 
-    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<Found, KeepError> {
+    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<RawPairs, StateStoreError> {
         let from = super::adapter::after_claim(from);
         let pair = |pair: ::sled::Result<(::sled::IVec, ::sled::IVec)>| {
             pair.map(|(key, record)| (key.to_vec(), record.to_vec()))
         };
-        fenced(|| {
+        catch_panic(|| {
             let range = self.db.range::<&[u8], _>((from, Bound::Unbounded));
             range
                 .take(limit)
@@ -85,7 +84,7 @@ impl StateStore for SledStore {
         })
     }
 
-    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), KeepError> {
+    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), StateStoreError> {
         let mut batches = changes.chunks(self.batch_max).peekable();
         while let Some(changes) = batches.next() {
             let mut batch = ::sled::Batch::default();
@@ -100,11 +99,11 @@ impl StateStore for SledStore {
             } else {
                 batch.insert(CLAIM, claim.to_bytes());
             }
-            fenced(|| self.db.apply_batch(std::mem::take(&mut batch)))?;
+            catch_panic(|| self.db.apply_batch(std::mem::take(&mut batch)))?;
         }
         if changes.is_empty() {
-            fenced(|| self.db.insert(CLAIM, claim.to_bytes()))?;
+            catch_panic(|| self.db.insert(CLAIM, claim.to_bytes()))?;
         }
-        fenced(|| self.db.flush().map(drop))
+        catch_panic(|| self.db.flush().map(drop))
     }
 }

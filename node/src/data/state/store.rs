@@ -1,4 +1,4 @@
-//! Where the persisted fold lies.
+//! The interface to the storage engine that persists the state.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -6,130 +6,133 @@ use std::sync::Arc;
 
 use super::Claim;
 
-/// The bytes of a key or record, held by several layers at once.
-pub type Octets = Arc<[u8]>;
+/// The bytes of a key or record, shared between layers.
+pub type SharedBytes = Arc<[u8]>;
 
-/// What becomes of a key: its record, or nothing any more.
-pub type Change = (Octets, Option<Octets>);
+/// A key and its new record, or `None` for a deletion.
+pub type Change = (SharedBytes, Option<SharedBytes>);
 
-/// Changes by their keys, each key once.
-pub(super) type Changed = BTreeMap<Octets, Option<Octets>>;
+/// The latest change of each key.
+pub(super) type Changed = BTreeMap<SharedBytes, Option<SharedBytes>>;
 
 /// A key and its record.
-pub type Pair = (Octets, Octets);
+pub type Pair = (SharedBytes, SharedBytes);
 
-/// Keys and their bytes as a store hands them over.
-pub type Found = Vec<(Vec<u8>, Vec<u8>)>;
+/// Keys and their stored bytes, as a store returns them.
+pub type RawPairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// What a layer says of a key.
+/// The result of looking up a key in one layer.
 pub(super) enum Lookup {
-    /// There is no record.
+    /// The key has no record.
     Nothing,
     /// The record.
-    Record(Octets),
-    /// Nothing is known here: ask the next layer.
+    Record(SharedBytes),
+    /// This layer does not know the key: try the next one.
     Unknown,
 }
 
-impl From<&Option<Octets>> for Lookup {
-    fn from(record: &Option<Octets>) -> Self {
+impl From<&Option<SharedBytes>> for Lookup {
+    fn from(record: &Option<SharedBytes>) -> Self {
         record.clone().map_or(Self::Nothing, Self::Record)
     }
 }
 
-/// Bytes that an entry of an ordered map costs beside key and record: the two allocations, their
-/// counts and the nodes of the map.
+/// The memory overhead of an ordered map entry: two allocations, their reference counts, and the
+/// map's nodes.
 pub(super) const OVERHEAD_BYTES: usize = 128;
 
-/// Records that a check of the store reads at a time.
+/// The number of records read at a time when verifying the store.
 pub(super) const CHECK_RECORDS: usize = 1_024;
 
-/// Makes, opens and deletes the store of one node.
+/// Creates, opens and deletes a node's state store.
 pub trait Engine: Send + Sync + 'static {
-    /// Opens what is there, or makes an empty store.
+    /// Opens the existing store, or creates an empty one.
     ///
     /// # Errors
-    /// [`KeepError`] when what is there cannot be opened.
-    fn open(&self) -> Result<Arc<dyn StateStore>, KeepError>;
+    /// [`StateStoreError`] if the existing store cannot be opened.
+    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError>;
 
-    /// Deletes what is there, whether it could be opened or not. A store that is open goes on for
-    /// itself, and nothing it does shows in the one opened next.
+    /// Deletes the store, even if it cannot be opened. An open store keeps running in isolation:
+    /// nothing that it does affects the next one.
     ///
     /// # Errors
-    /// [`KeepError`] when it cannot be deleted.
-    fn wipe(&self) -> Result<(), KeepError>;
+    /// [`StateStoreError`] if the store cannot be deleted.
+    fn wipe(&self) -> Result<(), StateStoreError>;
 }
 
-/// Keeps pairs of bytes, ordered by key. Trusted with nothing: what it holds is checked in full at
-/// each start, and every record when it is read.
+/// An ordered key-value store. It is not trusted: every start verifies all of its contents, and
+/// every read verifies the record's checksum.
 pub trait StateStore: Send + Sync + 'static {
-    /// What the records are, as last kept; `None` in a new store.
+    /// Returns the last claim written; `None` in a new store.
     ///
     /// # Errors
-    /// [`KeepError`] when it cannot be read.
-    fn claim(&self) -> Result<Option<Claim>, KeepError>;
+    /// [`StateStoreError`] if the read fails.
+    fn claim(&self) -> Result<Option<Claim>, StateStoreError>;
 
-    /// The bytes of a key.
+    /// Returns the bytes stored under a key.
     ///
     /// # Errors
-    /// [`KeepError`] when they cannot be read.
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeepError>;
+    /// [`StateStoreError`] if the read fails.
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateStoreError>;
 
-    /// The first keys from a place on, at most `limit`, ascending; the claim is none of them.
+    /// Returns up to `limit` pairs starting at `from`, in ascending order, excluding the claim.
     ///
     /// # Errors
-    /// [`KeepError`] when they cannot be read.
-    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<Found, KeepError>;
+    /// [`StateStoreError`] if the read fails.
+    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<RawPairs, StateStoreError>;
 
-    /// Shows the records from a key on, ascending, as long as `see` says so.
+    /// Visits the records from a key on, in ascending order, while `visit` returns `true`.
     ///
     /// # Errors
-    /// [`KeepError`] when they cannot be read.
+    /// [`StateStoreError`] if a read fails.
     fn each(
         &self,
         from: &[u8],
-        see: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), KeepError> {
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StateStoreError> {
         let mut from = Bound::Included(from.to_vec());
         loop {
-            let found = self.range(from.as_ref().map(|key| &key[..]), CHECK_RECORDS)?;
-            if !found.iter().all(|(key, record)| see(key, record)) {
+            let pairs = self.range(from.as_ref().map(|key| &key[..]), CHECK_RECORDS)?;
+            if !pairs.iter().all(|(key, record)| visit(key, record)) {
                 return Ok(());
             }
-            match found.into_iter().next_back() {
+            match pairs.into_iter().next_back() {
                 None => return Ok(()),
                 Some((last, _)) => from = Bound::Excluded(last),
             }
         }
     }
 
-    /// Keeps changes, ascending by key, and the claim of the records after them.
+    /// Writes changes, which are sorted by key, and the claim of the resulting records.
     ///
-    /// Not durable, nor in one step for a reader; a start finds the store before or after, or one
-    /// that its claim does not fit.
+    /// The write is neither durable nor atomic for readers. A restart finds the store as it was
+    /// before or after the write, or with a claim that does not match its records.
     ///
     /// # Errors
-    /// [`KeepError`] when it cannot be written; nobody knows then what it holds.
-    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), KeepError>;
+    /// [`StateStoreError`] if the write fails. The store's contents are then unknown.
+    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), StateStoreError>;
 }
 
-/// The persisted state failed: no harm to the ledger, from which it is folded again.
+/// A failure of the state store. The ledger is unaffected, and the state is rebuilt from it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the kept state: {0}")]
-pub struct KeepError(pub String);
+#[error("state store: {0}")]
+pub struct StateStoreError(pub String);
 
-/// The bytes kept for a record: the record, then the CRC-32C of key and record.
+/// Returns the bytes to store for a record: the record, then the CRC-32C of key and record.
 ///
-/// A store may hand over bytes that nobody wrote, and a decision made on them would be another than
-/// the other nodes'.
-pub(super) fn seal_record(key: &[u8], record: &[u8]) -> Vec<u8> {
+/// A store may return corrupted bytes, and a decision based on them would diverge from the other
+/// nodes.
+pub(super) fn add_checksum(key: &[u8], record: &[u8]) -> Vec<u8> {
     [record, &checksum(key, record).to_le_bytes()].concat()
 }
 
-/// The record of bytes that were kept.
-pub(super) fn open_record<'a>(key: &[u8], kept: &'a [u8]) -> Result<&'a [u8], KeepError> {
-    let damaged = || KeepError(format!("the record of `{}` is damaged", hex::encode(key)));
-    let (record, sum) = kept.split_last_chunk::<4>().ok_or_else(damaged)?;
+/// Verifies the checksum of stored bytes, and returns the record.
+pub(super) fn verify_checksum<'a>(
+    key: &[u8],
+    stored: &'a [u8],
+) -> Result<&'a [u8], StateStoreError> {
+    let damaged = || StateStoreError(format!("the record of `{}` is damaged", hex::encode(key)));
+    let (record, sum) = stored.split_last_chunk::<4>().ok_or_else(damaged)?;
     if checksum(key, record).to_le_bytes() == *sum {
         Ok(record)
     } else {
@@ -141,11 +144,11 @@ fn checksum(key: &[u8], record: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(key), record)
 }
 
-/// Where a walk within a prefix starts.
+/// Returns the lower bound of a scan within a prefix.
 pub(super) fn start<'a>(within: &'a [u8], after: Option<&'a [u8]>) -> Bound<&'a [u8]> {
     after.map_or(Bound::Included(within), Bound::Excluded)
 }
 
-pub(super) fn unreadable(error: impl std::fmt::Display) -> KeepError {
-    KeepError(error.to_string())
+pub(super) fn unreadable(error: impl std::fmt::Display) -> StateStoreError {
+    StateStoreError(error.to_string())
 }

@@ -1,4 +1,4 @@
-//! The state over its store against the fold of the ledger.
+//! Tests the live state and its store against a replay of the ledger.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ mod layers;
 use super::limits::WindowLimits;
 use super::store::unreadable;
 use super::*;
-use crate::data::shared_state::Fold;
+use crate::data::shared_state::SharedState;
 use crate::data::store::{Ledger, MarkerWriter};
 use crate::env::real::RealDisk;
 use crate::env::sim::SimDisk;
@@ -32,11 +32,11 @@ use crate::env::{DiskFile as _, OpenMode};
 /// 2026-05-14T10:00:00Z
 const START: Micros = Micros(1_778_752_800_000_000);
 
-/// Ledger and state of one node, without consensus.
+/// The ledger and state of one node, without consensus.
 struct Node<D: Disk> {
     ledger: Ledger<D>,
     markers: MarkerWriter<D>,
-    fold: Fold,
+    shared: SharedState,
     origin: StateOrigin,
     commands: u64,
 }
@@ -51,13 +51,13 @@ impl<D: Disk> Node<D> {
         Self {
             ledger: opened.ledger,
             markers: opened.markers,
-            fold: Fold::new(state, engine),
+            shared: SharedState::new(state, engine),
             origin,
             commands,
         }
     }
 
-    /// Applies commands, each the same on every node.
+    /// Applies the next commands, which are the same on every node.
     fn run(&mut self, commands: u64) {
         for _ in 0..commands {
             let stamp = Stamp {
@@ -67,33 +67,33 @@ impl<D: Disk> Node<D> {
             };
             let items = items(self.commands, stamp.time);
             let closes = self.commands % 10 == 9;
-            let decision = decide(&*self.fold.read(), &stamp, &items, closes).unwrap();
+            let decision = decide(&*self.shared.read(), &stamp, &items, closes).unwrap();
             let lines: Vec<&[u8]> = decision.entries.iter().map(|(_, line)| &line[..]).collect();
             self.ledger.append(&lines).unwrap();
-            self.fold.apply(&decision.changes).unwrap();
+            self.shared.apply(&decision.changes).unwrap();
             self.commands += 1;
         }
     }
 
-    fn mark(&mut self) -> Cut {
+    fn mark(&mut self) -> FlushBatch {
         let draft = self.ledger.draft_marker(None, None, TreeSize(0));
-        let cut = self.fold.cut();
+        let batch = self.shared.take_batch();
         self.markers.write(draft).unwrap();
-        cut
+        batch
     }
 
-    /// Writes a marker and then the store.
-    fn settle(&mut self) -> Result<(), KeepError> {
-        let cut = self.mark();
-        self.fold.keep(&cut, self.markers.newest().size)
+    /// Writes a marker and then flushes the state.
+    fn settle(&mut self) -> Result<(), StateStoreError> {
+        let batch = self.mark();
+        self.shared.flush(&batch, self.markers.newest().size)
     }
 
     fn digest(&self) -> StateDigest {
-        self.fold.read().digest()
+        self.shared.read().digest()
     }
 }
 
-/// Room for a handful of records in each layer.
+/// Returns limits that leave space for a handful of records in each layer.
 pub(super) fn tiny() -> MemoryLimits {
     MemoryLimits {
         unkept_bytes: 16 * 1024,
@@ -107,7 +107,8 @@ pub(super) fn tiny() -> MemoryLimits {
     }
 }
 
-/// Command `at`: writes, lookups, renewals, and ticks that expire, so records come, change and go.
+/// Builds command `at` from writes, lookups, renewals and expiring ticks, so that records are
+/// created, changed and deleted.
 fn items(at: u64, now: Micros) -> Vec<Item> {
     if at == 0 {
         return vec![Item::Genesis(Box::new(genesis()))];
@@ -174,7 +175,7 @@ fn genesis() -> Genesis {
     }
 }
 
-/// The state after so many commands on a node that keeps nothing.
+/// Returns the state digest after `commands` commands on a node that persists nothing.
 fn digest_after(commands: u64) -> StateDigest {
     let mut node = Node::open(&SimDisk::new(), Box::new(MemoryEngine), 0);
     node.run(commands);
@@ -196,8 +197,8 @@ fn open_real(disk: &RealDisk, kind: StateEngine, commands: u64) -> Node<RealDisk
     Node::open(disk, engine(disk, kind), commands)
 }
 
-/// Threads of sled may hold its file, and the lock on it, a moment longer than the handle that was
-/// dropped. A node's process opens the store once; a test opens it again and again.
+/// Waits for sled's file lock, which its threads may hold briefly after the handle is dropped. A
+/// node opens the store once, but a test opens it repeatedly.
 fn wait_for_lock(disk: &RealDisk) {
     let dirs = disk
         .stat("state")
@@ -215,9 +216,9 @@ fn wait_for_lock(disk: &RealDisk) {
     }
 }
 
-/// The folder with exactly these files. Engines make files larger than what they have written, so
-/// zeros at the end are not written but left out.
-fn put_back(disk: &RealDisk, files: &BTreeMap<String, Vec<u8>>) {
+/// Replaces the state directory with these files. Engines preallocate their files, so trailing
+/// zeros are left as holes.
+fn restore_files(disk: &RealDisk, files: &BTreeMap<String, Vec<u8>>) {
     if disk.stat("state").unwrap().is_some() {
         disk.remove_dir_all("state").unwrap();
     }
@@ -231,7 +232,8 @@ fn put_back(disk: &RealDisk, files: &BTreeMap<String, Vec<u8>>) {
     }
 }
 
-/// Up to the last byte that is no zero; by blocks, as there are megabytes after it.
+/// Returns the length without trailing zeros. It scans by blocks, because there are megabytes of
+/// them.
 fn written(bytes: &[u8]) -> usize {
     const ZEROS: [u8; 4096] = [0; 4096];
     let mut blocks = bytes.chunks(ZEROS.len());
@@ -246,11 +248,11 @@ fn written(bytes: &[u8]) -> usize {
 
 /// INV-5.
 #[test]
-fn a_start_takes_the_store_folds_the_rest_and_equals_a_state_that_never_stopped() {
+fn a_restart_loads_the_store_replays_the_rest_and_reaches_the_same_state() {
     for kind in ENGINES {
-        starts_and_equals(kind);
+        check_restarts(kind);
     }
-    // On a simulated disk nothing is kept, and the state is the same.
+    // A simulated disk persists nothing, and the state is still the same.
     let sim = SimDisk::new();
     let mut hot = Node::open(&sim, engine(&sim, StateEngine::Fjall), 0);
     hot.run(40);
@@ -258,42 +260,42 @@ fn a_start_takes_the_store_folds_the_rest_and_equals_a_state_that_never_stopped(
     let cold = Node::open(&sim, engine(&sim, StateEngine::Fjall), 40);
     assert!(matches!(cold.origin, StateOrigin::Rebuilt { .. }));
     assert_eq!(cold.digest(), hot.digest());
-    assert_eq!(cold.fold.read().claim(), hot.fold.read().claim());
+    assert_eq!(cold.shared.read().claim(), hot.shared.read().claim());
 }
 
-fn starts_and_equals(kind: StateEngine) {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RealDisk::open(folder.path()).unwrap();
+fn check_restarts(kind: StateEngine) {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(dir.path()).unwrap();
     let mut node = open_real(&disk, kind, 0);
     assert!(matches!(node.origin, StateOrigin::Rebuilt { .. }));
-    let mut kept_at = TreeSize(0);
+    let mut flushed_at = TreeSize(0);
     for round in 1..=4 {
         node.run(20);
         node.settle().unwrap();
         node.run(5);
         node.settle().unwrap();
-        kept_at = node.ledger.size();
-        // A marker without a cut: the next start folds these.
+        flushed_at = node.ledger.size();
+        // Write a marker without flushing, so that the next start replays these entries.
         node.run(8);
         drop(node.mark());
         drop(node);
         node = open_real(&disk, kind, round * 33);
-        assert_eq!(node.origin, StateOrigin::Loaded { size: kept_at });
+        assert_eq!(node.origin, StateOrigin::Loaded { size: flushed_at });
         assert_eq!(node.digest(), digest_after(round * 33));
     }
-    assert!(kept_at > TreeSize(100));
+    assert!(flushed_at > TreeSize(100));
 }
 
 #[test]
-fn a_store_that_is_gone_older_or_foreign_costs_no_more_than_a_fold() {
+fn a_missing_stale_or_foreign_store_costs_only_a_replay() {
     for kind in ENGINES {
-        costs_no_more_than_a_fold(kind);
+        check_replaced_stores(kind);
     }
 }
 
-fn costs_no_more_than_a_fold(kind: StateEngine) {
-    let [folder, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let disk = RealDisk::open(folder.path()).unwrap();
+fn check_replaced_stores(kind: StateEngine) {
+    let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let disk = RealDisk::open(dir.path()).unwrap();
     let mut node = open_real(&disk, kind, 0);
     node.run(15);
     node.settle().unwrap();
@@ -305,7 +307,7 @@ fn costs_no_more_than_a_fold(kind: StateEngine) {
     node.settle().unwrap();
     drop(node);
 
-    // Records of another ledger, sound in themselves, and more of them than this ledger has.
+    // A valid store of another ledger, which is longer than this one.
     let foreign = RealDisk::open(other.path()).unwrap();
     let mut node = open_real(&foreign, kind, 100);
     node.commands = 0;
@@ -321,7 +323,7 @@ fn costs_no_more_than_a_fold(kind: StateEngine) {
         (older, Some(older_size)),
         (foreign, None),
     ] {
-        put_back(&disk, &files);
+        restore_files(&disk, &files);
         let mut node = open_real(&disk, kind, 45);
         match (&node.origin, origin) {
             (StateOrigin::Loaded { size }, Some(expected)) => assert_eq!(*size, expected),
@@ -329,7 +331,7 @@ fn costs_no_more_than_a_fold(kind: StateEngine) {
             other => panic!("{other:?}"),
         }
         assert_eq!(node.digest(), digest_after(45));
-        // The store is whole again.
+        // The store is valid again.
         node.settle().unwrap();
         let size = node.ledger.size();
         drop(node);
@@ -340,9 +342,9 @@ fn costs_no_more_than_a_fold(kind: StateEngine) {
 }
 
 #[test]
-fn a_start_keeps_what_it_folded_though_nothing_is_applied_after_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RealDisk::open(folder.path()).unwrap();
+fn a_rebuilt_state_is_flushed_even_if_nothing_is_applied_afterwards() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(dir.path()).unwrap();
     let mut node = open_real(&disk, StateEngine::Fjall, 0);
     node.run(15);
     node.settle().unwrap();
@@ -351,7 +353,7 @@ fn a_start_keeps_what_it_folded_though_nothing_is_applied_after_it() {
     let start = || {
         let engine = engine(&disk, StateEngine::Fjall);
         let opened = Ledger::open(disk.clone()).unwrap();
-        // Memory for all of it: nothing hurries it to the store.
+        // Allow enough memory that no flush is forced.
         let limits = MemoryLimits::of(16 << 20);
         let reader = opened.ledger.reader();
         open(engine.as_ref(), limits, &reader, &opened.marker)
@@ -371,13 +373,13 @@ fn no_changed_byte_in_the_files_of_a_store_changes_the_state() {
 }
 
 fn flips(kind: StateEngine) -> u32 {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RealDisk::open(folder.path()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(dir.path()).unwrap();
     let open_small = || -> Node<RealDisk> {
         wait_for_lock(&disk);
         let commands = 60;
         match kind {
-            // Small enough that there are tables on disk, not the journal alone.
+            // Use a memtable so small that there are tables on disk, and not only the journal.
             StateEngine::Fjall => {
                 let mut small = FjallEngine::new(&disk, 1 << 20).unwrap();
                 small.table_bytes = 4 * 1024;
@@ -393,18 +395,18 @@ fn flips(kind: StateEngine) -> u32 {
         node.settle().unwrap();
     }
     drop(node);
-    let whole = dump(&disk, "state");
+    let intact = dump(&disk, "state");
     let expected = digest_after(60);
     let mut rebuilt = 0;
-    let worth = whole.iter().filter(|(_, bytes)| bytes.len() > 100);
-    for (path, bytes) in worth {
+    let large_files = intact.iter().filter(|(_, bytes)| bytes.len() > 100);
+    for (path, bytes) in large_files {
         let written = written(bytes);
         for part in 0..2 {
-            put_back(&disk, &whole);
+            restore_files(&disk, &intact);
             let file = disk.open(path, OpenMode::ReadWrite).unwrap();
             let at = written * part / 2;
-            let place = u64::try_from(at).unwrap();
-            file.write_all_at(&[bytes[at] ^ 0x10], place).unwrap();
+            let offset = u64::try_from(at).unwrap();
+            file.write_all_at(&[bytes[at] ^ 0x10], offset).unwrap();
             let node = open_small();
             assert_eq!(node.digest(), expected, "`{path}` part {part}");
             rebuilt += u32::from(matches!(node.origin, StateOrigin::Rebuilt { .. }));
@@ -414,9 +416,9 @@ fn flips(kind: StateEngine) -> u32 {
 }
 
 #[test]
-fn sled_keeps_a_large_change_in_several_batches_and_counts_it_from_the_last_on() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RealDisk::open(folder.path()).unwrap();
+fn sled_splits_a_large_flush_into_batches_and_is_valid_only_after_the_last() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(temp_dir.path()).unwrap();
     let small = |batch_max| {
         wait_for_lock(&disk);
         let mut store = SledEngine::new(&disk, 1 << 20).unwrap();
@@ -448,80 +450,80 @@ fn sled_keeps_a_large_change_in_several_batches_and_counts_it_from_the_last_on()
     assert_eq!(node.digest(), digest_after(39));
 }
 
-/// A store whose content the test sees and changes.
+/// A store whose contents the test can read and change.
 #[derive(Clone, Default)]
-struct Shelf(Arc<Mutex<Shelved>>);
+struct MockStore(Arc<Mutex<MockContents>>);
 
 #[derive(Clone, Default)]
-struct Shelved {
+struct MockContents {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
     claim: Option<Claim>,
     fails: bool,
 }
 
-impl Engine for Shelf {
-    fn open(&self) -> Result<Arc<dyn StateStore>, KeepError> {
+impl Engine for MockStore {
+    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
         Ok(Arc::new(self.clone()))
     }
 
-    fn wipe(&self) -> Result<(), KeepError> {
-        *self.0.lock().unwrap() = Shelved::default();
+    fn wipe(&self) -> Result<(), StateStoreError> {
+        *self.0.lock().unwrap() = MockContents::default();
         Ok(())
     }
 }
 
-impl Shelf {
-    fn asked(&self) -> Result<MutexGuard<'_, Shelved>, KeepError> {
-        let shelved = self.0.lock().unwrap();
-        if shelved.fails {
-            return Err(KeepError("no room".to_owned()));
+impl MockStore {
+    fn access(&self) -> Result<MutexGuard<'_, MockContents>, StateStoreError> {
+        let contents = self.0.lock().unwrap();
+        if contents.fails {
+            return Err(StateStoreError("no space left".to_owned()));
         }
-        Ok(shelved)
+        Ok(contents)
     }
 }
 
-impl StateStore for Shelf {
-    fn claim(&self) -> Result<Option<Claim>, KeepError> {
-        Ok(self.asked()?.claim)
+impl StateStore for MockStore {
+    fn claim(&self) -> Result<Option<Claim>, StateStoreError> {
+        Ok(self.access()?.claim)
     }
 
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeepError> {
-        Ok(self.asked()?.records.get(key).cloned())
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateStoreError> {
+        Ok(self.access()?.records.get(key).cloned())
     }
 
-    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<Found, KeepError> {
-        let shelved = self.asked()?;
-        let range = shelved.records.range::<[u8], _>((from, Bound::Unbounded));
+    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<RawPairs, StateStoreError> {
+        let contents = self.access()?;
+        let range = contents.records.range::<[u8], _>((from, Bound::Unbounded));
         let pairs = range.map(|(key, record)| (key.clone(), record.clone()));
         Ok(pairs.take(limit).collect())
     }
 
-    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), KeepError> {
-        let mut shelved = self.asked()?;
+    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), StateStoreError> {
+        let mut contents = self.access()?;
         for (key, record) in changes {
             match record {
-                Some(record) => drop(shelved.records.insert(key.to_vec(), record.to_vec())),
-                None => drop(shelved.records.remove(&key[..])),
+                Some(record) => drop(contents.records.insert(key.to_vec(), record.to_vec())),
+                None => drop(contents.records.remove(&key[..])),
             }
         }
-        shelved.claim = Some(*claim);
+        contents.claim = Some(*claim);
         Ok(())
     }
 }
 
 #[test]
-fn nothing_that_a_store_hands_over_is_believed_beyond_the_ledger() {
-    let (disk, shelf) = (SimDisk::new(), Shelf::default());
-    let mut node = Node::open(&disk, Box::new(shelf.clone()), 0);
+fn a_store_that_does_not_match_the_ledger_is_rebuilt() {
+    let (disk, mock) = (SimDisk::new(), MockStore::default());
+    let mut node = Node::open(&disk, Box::new(mock.clone()), 0);
     node.run(25);
     node.settle().unwrap();
-    let good = shelf.0.lock().unwrap().clone();
+    let good = mock.0.lock().unwrap().clone();
     let behind = disk.fork();
     node.run(10);
     node.settle().unwrap();
-    let ahead = shelf.0.lock().unwrap().clone();
+    let ahead = mock.0.lock().unwrap().clone();
     let claim = good.claim.unwrap();
-    let with_claim = |claim| Shelved {
+    let with_claim = |claim| MockContents {
         claim: Some(claim),
         ..good.clone()
     };
@@ -550,57 +552,57 @@ fn nothing_that_a_store_hands_over_is_believed_beyond_the_ledger() {
         ("claims", fewer),
         ("claims", stale),
         ("damaged", garbled),
-        ("none", Shelved::default()),
+        ("no saved state", MockContents::default()),
     ];
-    for (reason, shelved) in bad {
-        let shelf = Shelf(Arc::new(Mutex::new(shelved)));
-        let mut node = Node::open(&behind, Box::new(shelf.clone()), 25);
+    for (reason, contents) in bad {
+        let mock = MockStore(Arc::new(Mutex::new(contents)));
+        let mut node = Node::open(&behind, Box::new(mock.clone()), 25);
         let StateOrigin::Rebuilt { why } = &node.origin else {
             panic!("{reason}: {:?}", node.origin);
         };
         assert!(why.contains(reason), "{reason}: {why}");
         assert_eq!(node.digest(), claim.digest);
         node.settle().unwrap();
-        assert_eq!(shelf.0.lock().unwrap().claim, Some(claim), "{reason}");
+        assert_eq!(mock.0.lock().unwrap().claim, Some(claim), "{reason}");
     }
-    let node = Node::open(&behind, Box::new(Shelf(Arc::new(Mutex::new(good)))), 25);
+    let node = Node::open(&behind, Box::new(MockStore(Arc::new(Mutex::new(good)))), 25);
     assert_eq!(node.origin, StateOrigin::Loaded { size: claim.size });
 }
 
 #[test]
-fn a_walk_over_the_store_finds_a_record_that_nobody_asks_for() {
-    let (disk, shelf) = (SimDisk::new(), Shelf::default());
-    let mut node = Node::open(&disk, Box::new(shelf.clone()), 0);
+fn a_scan_detects_a_damaged_record_that_is_never_read() {
+    let (disk, mock) = (SimDisk::new(), MockStore::default());
+    let mut node = Node::open(&disk, Box::new(mock.clone()), 0);
     node.run(40);
     node.settle().unwrap();
-    let mut walk = node.fold.read().stored();
-    let kept: usize = std::iter::from_fn(|| walk.step().unwrap()).sum();
-    assert!(kept > 10_000, "{kept} bytes");
-    let mut shelved = shelf.0.lock().unwrap();
-    let (key, mut record) = shelved.records.pop_last().unwrap();
+    let mut scan = node.shared.read().scan_store();
+    let bytes: usize = std::iter::from_fn(|| scan.step().unwrap()).sum();
+    assert!(bytes > 10_000, "{bytes} bytes");
+    let mut contents = mock.0.lock().unwrap();
+    let (key, mut record) = contents.records.pop_last().unwrap();
     record[0] ^= 1;
-    shelved.records.insert(key, record);
-    drop(shelved);
-    assert!(node.fold.read().failed().is_none());
-    let mut walk = node.fold.read().stored();
-    let found = std::iter::from_fn(|| walk.step().transpose()).find_map(Result::err);
-    assert!(found.unwrap().0.contains("damaged"));
-    assert!(node.fold.read().failed().is_some());
+    contents.records.insert(key, record);
+    drop(contents);
+    assert!(node.shared.read().failed().is_none());
+    let mut scan = node.shared.read().scan_store();
+    let error = std::iter::from_fn(|| scan.step().transpose()).find_map(Result::err);
+    assert!(error.unwrap().0.contains("damaged"));
+    assert!(node.shared.read().failed().is_some());
 }
 
 #[tokio::test]
-async fn keeps_cuts_in_order_behind_the_marker_and_folds_again_after_a_failure() {
-    let (disk, shelf) = (SimDisk::new(), Shelf::default());
-    let mut node = Node::open(&disk, Box::new(shelf.clone()), 0);
+async fn batches_are_flushed_in_order_after_the_marker_and_a_failure_forces_a_rebuild() {
+    let (disk, mock) = (SimDisk::new(), MockStore::default());
+    let mut node = Node::open(&disk, Box::new(mock.clone()), 0);
     node.run(5);
-    let early = node.fold.cut();
-    let ahead = node.fold.keep(&early, node.markers.newest().size);
+    let early = node.shared.take_batch();
+    let ahead = node.shared.flush(&early, node.markers.newest().size);
     let ahead = ahead.unwrap_err();
     assert!(ahead.0.contains("ahead of the durable marker"), "{ahead}");
-    assert_eq!(shelf.0.lock().unwrap().claim, None);
-    assert!(node.fold.read().failed().is_some());
+    assert_eq!(mock.0.lock().unwrap().claim, None);
+    assert!(node.shared.read().failed().is_some());
 
-    let mut node = Node::open(&disk, Box::new(shelf.clone()), 0);
+    let mut node = Node::open(&disk, Box::new(mock.clone()), 0);
     node.run(5);
     node.settle().unwrap();
     node.run(5);
@@ -608,10 +610,10 @@ async fn keeps_cuts_in_order_behind_the_marker_and_folds_again_after_a_failure()
     node.run(5);
     let missing = node.settle().unwrap_err();
     assert!(missing.0.contains("missing"), "{missing}");
-    node.fold.room().await;
+    node.shared.wait_for_space().await;
 
-    // A store that failed once is asked nothing more, not even whether a key is absent.
-    let mut node = Node::open(&disk, Box::new(shelf.clone()), 15);
+    // A store that has failed once is never read again, not even to learn that a key is absent.
+    let mut node = Node::open(&disk, Box::new(mock.clone()), 15);
     node.settle().unwrap();
     let digest = node.digest();
     let unseen = |actor: &str| Key::Request {
@@ -619,15 +621,15 @@ async fn keeps_cuts_in_order_behind_the_marker_and_folds_again_after_a_failure()
         request_id: layers::request_id(7),
         actor: actor.to_owned(),
     };
-    assert_eq!(node.fold.read().get(&unseen("one")), Ok(None));
-    shelf.0.lock().unwrap().fails = true;
-    assert!(node.fold.read().get(&unseen("two")).is_err());
-    shelf.0.lock().unwrap().fails = false;
-    assert!(node.fold.read().get(&unseen("three")).is_err());
+    assert_eq!(node.shared.read().get(&unseen("one")), Ok(None));
+    mock.0.lock().unwrap().fails = true;
+    assert!(node.shared.read().get(&unseen("two")).is_err());
+    mock.0.lock().unwrap().fails = false;
+    assert!(node.shared.read().get(&unseen("three")).is_err());
     assert!(node.settle().is_err());
 
     let until = node.ledger.size();
-    node.fold
+    node.shared
         .rebuild(&node.ledger.reader(), until)
         .await
         .unwrap();

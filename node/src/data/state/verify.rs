@@ -1,40 +1,40 @@
-//! Reading a store again beside everything else, a few records at a time.
+//! Scrubs the state store in the background, a few records at a time.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use candor_ledger::rules::ViewError;
 
-use super::cached_store::Kept;
-use super::store::{CHECK_RECORDS, Octets};
+use super::cached_store::CachedStore;
+use super::store::{CHECK_RECORDS, SharedBytes};
 
-/// A walk over the records that the store holds, while cuts go on arriving there.
+/// A scan of the store's records that runs concurrently with flushes.
 ///
-/// Each record must be what was sealed under its key. Whether all are there only a start tells, by
-/// the digest: no walk meets one moment of a store that changes.
-pub struct StoredWalk {
-    kept: Arc<Kept>,
-    after: Option<Octets>,
+/// It verifies each record's checksum. Only the digest check at startup detects missing records,
+/// because a scan never sees a consistent snapshot of a changing store.
+pub struct StoreScan {
+    store: Arc<CachedStore>,
+    after: Option<SharedBytes>,
 }
 
-impl StoredWalk {
-    pub(super) fn new(kept: Arc<Kept>) -> Self {
-        Self { kept, after: None }
+impl StoreScan {
+    pub(super) fn new(store: Arc<CachedStore>) -> Self {
+        Self { store, after: None }
     }
 
     /// Reads the next records and returns their length in bytes; `None` after the last.
     ///
     /// # Errors
-    /// [`ViewError`] when one cannot be read or is damaged; the state has failed then.
+    /// [`ViewError`] if a record is unreadable or damaged. The state has then failed.
     pub fn step(&mut self) -> Result<Option<usize>, ViewError> {
         let after = self.after.as_deref();
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let found = self.kept.range(from, CHECK_RECORDS)?;
-        let bytes = found
+        let pairs = self.store.range(from, CHECK_RECORDS)?;
+        let bytes = pairs
             .iter()
             .map(|(key, record)| key.len() + record.len())
             .sum();
-        let last = found.into_iter().next_back();
+        let last = pairs.into_iter().next_back();
         Ok(last.map(|(key, _)| {
             self.after = Some(key);
             bytes

@@ -1,48 +1,48 @@
-//! The front of ranges that are taken from their front.
+//! Caches the first keys of ranges that are consumed like queues.
 //!
-//! Deadlines, remembered requests and results that follow their model are read at the front and
-//! forgotten there. Asking the store each time would walk past all that was forgotten and not yet
-//! cleared away: the changes not kept yet, and whatever a store leaves behind of a removed key.
+//! Deadlines, deduplicated requests and results of superseded models are read and deleted at the
+//! front of their range. Reading the store each time would scan past every deletion that is not
+//! compacted yet: those in the write buffer, and the engine's tombstones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::limits::WindowLimits;
-use super::store::{Octets, Pair, start};
+use super::store::{Pair, SharedBytes, start};
 
-/// Windows by the bytes of their range's prefix.
+/// The windows, by the prefix of their range.
 pub(super) struct Windows {
     by_prefix: BTreeMap<Vec<u8>, Window>,
     limits: WindowLimits,
     clock: u64,
 }
 
-/// All keys of the range up to `until`, and no others.
+/// Exactly the keys of a range up to `until`.
 #[derive(Default)]
 struct Window {
-    keys: BTreeMap<Octets, Octets>,
+    keys: BTreeMap<SharedBytes, SharedBytes>,
     until: Until,
     used: u64,
 }
 
 #[derive(Default)]
 enum Until {
-    /// Nothing is known.
+    /// The window covers nothing.
     #[default]
     Nowhere,
-    /// Up to and with this key.
-    Key(Octets),
-    /// The whole range.
+    /// The window covers the range up to and including this key.
+    Key(SharedBytes),
+    /// The window covers the whole range.
     End,
 }
 
-/// What a window knows.
-pub(super) enum Seen {
-    /// The next key, or that there is none.
+/// The result of a lookup in a window.
+pub(super) enum WindowLookup {
+    /// The next key, or `None` if there is none.
     Next(Option<Pair>),
-    /// Nothing before this key; what follows it is unknown. `None`: nothing at all is known.
-    Continue(Option<Octets>),
-    /// Nothing about this place.
+    /// The window has no match and must be extended after this key, or from the start if `None`.
+    Continue(Option<SharedBytes>),
+    /// The window does not cover this position.
     Unknown,
 }
 
@@ -55,14 +55,14 @@ impl Windows {
         }
     }
 
-    /// The first key of a range after another, as far as its window shows.
-    pub(super) fn next(&mut self, within: &[u8], after: Option<&[u8]>) -> Seen {
+    /// Looks up the first key with a prefix after `after`, as far as the prefix's window covers it.
+    pub(super) fn next(&mut self, within: &[u8], after: Option<&[u8]>) -> WindowLookup {
         self.clock += 1;
         let clock = self.clock;
         let Some(window) = self.by_prefix.get_mut(within) else {
             return match after {
-                None => Seen::Continue(None),
-                Some(_) => Seen::Unknown,
+                None => WindowLookup::Continue(None),
+                Some(_) => WindowLookup::Unknown,
             };
         };
         window.used = clock;
@@ -71,31 +71,33 @@ impl Windows {
             .keys
             .range::<[u8], _>((from, std::ops::Bound::Unbounded));
         if let Some((key, record)) = keys.next() {
-            return Seen::Next(Some((Arc::clone(key), Arc::clone(record))));
+            return WindowLookup::Next(Some((Arc::clone(key), Arc::clone(record))));
         }
         match &window.until {
-            Until::End => Seen::Next(None),
-            Until::Nowhere if after.is_none() => Seen::Continue(None),
+            Until::End => WindowLookup::Next(None),
+            Until::Nowhere if after.is_none() => WindowLookup::Continue(None),
             Until::Key(until) if after.is_none_or(|after| after <= &until[..]) => {
                 if window.keys.len() < self.limits.keys_max {
-                    Seen::Continue(Some(Arc::clone(until)))
+                    WindowLookup::Continue(Some(Arc::clone(until)))
                 } else {
-                    Seen::Unknown
+                    WindowLookup::Unknown
                 }
             }
-            Until::Nowhere | Until::Key(_) => Seen::Unknown,
+            Until::Nowhere | Until::Key(_) => WindowLookup::Unknown,
         }
     }
 
-    /// Takes in the keys that follow where [`Seen::Continue`] said; `whole`: and no more follow.
+    /// Adds the keys that follow the position from [`WindowLookup::Continue`]. `exhausted`
+    /// means that no more follow.
     ///
-    /// Another reader may have moved the window since: then they are not the next ones.
+    /// Does nothing if another reader has moved the window since, because the keys are then not the
+    /// next ones.
     pub(super) fn extend(
         &mut self,
         within: &[u8],
         from: Option<&[u8]>,
-        found: &[Pair],
-        whole: bool,
+        pairs: &[Pair],
+        exhausted: bool,
     ) {
         self.make_room(within);
         let window = self.by_prefix.entry(within.to_owned()).or_default();
@@ -108,16 +110,16 @@ impl Windows {
             return;
         }
         window.used = self.clock;
-        window.keys.extend(found.iter().cloned());
-        if whole {
+        window.keys.extend(pairs.iter().cloned());
+        if exhausted {
             window.until = Until::End;
-        } else if let Some((last, _)) = found.last() {
+        } else if let Some((last, _)) = pairs.last() {
             window.until = Until::Key(Arc::clone(last));
         }
     }
 
-    /// Takes in what becomes of a key.
-    pub(super) fn change(&mut self, key: &Octets, record: Option<&Octets>) {
+    /// Applies a change to the windows that cover its key.
+    pub(super) fn change(&mut self, key: &SharedBytes, record: Option<&SharedBytes>) {
         let keys_max = self.limits.keys_max;
         for (within, window) in &mut self.by_prefix {
             if key.starts_with(within) && window.covers(key) {
@@ -129,7 +131,7 @@ impl Windows {
         }
     }
 
-    /// Gives up the window that was asked for longest ago.
+    /// Evicts the least recently used window if a new one would exceed the limit.
     fn make_room(&mut self, within: &[u8]) {
         if self.by_prefix.len() < self.limits.windows_max || self.by_prefix.contains_key(within) {
             return;
@@ -150,8 +152,8 @@ impl Window {
         }
     }
 
-    /// A window that grows beyond its limit shows less of the range.
-    fn put(&mut self, key: &Octets, record: &Octets, keys_max: usize) {
+    /// Inserts a key. A window that exceeds its limit shrinks to cover less of the range.
+    fn put(&mut self, key: &SharedBytes, record: &SharedBytes, keys_max: usize) {
         self.keys.insert(Arc::clone(key), Arc::clone(record));
         if self.keys.len() > keys_max {
             self.keys.pop_last();

@@ -1,50 +1,56 @@
-//! States of the disk that end by themselves: nearly full ([`Room`]) and slow ([`Pace`]).
+//! Transient disk conditions: nearly full ([`DiskSpace`]) and slow ([`DiskSpeed`]).
 //!
 //! ```text
-//! free >= reserve              enough     everything
-//! below the reserve            low        nothing new is proposed, leadership is handed over once; what
-//!                                         stands is still sealed, others' entries are still stored
-//! below a quarter              exhausted  besides, no entries are taken from a leader: votes, heartbeats
-//!                                         and reads that need no entry go on
+//! free space >= the reserve    enough     normal operation
+//! below the reserve            low        nothing new is proposed, and leadership is transferred
+//!                                         once; existing entries are still sealed, and a leader's
+//!                                         entries are still stored
+//! below a quarter of it        exhausted  also, no entries are accepted from a leader; votes,
+//!                                         heartbeats and reads that need no entry continue
 //!
-//! writes of the Raft log       prompt     everything
-//! three of eight are slow      slow       leadership is handed over once
-//! one does not end             stalled    besides, nothing new is proposed
+//! Raft log writes are fast     prompt     normal operation
+//! three of eight are slow      slow       leadership is transferred once
+//! a write does not complete    stalled    also, nothing new is proposed
 //! ```
 //!
-//! So the disk does not run full by this node's own doing, and the quarter is left for what a stop
-//! and a start write. What fills it all the same ends the process, as every failed write does: the
-//! Raft log calls nothing durable that is not, and a start cuts away what was half written.
+//! So this node never fills the disk itself, and the last quarter of the reserve is left for the
+//! writes of a shutdown and a start. If something else fills the disk, the process ends, as after
+//! every failed write: the Raft log never reports unwritten data as durable, and the next start
+//! truncates partial writes.
 //!
-//! A disk that stalls fails nothing, so without the last state clients would learn of it by their
-//! deadlines, each not knowing whether its operation took effect. What was proposed before stays
-//! unknown until the write ends, and is acknowledged then, or not at all.
+//! A stalled disk returns no errors. Without the stalled state, clients would notice it only
+//! through their deadlines, and would not know whether their operations took effect. The outcome of
+//! an earlier proposal stays unknown until the write completes, and is acknowledged then or never.
 
 mod space;
 mod speed;
 
-pub use space::Room;
-pub use speed::Pace;
+pub use space::DiskSpace;
+pub use speed::DiskSpeed;
 
-/// What was seen last.
+/// The last observed condition of the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Storage {
-    /// How much the disk still takes.
-    pub room: Room,
-    /// Bytes free when that began.
+pub struct StorageHealth {
+    /// The level of free space.
+    pub room: DiskSpace,
+    /// The free bytes when that level was entered.
     pub free: u64,
-    /// How fast it takes it.
-    pub pace: Pace,
+    /// The write latency level.
+    pub pace: DiskSpeed,
 }
 
-impl Storage {
-    /// Whether a leader with this disk begins anything new.
-    pub fn takes_more(&self) -> bool {
-        self.room == Room::Enough && self.pace < Pace::Stalled
+impl StorageHealth {
+    /// Returns whether a leader with this disk may propose new operations.
+    pub fn accepts_writes(&self) -> bool {
+        self.room == DiskSpace::Enough && self.pace < DiskSpeed::Stalled
     }
 
-    /// Whether it should lead at all.
+    /// Returns whether a node with this disk should be the leader.
     pub fn is_fit_to_lead(&self) -> bool {
-        self.room == Room::Enough && self.pace == Pace::Prompt
+        self.room == DiskSpace::Enough && self.pace == DiskSpeed::Prompt
     }
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{DiskSpace as Room, DiskSpeed as Pace, StorageHealth as Storage};

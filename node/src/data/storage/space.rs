@@ -1,34 +1,34 @@
-//! How much the disk still takes.
+//! Classifies the disk's free space.
 
-/// Of the reserve, what a stop and a start may need.
-const EXHAUSTED_SHARE: u64 = 4;
-/// Above the reserve by this share of it, a state is left again: not at every freed byte.
-const LEAVING_SHARE: u64 = 8;
+/// A shutdown and a start may need the reserve divided by this.
+const EXHAUSTED_DIVISOR: u64 = 4;
+/// Hysteresis: a level is left only at the reserve divided by this above its threshold.
+const HYSTERESIS_DIVISOR: u64 = 8;
 
-/// How much the disk still takes.
+/// The level of free disk space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
-    /// At least the reserve.
+pub enum DiskSpace {
+    /// At least the reserve is free.
     #[default]
     Enough,
-    /// Less than the reserve.
+    /// Less than the reserve is free.
     Low,
-    /// Less than a quarter of it.
+    /// Less than a quarter of the reserve is free.
     Exhausted,
 }
 
-impl Room {
-    /// The room that so many free bytes leave; a state is left later than it is entered.
+impl DiskSpace {
+    /// Returns the next level for `free` bytes, with hysteresis.
     pub(crate) fn next(self, free: u64, reserve: u64) -> Self {
         let of = |free: u64| match free {
-            free if free < reserve / EXHAUSTED_SHARE => Self::Exhausted,
+            free if free < reserve / EXHAUSTED_DIVISOR => Self::Exhausted,
             free if free < reserve => Self::Low,
             _ => Self::Enough,
         };
         let entered = of(free);
-        // The other way round with less: would it still be left?
-        let left = of(free.saturating_sub(reserve / LEAVING_SHARE));
-        entered.max(left.min(self))
+        // The level improves only if it would also improve with the margin subtracted.
+        let with_margin = of(free.saturating_sub(reserve / HYSTERESIS_DIVISOR));
+        entered.max(with_margin.min(self))
     }
 }
 
@@ -37,22 +37,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_begins_at_its_mark_and_ends_an_eighth_of_the_reserve_above() {
-        let story = [
-            (1_000, Room::Enough),
-            (800, Room::Enough),
-            (799, Room::Low),
-            (899, Room::Low),
-            (900, Room::Enough),
-            (200, Room::Low),
-            (199, Room::Exhausted),
-            (299, Room::Exhausted),
-            (300, Room::Low),
-            (0, Room::Exhausted),
-            (5_000, Room::Enough),
+    fn a_level_begins_at_its_threshold_and_ends_an_eighth_of_the_reserve_above_it() {
+        let steps = [
+            (1_000, DiskSpace::Enough),
+            (800, DiskSpace::Enough),
+            (799, DiskSpace::Low),
+            (899, DiskSpace::Low),
+            (900, DiskSpace::Enough),
+            (200, DiskSpace::Low),
+            (199, DiskSpace::Exhausted),
+            (299, DiskSpace::Exhausted),
+            (300, DiskSpace::Low),
+            (0, DiskSpace::Exhausted),
+            (5_000, DiskSpace::Enough),
         ];
-        let mut room = Room::Enough;
-        for (free, want) in story {
+        let mut room = DiskSpace::Enough;
+        for (free, want) in steps {
             room = room.next(free, 800);
             assert_eq!(room, want, "{free} bytes free");
         }

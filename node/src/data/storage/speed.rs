@@ -1,4 +1,4 @@
-//! How fast the disk takes the Raft log.
+//! Classifies the write latency of the Raft log.
 
 use std::time::Duration;
 
@@ -6,29 +6,29 @@ use tokio::time::Instant;
 
 use crate::data::wal::WriteTimes;
 
-/// Slow writes among the last eight that make a disk slow: one alone may be anything.
+/// The number of slow writes among the last eight that makes a disk slow. One alone may be chance.
 const SLOW_WRITES: usize = 3;
-/// Writes longer ago say nothing about now.
-const LATELY: Duration = Duration::from_secs(30);
+/// Writes older than this are ignored.
+const WINDOW: Duration = Duration::from_secs(30);
 
-/// How fast the disk takes what must be durable before it is acknowledged.
+/// The latency level of the writes that must be durable before they are acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Pace {
-    /// As it should.
+pub enum DiskSpeed {
+    /// Latency is normal.
     #[default]
     Prompt,
-    /// Write after write takes long.
+    /// Several recent writes were slow.
     Slow,
-    /// A write was begun and does not end.
+    /// A write has started and does not complete.
     Stalled,
 }
 
-impl Pace {
-    /// The pace that these writes show.
+impl DiskSpeed {
+    /// Classifies recent write latencies.
     pub(crate) fn of(writes: &WriteTimes, now: Instant, slow: Duration, stalled: Duration) -> Self {
-        if writes.under_way(now) >= stalled {
+        if writes.in_progress(now) >= stalled {
             Self::Stalled
-        } else if writes.slower(slow, now, LATELY) >= SLOW_WRITES {
+        } else if writes.count_slower(slow, now, WINDOW) >= SLOW_WRITES {
             Self::Slow
         } else {
             Self::Prompt
@@ -41,11 +41,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pace_is_that_of_write_after_write_and_of_one_that_does_not_end() {
+    fn repeated_slow_writes_are_slow_and_an_unfinished_write_is_stalled() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let pace = |writes: &WriteTimes, ms: u64| {
-            Pace::of(
+            DiskSpeed::of(
                 writes,
                 at(ms),
                 Duration::from_millis(100),
@@ -53,29 +53,29 @@ mod tests {
             )
         };
         let mut writes = WriteTimes::default();
-        assert_eq!(pace(&writes, 0), Pace::Prompt);
-        // Two long ones are chance, a third under way is not.
+        assert_eq!(pace(&writes, 0), DiskSpeed::Prompt);
+        // Two slow writes may be chance, but a third one in progress is not.
         for (from, to) in [(0, 100), (100, 200)] {
             writes.begin(at(from));
             writes.end(at(to));
-            assert_eq!(pace(&writes, to), Pace::Prompt);
+            assert_eq!(pace(&writes, to), DiskSpeed::Prompt);
         }
         writes.begin(at(300));
-        assert_eq!(pace(&writes, 399), Pace::Prompt);
-        assert_eq!(pace(&writes, 400), Pace::Slow);
-        assert_eq!(pace(&writes, 1_299), Pace::Slow);
-        assert_eq!(pace(&writes, 1_300), Pace::Stalled);
+        assert_eq!(pace(&writes, 399), DiskSpeed::Prompt);
+        assert_eq!(pace(&writes, 400), DiskSpeed::Slow);
+        assert_eq!(pace(&writes, 1_299), DiskSpeed::Slow);
+        assert_eq!(pace(&writes, 1_300), DiskSpeed::Stalled);
         writes.end(at(1_400));
-        assert_eq!(pace(&writes, 1_400), Pace::Slow);
-        // Forgotten after a while ..
-        assert_eq!(pace(&writes, 30_100), Pace::Slow);
-        assert_eq!(pace(&writes, 30_201), Pace::Prompt);
-        // .. or when enough prompt ones came after.
+        assert_eq!(pace(&writes, 1_400), DiskSpeed::Slow);
+        // Slow writes expire after a while,
+        assert_eq!(pace(&writes, 30_100), DiskSpeed::Slow);
+        assert_eq!(pace(&writes, 30_201), DiskSpeed::Prompt);
+        // or once enough fast writes have followed.
         for ms in 2_000..2_006 {
-            assert_eq!(pace(&writes, ms), Pace::Slow);
+            assert_eq!(pace(&writes, ms), DiskSpeed::Slow);
             writes.begin(at(ms));
             writes.end(at(ms + 1));
         }
-        assert_eq!(pace(&writes, 2_006), Pace::Prompt);
+        assert_eq!(pace(&writes, 2_006), DiskSpeed::Prompt);
     }
 }

@@ -1,8 +1,9 @@
 //! Checkpoint files: one signed note each, named by its size.
 //!
-//! Which are kept is a function of the Raft log and stands in the marker, with the CRC-32C of each
-//! note: a changed byte is found without its signatures being checked, and without a second file.
-//! What thinning asks of a note stands beside it, so that nobody has to read them all at a start.
+//! The set of retained checkpoints is a function of the Raft log. The marker lists them with the
+//! CRC-32C of each note, so corruption is detected without verifying signatures and without a
+//! second file. It also holds the metadata that thinning needs, so startup does not read every
+//! note.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, RwLock};
@@ -14,38 +15,39 @@ use candor_ledger::time::Micros;
 
 use super::dirty::Dirty;
 use super::locks::{read_locked, write_locked};
-use super::thinning::{ThinAges, Thinner};
-use super::{KeptNotes, StoreError, names};
+use super::thinning::{Thinner, ThinningAges};
+use super::{CheckpointIndex, StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
 
-/// The kept checkpoints; changed by apply, read by everybody.
+/// The retained checkpoints. Only apply changes them.
 #[derive(Default)]
 pub(super) struct Checkpoints(RwLock<Index>);
 
 #[derive(Default)]
 struct Index {
-    kept: KeptNotes,
-    /// Dropped, but their files are still named by the durable marker.
+    retained: CheckpointIndex,
+    /// Dropped checkpoints whose files the durable marker still references.
     dropped: BTreeSet<u64>,
-    /// The newest note with its size, once it was asked for: most replies need it.
+    /// The newest note and its size, cached on first read because most responses need it.
     newest: Option<(u64, Bytes)>,
 }
 
 impl Checkpoints {
-    pub(super) fn new(kept: KeptNotes) -> Self {
+    pub(super) fn new(retained: CheckpointIndex) -> Self {
         Self(RwLock::new(Index {
-            kept,
+            retained,
             ..Index::default()
         }))
     }
 
-    /// Writes a note that is newer than all kept; the same note again is no change.
+    /// Writes a note that is newer than all retained ones. Writing the same note again does
+    /// nothing.
     pub(super) fn put<D: Disk>(
         &self,
         disk: &D,
         dirty: &Dirty<D>,
         (checkpoint, note): (&Checkpoint, &str),
-        for_good: bool,
+        permanent: bool,
     ) -> Result<(), StoreError> {
         let crc = crc32c::crc32c(note.as_bytes());
         let size = checkpoint.size;
@@ -53,12 +55,12 @@ impl Checkpoints {
         if self.crc(size) == Some(crc) {
             return Ok(());
         }
-        if let Some((newest, kept)) = read_locked(&self.0).kept.by_size.last_key_value()
-            && (*newest >= size.0 || kept.sealed > checkpoint.sealed)
+        if let Some((newest, meta)) = read_locked(&self.0).retained.by_size.last_key_value()
+            && (*newest >= size.0 || meta.sealed > checkpoint.sealed)
         {
-            let sealed = kept.sealed;
+            let sealed = meta.sealed;
             return Err(refused(format!(
-                "the newest is of size `{newest}`, sealed at `{sealed}`"
+                "the newest checkpoint has size `{newest}` and was sealed at `{sealed}`"
             )));
         }
         let path: Arc<str> = names::checkpoint(size.0).into();
@@ -67,41 +69,44 @@ impl Checkpoints {
         file.write_all_at(note.as_bytes(), 0)?;
         dirty.file(&path, &file);
         dirty.dir(names::CHECKPOINTS);
-        write_locked(&self.0).kept.push(checkpoint, crc, for_good);
+        write_locked(&self.0)
+            .retained
+            .push(checkpoint, crc, permanent);
         Ok(())
     }
 
-    /// Stops keeping a checkpoint; its file goes once a durable marker does not name it.
-    pub(super) fn drop_kept(&self, size: TreeSize) -> bool {
+    /// Drops a checkpoint. Its file is deleted once a durable marker no longer references it.
+    pub(super) fn remove(&self, size: TreeSize) -> bool {
         let mut index = write_locked(&self.0);
-        index.drop_kept(size.0)
+        index.remove(size.0)
     }
 
-    /// Drops what the time of the newest makes superfluous, and says how many those are.
-    pub(super) fn thin(&self, thinner: &mut Thinner, ages: ThinAges) -> usize {
+    /// Drops the checkpoints that are superfluous at the newest one's time, and returns their
+    /// number.
+    pub(super) fn thin(&self, thinner: &mut Thinner, ages: ThinningAges) -> usize {
         let mut index = write_locked(&self.0);
-        let superfluous = thinner.superfluous(&index.kept.by_size, ages);
+        let superfluous = thinner.superfluous(&index.retained.by_size, ages);
         for size in &superfluous {
-            index.drop_kept(*size);
+            index.remove(*size);
         }
         superfluous.len()
     }
 
-    /// Unlinks dropped files that the marker just made durable does not name.
+    /// Deletes the files of dropped checkpoints that the new durable marker does not reference.
     pub(super) fn unlink_dropped<D: Disk>(
         &self,
         disk: &D,
         dirty: &Dirty<D>,
-        named: &KeptNotes,
+        referenced: &CheckpointIndex,
     ) -> Result<(), StoreError> {
-        let free = |size: &u64| !named.by_size.contains_key(size);
-        let gone: Vec<u64> = read_locked(&self.0)
+        let unreferenced = |size: &u64| !referenced.by_size.contains_key(size);
+        let deletable: Vec<u64> = read_locked(&self.0)
             .dropped
             .iter()
             .copied()
-            .filter(free)
+            .filter(unreferenced)
             .collect();
-        for size in gone {
+        for size in deletable {
             disk.remove_file(&names::checkpoint(size))?;
             dirty.dir(names::CHECKPOINTS);
             write_locked(&self.0).dropped.remove(&size);
@@ -109,37 +114,37 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// What a marker says about them.
-    pub(super) fn kept(&self) -> KeptNotes {
-        read_locked(&self.0).kept.clone()
+    /// Returns the index to store in a marker.
+    pub(super) fn retained(&self) -> CheckpointIndex {
+        read_locked(&self.0).retained.clone()
     }
 
-    /// The newest kept size.
+    /// Returns the size of the newest retained checkpoint.
     pub(super) fn newest(&self) -> Option<TreeSize> {
         let index = read_locked(&self.0);
-        let newest = index.kept.by_size.last_key_value();
+        let newest = index.retained.by_size.last_key_value();
         newest.map(|(size, _)| TreeSize(*size))
     }
 
-    /// When a kept checkpoint was sealed.
+    /// Returns the time at which a retained checkpoint was sealed.
     pub(super) fn sealed(&self, size: TreeSize) -> Option<Micros> {
         let index = read_locked(&self.0);
-        index.kept.by_size.get(&size.0).map(|kept| kept.sealed)
+        index.retained.by_size.get(&size.0).map(|meta| meta.sealed)
     }
 
-    /// The newest note, from memory unless it is asked for the first time. What became of its file since
-    /// is for the verifier to find.
+    /// Returns the newest note, from memory after the first read. Later damage to its file is left
+    /// for the verifier to find.
     pub(super) fn newest_note<D: Disk>(
         &self,
         disk: &D,
     ) -> Result<Option<(TreeSize, Bytes)>, StoreError> {
         while let Some(size) = self.newest() {
-            if let Some((held, note)) = &read_locked(&self.0).newest
-                && *held == size.0
+            if let Some((cached, note)) = &read_locked(&self.0).newest
+                && *cached == size.0
             {
                 return Ok(Some((size, note.clone())));
             }
-            // Unless it was dropped since.
+            // Retry if the checkpoint was dropped in the meantime.
             if let Some(note) = self.read(disk, size)? {
                 let note = Bytes::from(note);
                 write_locked(&self.0).newest = Some((size.0, note.clone()));
@@ -149,7 +154,7 @@ impl Checkpoints {
         Ok(None)
     }
 
-    /// Reads a kept note and compares it with its checksum; `None` when it is not kept.
+    /// Reads a note and verifies its checksum; `None` if it is not retained.
     pub(super) fn read<D: Disk>(
         &self,
         disk: &D,
@@ -160,7 +165,7 @@ impl Checkpoints {
         };
         let file = names::checkpoint(size.0);
         let bytes = disk.read(&file)?;
-        // It may have been dropped and unlinked since we asked.
+        // The checkpoint may have been dropped and deleted since the lookup.
         let (Some(_), Some(bytes)) = (self.crc(size), bytes) else {
             return match self.crc(size) {
                 None => Ok(None),
@@ -172,27 +177,27 @@ impl Checkpoints {
                 )),
             };
         };
-        let found = crc32c::crc32c(&bytes);
-        let note = String::from_utf8(bytes).ok().filter(|_| found == crc);
+        let actual = crc32c::crc32c(&bytes);
+        let note = String::from_utf8(bytes).ok().filter(|_| actual == crc);
         let damaged = || {
             let expected = format!("a note with CRC-32C `{crc:08x}`");
-            StoreError::damaged(file, size.0, expected, format!("`{found:08x}`"))
+            StoreError::damaged(file, size.0, expected, format!("`{actual:08x}`"))
         };
         note.map(Some).ok_or_else(damaged)
     }
 
     pub(super) fn crc(&self, size: TreeSize) -> Option<u32> {
         let index = read_locked(&self.0);
-        index.kept.by_size.get(&size.0).map(|kept| kept.crc)
+        index.retained.by_size.get(&size.0).map(|meta| meta.crc)
     }
 }
 
 impl Index {
-    fn drop_kept(&mut self, size: u64) -> bool {
-        let was_kept = self.kept.by_size.remove(&size).is_some();
-        if was_kept {
+    fn remove(&mut self, size: u64) -> bool {
+        let was_retained = self.retained.by_size.remove(&size).is_some();
+        if was_retained {
             self.dropped.insert(size);
         }
-        was_kept
+        was_retained
     }
 }

@@ -1,9 +1,9 @@
-//! Which of two files that contradict each other is the damaged one.
+//! Determines which of two inconsistent files is the damaged one.
 //!
-//! Every byte of the ledger is bound by a second place: lines and offsets by each other, an entry
-//! by its leaf, a node by its children and its parent. One damaged place breaks two of these
-//! bonds, and where they cross it stands. With more than one damaged place the name may be off by
-//! one; that something is damaged is certain all the same.
+//! Every byte of the ledger can be checked against a second place: lines and offsets against each
+//! other, an entry against its leaf, and a node against its children and its parent. A single
+//! damaged location fails two of these checks, which identifies it. With several damaged locations
+//! the reported one may be off by one, but the damage itself is still certain.
 
 use candor_ledger::tree::{NodeHash, leaf_hash, node_hash};
 
@@ -14,7 +14,7 @@ use super::{StoreError, names};
 use crate::env::Disk;
 
 impl<D: Disk> LedgerFiles<D> {
-    /// What a node should be: of the leaves the hash of the entry, of others that of the children.
+    /// Recomputes a tree node: a leaf from its entry, and any other node from its children.
     pub(super) fn recomputed(&self, level: u8, index: u64) -> Result<NodeHash, StoreError> {
         match level.checked_sub(1) {
             None => {
@@ -29,62 +29,75 @@ impl<D: Disk> LedgerFiles<D> {
         }
     }
 
-    /// A node does not agree with what it stands over: the lowest that does not is damaged.
-    pub(super) fn blame_node(&self, level: u8, index: u64) -> StoreError {
+    /// Locates the damage when a node does not match its children: it is the lowest node that does
+    /// not match.
+    pub(super) fn diagnose_node(&self, level: u8, index: u64) -> StoreError {
         self.find_node(level, index).unwrap_or_else(|error| error)
     }
 
     fn find_node(&self, level: u8, index: u64) -> Result<StoreError, StoreError> {
-        let (stored, own) = (
+        let (stored, computed) = (
             self.tree.stored_one(level, index)?,
             self.recomputed(level, index)?,
         );
         let Some(below) = level.checked_sub(1) else {
-            return Ok(self.blame_entry(index, &own, &stored));
+            return Ok(self.diagnose_entry(index, &computed, &stored));
         };
         for child in [index * 2, index * 2 + 1] {
-            let (stored, own) = (
+            let (stored, computed) = (
                 self.tree.stored_one(below, child)?,
                 self.recomputed(below, child)?,
             );
-            if stored != own && below == 0 {
-                // The parent holds neither: the leaf is bad, unless entry and parent both are.
-                return Ok(self.tree.damaged(below, child, text(&own), text(&stored)));
+            if stored != computed && below == 0 {
+                // The leaf matches neither its entry nor its parent, so it is damaged, unless both
+                // of those are.
+                return Ok(self
+                    .tree
+                    .damaged(below, child, text(&computed), text(&stored)));
             }
-            if stored != own {
+            if stored != computed {
                 return self.find_node(below, child);
             }
         }
-        Ok(self.tree.damaged(level, index, text(&own), text(&stored)))
+        Ok(self
+            .tree
+            .damaged(level, index, text(&computed), text(&stored)))
     }
 
-    /// An entry does not hash to its leaf: where a parent holds the leaf, the entry is damaged.
-    pub(super) fn blame_entry(&self, seq: u64, own: &NodeHash, stored: &NodeHash) -> StoreError {
-        match self.parent_holds(seq) {
+    /// Locates the damage when an entry does not match its leaf. If the leaf matches its parent,
+    /// the entry is damaged.
+    pub(super) fn diagnose_entry(
+        &self,
+        seq: u64,
+        computed: &NodeHash,
+        stored: &NodeHash,
+    ) -> StoreError {
+        match self.parent_matches(seq) {
             Err(error) => error,
-            Ok(Some(false)) => self.tree.damaged(0, seq, text(own), text(stored)),
-            // The last entry has no parent yet; its chain head then stands in the marker.
+            Ok(Some(false)) => self.tree.damaged(0, seq, text(computed), text(stored)),
+            // The last entry may have no parent yet; its hash is then the marker's chain head.
             Ok(Some(true) | None) => {
                 let file = names::lines(self.entries.first_of(seq));
                 let expected = format!("an entry with leaf hash {}", text(stored));
-                StoreError::damaged(file, seq, expected, text(own))
+                StoreError::damaged(file, seq, expected, text(computed))
             }
         }
     }
 
-    /// Whether the parent of a leaf agrees with it and its sibling; `None` before it is complete.
-    fn parent_holds(&self, seq: u64) -> Result<Option<bool>, StoreError> {
+    /// Returns whether a leaf and its sibling match their parent; `None` if the parent does not
+    /// exist yet.
+    fn parent_matches(&self, seq: u64) -> Result<Option<bool>, StoreError> {
         let parent = seq / 2;
         if parent >= read_locked(&self.published).size / 2 {
             return Ok(None);
         }
-        let agrees = self.recomputed(1, parent)? == self.tree.stored_one(1, parent)?;
-        Ok(Some(agrees))
+        let matches = self.recomputed(1, parent)? == self.tree.stored_one(1, parent)?;
+        Ok(Some(matches))
     }
 
-    /// The bytes at an entry's offsets are not one line: the leaf tells whether the offsets or the
-    /// lines are damaged.
-    pub(super) fn blame_line(&self, seq: u64) -> StoreError {
+    /// Locates the damage when the bytes at an entry's offsets are not one line. The leaf shows
+    /// whether the offsets or the lines are damaged.
+    pub(super) fn diagnose_line(&self, seq: u64) -> StoreError {
         self.find_line(seq).unwrap_or_else(|error| error)
     }
 
@@ -92,7 +105,7 @@ impl<D: Disk> LedgerFiles<D> {
         let first = self.entries.first_of(seq);
         let offsets = |seq| {
             let expected = "the end of its line";
-            StoreError::damaged(names::offsets(first), seq, expected, "another place")
+            StoreError::damaged(names::offsets(first), seq, expected, "a different offset")
         };
         let lines = |seq| {
             let file = names::lines(first);
@@ -109,7 +122,7 @@ impl<D: Disk> LedgerFiles<D> {
         Ok(match (starts, is_entry) {
             (true, true) => offsets(seq),
             (true, false) => lines(seq),
-            // The entry before ends elsewhere, or its LF is gone.
+            // The previous entry ends elsewhere, or its LF is missing.
             (false, true) => lines(seq - 1),
             (false, false) => offsets(seq - 1),
         })

@@ -1,4 +1,4 @@
-//! Which files and directories were written since they were last made durable.
+//! Tracks the files and directories written since their last fsync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -8,18 +8,18 @@ use crate::env::{Disk, DiskFile};
 
 /// Files and directories to sync before the next marker.
 ///
-/// The writer notes a file AFTER writing to it and before the marker that counts those bytes is
-/// drafted. So whatever a draft counts is either noted here when its marker is written, or has
-/// been synced for an earlier one; a note that comes too late belongs to a later draft.
-pub(super) struct Dirty<D: Disk>(Mutex<Noted<D::File>>);
+/// The writer marks a file dirty AFTER writing to it, and before the marker that covers those bytes
+/// is drafted. So everything that a draft covers is either in this set when its marker is written,
+/// or was synced for an earlier marker. A mark that comes too late belongs to a later draft.
+pub(super) struct Dirty<D: Disk>(Mutex<DirtySet<D::File>>);
 
-/// What was noted.
-pub(super) struct Noted<F> {
+/// A set of dirty files and directories.
+pub(super) struct DirtySet<F> {
     files: BTreeMap<Arc<str>, Arc<F>>,
     dirs: BTreeSet<String>,
 }
 
-impl<F> Default for Noted<F> {
+impl<F> Default for DirtySet<F> {
     fn default() -> Self {
         Self {
             files: BTreeMap::new(),
@@ -35,30 +35,30 @@ impl<D: Disk> Default for Dirty<D> {
 }
 
 impl<D: Disk> Dirty<D> {
-    /// Notes a file that has been written to.
+    /// Marks a file as written.
     pub(super) fn file(&self, path: &Arc<str>, file: &Arc<D::File>) {
-        let mut noted = locked(&self.0);
-        if !noted.files.contains_key(path) {
-            noted.files.insert(Arc::clone(path), Arc::clone(file));
+        let mut set = locked(&self.0);
+        if !set.files.contains_key(path) {
+            set.files.insert(Arc::clone(path), Arc::clone(file));
         }
     }
 
-    /// Notes a directory in which a name was made or removed.
+    /// Marks a directory in which an entry was created or removed.
     pub(super) fn dir(&self, path: &str) {
-        let mut noted = locked(&self.0);
-        if !noted.dirs.contains(path) {
-            noted.dirs.insert(path.to_owned());
+        let mut set = locked(&self.0);
+        if !set.dirs.contains(path) {
+            set.dirs.insert(path.to_owned());
         }
     }
 
-    /// Takes all notes; the caller syncs them or ends the process.
-    pub(super) fn take(&self) -> Noted<D::File> {
+    /// Takes the dirty set. The caller must sync it or end the process.
+    pub(super) fn take(&self) -> DirtySet<D::File> {
         std::mem::take(&mut *locked(&self.0))
     }
 }
 
-impl<F: DiskFile> Noted<F> {
-    /// Makes content durable first, then the names.
+impl<F: DiskFile> DirtySet<F> {
+    /// Syncs the file contents first, then the directories.
     pub(super) fn sync<D: Disk<File = F>>(self, disk: &D) -> std::io::Result<()> {
         for file in self.files.values() {
             file.sync_data()?;

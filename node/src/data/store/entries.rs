@@ -1,4 +1,4 @@
-//! Entry files: each entry and its LF, and beside them where each line ends.
+//! Entry files: one entry per line, with a second file that holds the end offset of each line.
 //!
 //! ```text
 //! ledger/entries/<first seq, 12 digits>.jsonl     entry LF entry LF ...
@@ -6,7 +6,7 @@
 //!                                                 LF included, in the file beside it
 //! ```
 //!
-//! A file exists from its first entry on, so that equal ledgers have equal folders.
+//! A file is created with its first entry, so that equal ledgers have equal directories.
 
 use std::io;
 use std::sync::Arc;
@@ -18,27 +18,28 @@ use super::{StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
 use candor_ledger::ids::Seq;
 
-/// Entries in one file: at 600 bytes each a file of 40 MiB, and 15,000 files in a ledger of 10^9.
+/// The number of entries per file. At 600 bytes each, a file has 40 MiB, and 10^9 entries take
+/// 15,000 files.
 pub const ENTRIES_PER_FILE: u64 = 65_536;
 
-/// Longest entry without its LF.
+/// The maximum length of an entry, without its LF.
 pub const ENTRY_BYTES_MAX: u64 = 65_535;
 
-/// Entries one read looks at: 8 KiB of offsets.
+/// The maximum number of entries per read: 8 KiB of offsets.
 const READ_ENTRIES_MAX: u64 = 1_024;
 
-/// Pairs of files held open for readers.
+/// The number of file pairs held open for readers.
 const OPEN_FILES_MAX: usize = 64;
 
-/// Bytes of one offset.
+/// The size of one offset.
 pub(super) const OFFSET_BYTES: u64 = 8;
 
-/// The end of the entry files; owned by apply.
+/// Appends to the entry files; owned by apply.
 pub(super) struct EntryWriter<D: Disk> {
     disk: D,
     per_file: u64,
     size: u64,
-    /// Bytes in the lines file that entry `size` goes to.
+    /// The current length of the lines file that entry `size` goes to.
     end: u64,
     current: Option<Pair<D::File>>,
 }
@@ -49,7 +50,7 @@ struct Pair<F> {
 }
 
 impl<D: Disk> EntryWriter<D> {
-    /// Continues at `size`, where the lines of the last file take `end` bytes.
+    /// Resumes at `size`, where the last lines file is `end` bytes long.
     pub(super) fn new(disk: D, per_file: u64, size: u64, end: u64) -> Self {
         Self {
             disk,
@@ -60,12 +61,12 @@ impl<D: Disk> EntryWriter<D> {
         }
     }
 
-    /// Where the last line of the last file ends.
+    /// Returns the end offset of the last line in the last file.
     pub(super) fn end(&self) -> u64 {
         self.end
     }
 
-    /// Appends entries that [`check`] has passed.
+    /// Appends entries that have passed [`check`].
     pub(super) fn append<B: AsRef<[u8]>>(
         &mut self,
         dirty: &Dirty<D>,
@@ -82,7 +83,7 @@ impl<D: Disk> EntryWriter<D> {
         Ok(())
     }
 
-    /// Appends entries that go to one file.
+    /// Appends entries that all belong to one file.
     fn append_run<B: AsRef<[u8]>>(
         &mut self,
         dirty: &Dirty<D>,
@@ -140,14 +141,17 @@ impl<F: DiskFile> Pair<F> {
     }
 }
 
-/// Whether a byte string can be a line.
+/// Checks that an entry can be stored as one line.
 pub(super) fn check(seq: Seq, entry: &[u8]) -> Result<(), StoreError> {
     let problem = if entry.is_empty() {
         "it is empty".to_owned()
     } else if bytes_of(entry) > ENTRY_BYTES_MAX {
-        format!("its `{}` bytes are above {ENTRY_BYTES_MAX}", entry.len())
+        format!(
+            "its `{}` bytes exceed the limit of {ENTRY_BYTES_MAX}",
+            entry.len()
+        )
     } else if memchr::memchr(b'\n', entry).is_some() {
-        "it holds a line feed".to_owned()
+        "it contains a line feed".to_owned()
     } else {
         return Ok(());
     };
@@ -156,30 +160,30 @@ pub(super) fn check(seq: Seq, entry: &[u8]) -> Result<(), StoreError> {
 
 /// Reads entry files; shared by all readers.
 ///
-/// The caller asks only for entries that have been appended entirely.
+/// Callers must request only entries that are completely appended.
 pub(super) struct EntryFiles<D: Disk> {
     disk: D,
     per_file: u64,
-    /// By first seq.
+    /// The open files, by their first sequence number.
     open: OpenFiles<u64, Pair<D::File>>,
 }
 
-/// Why a run was not read.
+/// An error reading a run of entries.
 #[derive(Debug)]
-pub(super) enum NotRead {
-    /// A file is damaged, or the system refused.
+pub(super) enum ReadError {
+    /// A file is damaged, or an I/O error occurred.
     Store(StoreError),
     /// The bytes between the offsets of this entry are not one line: either file may be damaged.
     NoLine(u64),
 }
 
-impl From<StoreError> for NotRead {
+impl From<StoreError> for ReadError {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
 }
 
-/// What the offsets say about one line, its LF included.
+/// The byte range of one line, including its LF, according to the offsets.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) start: u64,
@@ -195,19 +199,19 @@ impl<D: Disk> EntryFiles<D> {
         }
     }
 
-    /// The first entry of the file that holds `seq`.
+    /// Returns the first entry of the file that contains `seq`.
     pub(super) fn first_of(&self, seq: u64) -> u64 {
         seq - seq % self.per_file
     }
 
-    /// Entries from `from` on: at least one, then as many as lie in the same file, below `until`
-    /// and within `bytes_max`.
+    /// Reads entries starting at `from`: at least one, then as many as are in the same file, below
+    /// `until` and within `bytes_max`.
     pub(super) fn run(
         &self,
         from: u64,
         until: u64,
         bytes_max: u64,
-    ) -> Result<Vec<Vec<u8>>, NotRead> {
+    ) -> Result<Vec<Vec<u8>>, ReadError> {
         let file_end = self.first_of(from).saturating_add(self.per_file);
         let count = until.min(file_end).saturating_sub(from);
         let spans = self.spans(from, count.min(READ_ENTRIES_MAX))?;
@@ -219,15 +223,15 @@ impl<D: Disk> EntryFiles<D> {
         self.lines(from, &spans)
     }
 
-    /// Where the line of one entry stands.
+    /// Returns the byte range of one entry.
     pub(super) fn span(&self, seq: u64) -> Result<Span, StoreError> {
         let spans = self.spans(seq, 1)?;
         Ok(*spans
             .first()
-            .expect("invariant: one offset was asked for and read"))
+            .expect("invariant: one offset was requested and read"))
     }
 
-    /// Where the lines of up to `count` entries of one file stand; at least one.
+    /// Returns the byte ranges of up to `count` entries of one file; at least one.
     fn spans(&self, from: u64, count: u64) -> Result<Vec<Span>, StoreError> {
         let pair = self.pair(from)?;
         let at = from % self.per_file;
@@ -246,9 +250,10 @@ impl<D: Disk> EntryFiles<D> {
         for end in ends {
             let len = end.checked_sub(start);
             if len.is_none_or(|len| !(2..=ENTRY_BYTES_MAX + 1).contains(&len)) {
-                // What precedes is read first: this start may be the end that is wrong.
+                // Return the preceding entries first: the wrong offset may be this start, which is
+                // the previous end.
                 if spans.is_empty() {
-                    return Err(self.misfit(from, start, end));
+                    return Err(self.diagnose_offsets(from, start, end));
                 }
                 break;
             }
@@ -258,8 +263,9 @@ impl<D: Disk> EntryFiles<D> {
         Ok(spans)
     }
 
-    /// No line reaches from `start` to `end`: one of these two offsets is damaged.
-    fn misfit(&self, seq: u64, start: u64, end: u64) -> StoreError {
+    /// Locates the damage when `start..end` is not a valid line length: one of the two offsets is
+    /// wrong.
+    fn diagnose_offsets(&self, seq: u64, start: u64, end: u64) -> StoreError {
         let before = self.bytes(seq, start.saturating_sub(1), 1);
         let starts = start == 0 || before.is_ok_and(|byte| byte == b"\n");
         let (at, found) = if starts { (seq, end) } else { (seq - 1, start) };
@@ -267,36 +273,36 @@ impl<D: Disk> EntryFiles<D> {
         StoreError::damaged(file, at, "the end of its line", format!("`{found}`"))
     }
 
-    /// The entries at spans that follow each other; each must be one whole line.
-    fn lines(&self, from: u64, spans: &[Span]) -> Result<Vec<Vec<u8>>, NotRead> {
+    /// Reads the entries at consecutive spans. Each must be exactly one line.
+    fn lines(&self, from: u64, spans: &[Span]) -> Result<Vec<Vec<u8>>, ReadError> {
         let (Some(first), Some(last)) = (spans.first(), spans.last()) else {
             return Ok(Vec::new());
         };
-        // The byte before shows that the first line starts where the one before it ends.
+        // Read one byte earlier, to check that the first line starts right after an LF.
         let start = first.start.saturating_sub(1);
         let bytes = self.bytes(from, start, last.end - start)?;
         let mut rest = bytes.as_slice();
         if first.start > 0 {
             rest = match rest.split_first() {
                 Some((b'\n', rest)) => rest,
-                _ => return Err(NotRead::NoLine(from)),
+                _ => return Err(ReadError::NoLine(from)),
             };
         }
         let mut entries = Vec::with_capacity(spans.len());
         for (seq, span) in (from..).zip(spans) {
             let (line, later) = rest
                 .split_at_checked(usize_of(span.end - span.start))
-                .ok_or(NotRead::NoLine(seq))?;
+                .ok_or(ReadError::NoLine(seq))?;
             match line.split_last() {
                 Some((b'\n', entry)) if !entry.contains(&b'\n') => entries.push(entry.to_vec()),
-                _ => return Err(NotRead::NoLine(seq)),
+                _ => return Err(ReadError::NoLine(seq)),
             }
             rest = later;
         }
         Ok(entries)
     }
 
-    /// Bytes of the lines file of `seq`; fewer than asked for where it ends early.
+    /// Reads bytes from the lines file of `seq`; fewer than `len` if the file ends early.
     pub(super) fn bytes(&self, seq: u64, start: u64, len: u64) -> Result<Vec<u8>, StoreError> {
         let mut buffer = vec![0; usize_of(len)];
         let read = self.pair(seq)?.lines.1.read_at(&mut buffer, start)?;
@@ -308,11 +314,11 @@ impl<D: Disk> EntryFiles<D> {
         let first = self.first_of(seq);
         let open = || Pair::open(&self.disk, first, OpenMode::Read);
         let pair = self.open.file(first, open);
-        pair.map_err(|error| absent(error, first))
+        pair.map_err(|error| map_not_found(error, first))
     }
 }
 
-fn absent(error: io::Error, first: u64) -> StoreError {
+fn map_not_found(error: io::Error, first: u64) -> StoreError {
     if error.kind() == io::ErrorKind::NotFound {
         let file = names::lines(first);
         return StoreError::damaged(file, first, "this file and its offsets", "nothing");

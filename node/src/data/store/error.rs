@@ -1,123 +1,124 @@
-//! What can go wrong with a ledger on disk.
+//! The errors of the ledger store.
 
 use std::io;
 
 use candor_ledger::ids::{Seq, TreeSize};
 
-/// Why the store did not do what was asked.
+/// An error reading or writing the ledger's files.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The caller asked for an entry, or a size, that the ledger does not have yet.
-    #[error("the ledger has `{size}` entries, so there is nothing at `{asked}` yet")]
+    /// The requested entry or size is beyond the end of the ledger.
+    #[error("`{asked}` is beyond the end of the ledger, which has `{size}` entries")]
     Beyond {
-        /// The sequence number or size asked for.
+        /// The requested sequence number or size.
         asked: u64,
-        /// How many entries there are.
+        /// The ledger size.
         size: TreeSize,
     },
-    /// The caller's entry cannot be a line of an entry file.
+    /// The entry cannot be stored as a line of an entry file.
     #[error("entry `{seq}` cannot be stored: {problem}")]
     BadEntry {
-        /// The place it would have had.
+        /// The sequence number that it would have had.
         seq: Seq,
-        /// What is wrong with it.
+        /// The reason.
         problem: String,
     },
-    /// The caller's checkpoint is not newer than the newest, or differs from the one kept.
-    #[error("a checkpoint of size `{size}` cannot be kept: {problem}")]
+    /// The checkpoint is not newer than the newest one, or differs from the stored one.
+    #[error("the checkpoint of size `{size}` cannot be stored: {problem}")]
     BadCheckpoint {
-        /// Its size.
+        /// The checkpoint's size.
         size: TreeSize,
-        /// What is wrong with it.
+        /// The reason.
         problem: String,
     },
-    /// The caller's value or tenant cannot be stored.
+    /// The value or its tenant is invalid.
     #[error("a value of tenant `{tenant}` cannot be stored: {problem}")]
     BadValue {
-        /// Whose it is.
+        /// The value's tenant.
         tenant: String,
-        /// What is wrong with it.
+        /// The reason.
         problem: String,
     },
-    /// The caller's marker is older than the one that is durable.
-    #[error("a marker at size `{offered}` cannot follow the durable one at size `{durable}`")]
+    /// The marker draft is older than the durable marker.
+    #[error("a marker at size `{offered}` cannot follow the durable marker at size `{durable}`")]
     BadMarker {
         /// Size of the draft.
         offered: TreeSize,
         /// Size of the newest durable marker.
         durable: TreeSize,
     },
-    /// The caller asked for a consistency path between sizes that have none.
+    /// No consistency path exists between the requested sizes.
     #[error("no consistency path leads from size `{old}` to size `{new}`")]
     NoPath {
-        /// The size that was to be the older one.
+        /// The requested older size.
         old: TreeSize,
-        /// The size that was to be the newer one.
+        /// The requested newer size.
         new: TreeSize,
     },
-    /// The disk holds something else than was written. Nothing was repaired.
+    /// The disk returned different data than was written. Nothing was repaired.
     #[error("`{file}` is damaged at `{seq}`: expected {expected}, found {found}")]
     Damaged {
-        /// The file, from the node's folder.
+        /// The file, relative to the node's directory.
         file: String,
-        /// The entry concerned: of a tree file the first that the node covers, of a checkpoint
-        /// its size, of a pack file the byte.
+        /// The affected entry. For a tree file it is the first entry that the node covers, for a
+        /// checkpoint its size, and for a pack file the byte offset.
         seq: u64,
-        /// What should stand there.
+        /// The expected contents.
         expected: String,
-        /// What stands there.
+        /// The actual contents.
         found: String,
     },
-    /// The bytes of a value do not hash to its name any more; a peer may still have them.
+    /// A value no longer matches its hash. A peer may still have an intact copy.
     #[error(
         "the value `sha3-256:{}` of tenant `{tenant}` is damaged in `{file}` at byte `{offset}`",
         hex::encode(hash)
     )]
     ValueDamaged {
-        /// Whose it is.
+        /// The value's tenant.
         tenant: String,
-        /// SHA3-256 of its bytes.
+        /// The value's SHA3-256.
         hash: [u8; 32],
         /// The pack file.
         file: String,
-        /// Where its frame starts.
+        /// The offset of the value's frame.
         offset: u64,
     },
-    /// No slot of the marker can be read: what is durable is unknown, and the node rejoins as a
-    /// new one.
+    /// Neither marker slot is readable, so the durable state is unknown. The node must rejoin as a
+    /// new node.
     #[error(
-        "no marker can be read ({why}): add a new node with an empty folder, and remove this one"
+        "no marker can be read ({why}): add a new node with an empty directory, and remove this one"
     )]
     MarkerLost {
-        /// What was found in the slots.
+        /// The condition of each slot.
         why: String,
     },
-    /// Another version of this program wrote these files; nothing was changed.
+    /// Another version of Candor wrote these files. Nothing was changed.
     #[error(
-        "`{file}` has format version `{found}`, this program reads `{known}`: start the version \
-         that wrote it, or join this node to the cluster with an empty folder"
+        "`{file}` has format version `{found}`, but this program reads version `{known}`: \
+             start the version that wrote it, or join this node to the cluster with an empty \
+             directory"
     )]
     FormatUnknown {
         /// The file.
         file: String,
-        /// Its version.
+        /// The file's format version.
         found: u32,
-        /// The version read here.
+        /// The supported format version.
         known: u32,
     },
-    /// A damaged place could not be written anew, so what it holds is unknown: the process must end.
-    #[error("`{file}` could not be written anew: {problem}")]
+    /// Rewriting a damaged region failed, so its contents are unknown. The process must end.
+    #[error("cannot repair `{file}`: {problem}")]
     NotRepaired {
-        /// The file, from the node's folder.
+        /// The file, relative to the node's directory.
         file: String,
-        /// The system's word.
+        /// The I/O error.
         problem: io::Error,
     },
-    /// The system refused a read or write; of a writer, the process must end.
+    /// A read or write failed. After a failed write, the process must end.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// An earlier write or fsync failed, so what the files hold is unknown until a restart.
-    #[error("an earlier write to the ledger failed: only a restart can tell what is on disk")]
+    /// An earlier write or fsync failed, so the files' contents are unknown until a restart.
+    #[error("an earlier write to the ledger failed: restart the node to recover")]
     Stopped,
 }
 

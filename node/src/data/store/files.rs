@@ -1,4 +1,4 @@
-//! What the handles on a ledger share.
+//! The files and in-memory state that all handles to a ledger share.
 
 use std::sync::{Mutex, RwLock};
 
@@ -11,17 +11,17 @@ use super::dirty::Dirty;
 use super::entries::{ENTRIES_PER_FILE, EntryFiles};
 use super::locks::locked;
 use super::open_files::OpenFiles;
-use super::registry::Register;
+use super::registry::DamageRegistry;
 use super::tree::{RecentNodes, TreeFiles};
 use super::values::{HashedValue, PACK_BYTES_MAX, PackWriter, Values};
 use crate::env::{Disk, MODE_PUBLIC, OpenMode};
 
-/// Numbers that decide how bytes are spread over files. Nodes of one origin must agree on them.
+/// The parameters that divide the data into files. All nodes of one origin must agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// Entries in one file of entries, and nodes in one file of the tree.
+    /// The number of entries per entry file, and of nodes per tree file.
     pub entries_per_file: u64,
-    /// Length from which on a pack gets no further frame.
+    /// The length at which a pack file is closed to further frames.
     pub pack_bytes_max: u64,
 }
 
@@ -34,21 +34,21 @@ impl Default for Layout {
     }
 }
 
-/// The files of a ledger and what is known of them: what its three handles share.
+/// A ledger's files and their in-memory state, shared by the writer, readers and marker writer.
 pub(super) struct LedgerFiles<D: Disk> {
     pub(super) disk: D,
-    /// What readers may see; written by apply at the end of each append.
+    /// The end of the ledger as readers see it. Apply updates it at the end of each append.
     pub(super) published: RwLock<Published>,
     pub(super) entries: EntryFiles<D>,
     pub(super) tree: TreeFiles<D>,
     pub(super) checkpoints: Checkpoints,
     pub(super) values: Values,
-    /// Packs that values are read from, by path.
+    /// The pack files open for reading, by path.
     pub(super) read_packs: OpenFiles<String, D::File>,
-    /// The ends of the packs: apply writes values there, and so does whoever fetches missing ones.
+    /// Appends to the packs. Used by apply and by the tasks that fetch missing values.
     pub(super) packs: Mutex<PackWriter<D>>,
     pub(super) dirty: Dirty<D>,
-    pub(super) register: Register,
+    pub(super) registry: DamageRegistry,
     /// Held while a file is repaired in place, and while a marker is written.
     pub(super) repairing: Mutex<()>,
 }
@@ -60,11 +60,11 @@ pub(super) struct Published {
     pub(super) recent: RecentNodes,
 }
 
-/// The file that lies in a node's folder while its Raft log may hold what was erased.
+/// The flag file that exists in a node's directory while its Raft log may contain erased bytes.
 pub(crate) const ERASED: &str = "erased";
 
 impl<D: Disk> LedgerFiles<D> {
-    /// Reads a value and hashes it again; `None` when there is none.
+    /// Reads a value and verifies its hash; `None` if it is not stored.
     pub(super) fn value(
         &self,
         tenant: &str,
@@ -77,7 +77,7 @@ impl<D: Disk> LedgerFiles<D> {
         self.values.read(open, tenant, hash)
     }
 
-    /// Stores a value under its hash; `false` when it was there already.
+    /// Stores a value under its hash; `false` if it was already stored.
     pub(super) fn put_value(
         &self,
         tenant: &str,
@@ -86,10 +86,10 @@ impl<D: Disk> LedgerFiles<D> {
         locked(&self.packs).put(&self.values, &self.dirty, tenant, value)
     }
 
-    /// Has the bytes of a value go; `false` when it was not there. The Raft log may hold them too, which
-    /// [`ERASED`] says until it does not.
+    /// Erases a value; `false` if it was not stored. The Raft log may contain the bytes too, so
+    /// this creates [`ERASED`], which remains until the log no longer does.
     pub(super) fn erase_value(&self, tenant: &str, hash: &[u8; 32]) -> Result<bool, StoreError> {
-        // Callers may bring erased bytes again and again, and a sync takes long.
+        // Callers may resubmit erased bytes repeatedly, so avoid a slow fsync if the flag exists.
         if self.disk.stat(ERASED)?.is_none() {
             self.disk.write_durable(ERASED, b"", MODE_PUBLIC)?;
         }

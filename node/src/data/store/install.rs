@@ -1,7 +1,7 @@
-//! Growing a ledger that was just opened to a sealed size, from entries that came from elsewhere.
+//! Installs a snapshot: extends a newly opened ledger to a sealed size with fetched entries.
 //!
-//! Nothing of it counts before the marker at the end is durable: a start that finds the old marker cuts
-//! everything away again, so a crash leaves the ledger as it was or as it should be.
+//! Nothing takes effect until the final marker is durable. A start that finds the old marker
+//! truncates everything again, so a crash leaves the ledger either unchanged or fully installed.
 
 use std::collections::BTreeMap;
 
@@ -12,69 +12,69 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::note::Note;
 use candor_ledger::tree::NodeHash;
 
-use super::{Opened, StoreError};
+use super::{OpenedLedger, StoreError};
 use crate::data::position::LogPos;
 use crate::env::Disk;
 
-/// Entries appended at once.
+/// The number of entries appended at once.
 const RUN_ENTRIES: usize = 1_024;
 
-/// Entries after which what was written is synced: bounds the files held open for the marker, and
-/// spreads the disk's work.
+/// The number of entries between fsyncs. This bounds the files held open for the marker, and
+/// spreads out the disk's work.
 const SYNC_ENTRIES: u64 = 1 << 20;
 
-/// Where the ledger shall stand.
+/// The ledger state that an install must reach.
 #[derive(Clone, Debug)]
-pub struct Target<'a> {
-    /// The log id whose outcome it is.
+pub struct InstallTarget<'a> {
+    /// The snapshot's log id.
     pub at: LogPos,
-    /// Raft membership there.
+    /// The Raft membership at that log id.
     pub membership: Bytes,
-    /// Entries.
+    /// The ledger size.
     pub size: TreeSize,
-    /// Root at that size, from a checkpoint that was verified.
+    /// The root at that size, from a verified checkpoint.
     pub root: NodeHash,
-    /// Chain head at that size, from the same.
+    /// The chain head at that size, from the same checkpoint.
     pub head: ChainHash,
-    /// Size of the newest checkpoint taken by then.
+    /// The size of the newest checkpoint accepted by that log id.
     pub sealed: TreeSize,
-    /// The checkpoints kept by then, each with the CRC-32C of its note.
+    /// The checkpoints retained at that log id, with the CRC-32C of each note.
     pub kept: &'a BTreeMap<u64, u32>,
 }
 
-/// Why a ledger was not grown; a start from the old marker finds it as it was.
+/// An error installing a snapshot. A start from the old marker finds the ledger unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
-    /// The entries are not those that were sealed.
-    #[error("what was fetched is not what was sealed: {0}")]
+    /// The fetched data does not match the checkpoint.
+    #[error("the fetched data does not match the sealed ledger: {0}")]
     Differs(String),
-    /// The ledger's own files, or the disk.
+    /// Reading or writing the ledger files failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-impl<D: Disk> Opened<D> {
-    /// Appends entries from the present size on, exchanges the kept checkpoints, and makes both
-    /// durable in one marker.
+impl<D: Disk> OpenedLedger<D> {
+    /// Appends entries from the current size on, replaces the retained checkpoints, and makes both
+    /// durable with one marker.
     ///
-    /// A note that `note` does not have is not kept: a later command of the Raft log has dropped it
-    /// on every node that was asked, and drops nothing here.
+    /// A checkpoint for which `note` returns `None` is skipped: a later command in the Raft log has
+    /// dropped it on every node that was asked, and that command then has no effect here.
     ///
     /// # Errors
-    /// [`InstallError`]; this handle is of no more use then.
-    pub fn grow_to(
+    /// [`InstallError`], which consumes this handle.
+    pub fn install(
         mut self,
-        target: &Target<'_>,
+        target: &InstallTarget<'_>,
         entries: &mut dyn Iterator<Item = std::io::Result<Vec<u8>>>,
         note: &dyn Fn(TreeSize) -> std::io::Result<Option<String>>,
     ) -> Result<Self, InstallError> {
         self.append_until(target.size, entries)?;
         let tip = self.ledger.reader().tip();
         if (tip.size, tip.root, tip.head) != (target.size, target.root, target.head) {
-            let found = format!("at size `{}` there are root `{:?}`", tip.size, tip.root);
-            return Err(InstallError::Differs(found));
+            let reason = format!("at size `{}` the root is `{:?}`", tip.size, tip.root);
+            return Err(InstallError::Differs(reason));
         }
-        let own = self.ledger.kept_checkpoints();
+        let own = self.ledger.retained_checkpoints();
         for size in own.keys().filter(|size| !target.kept.contains_key(size)) {
             self.ledger.drop_checkpoint(TreeSize(*size));
         }
@@ -83,7 +83,7 @@ impl<D: Disk> Opened<D> {
             let size = TreeSize(*size);
             if let Some(note) = note(size).map_err(StoreError::from)? {
                 let checkpoint = checkpoint_of(&note, size).ok_or_else(|| {
-                    InstallError::Differs(format!("the note of size `{size}` is none"))
+                    InstallError::Differs(format!("invalid note for size `{size}`"))
                 })?;
                 self.ledger.put_checkpoint(&checkpoint, &note)?;
             }
@@ -103,19 +103,22 @@ impl<D: Disk> Opened<D> {
     ) -> Result<(), InstallError> {
         let mut synced = self.ledger.size().0;
         while self.ledger.size() < size {
-            let left = size.0 - self.ledger.size().0;
-            let left = usize::try_from(left).unwrap_or(usize::MAX).min(RUN_ENTRIES);
-            let run: std::io::Result<Vec<Vec<u8>>> = Iterator::take(&mut *entries, left).collect();
+            let remaining = size.0 - self.ledger.size().0;
+            let remaining = usize::try_from(remaining)
+                .unwrap_or(usize::MAX)
+                .min(RUN_ENTRIES);
+            let run: std::io::Result<Vec<Vec<u8>>> =
+                Iterator::take(&mut *entries, remaining).collect();
             let run = run.map_err(StoreError::from)?;
             if run.is_empty() {
-                let found = format!("the entries end at `{}`", self.ledger.size());
-                return Err(InstallError::Differs(found));
+                let reason = format!("the entries end at `{}`", self.ledger.size());
+                return Err(InstallError::Differs(reason));
             }
             let grown = self.ledger.append(&run)?.0;
             if grown - synced >= SYNC_ENTRIES {
                 let files = &self.ledger.files;
-                let taken = files.dirty.take();
-                taken.sync(&files.disk).map_err(StoreError::from)?;
+                let dirty_set = files.dirty.take();
+                dirty_set.sync(&files.disk).map_err(StoreError::from)?;
                 synced = grown;
             }
         }

@@ -1,4 +1,4 @@
-//! The writing half of a ledger.
+//! The ledger's writer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use super::lengths::u64_of;
 use super::locks::{read_locked, write_locked};
 use super::thinning::Thinner;
 use super::tree::TreeWriter;
-use super::{HashedValue, LedgerReader, Marker, MarkerDraft, Repairer, StoreError, ThinAges};
+use super::{HashedValue, LedgerReader, Marker, MarkerDraft, Repairer, StoreError, ThinningAges};
 use crate::data::position::LogPos;
 use crate::env::Disk;
 
-/// Writes a ledger: owned by apply, one at a time.
+/// The single writer of a ledger; owned by apply.
 pub struct Ledger<D: Disk> {
     pub(super) files: Arc<LedgerFiles<D>>,
     pub(super) entries: EntryWriter<D>,
     pub(super) tree: TreeWriter<D>,
     pub(super) thinner: Thinner,
-    /// A write has failed: the files may hold part of it, which only a restart cuts away.
+    /// Set after a failed write. The files may hold part of it, which only a restart truncates.
     pub(super) stopped: bool,
 }
 
@@ -35,8 +35,8 @@ impl<D: Disk> Ledger<D> {
     /// Readers see all of them or none. Nothing is durable yet.
     ///
     /// # Errors
-    /// [`StoreError::BadEntry`] before anything is written; after any other error this ledger
-    /// takes no more writes, and the node must restart.
+    /// [`StoreError::BadEntry`] before anything is written. After any other error this ledger
+    /// accepts no more writes, and the node must restart.
     pub fn append<B: AsRef<[u8]>>(&mut self, entries: &[B]) -> Result<TreeSize, StoreError> {
         let size = self.size();
         for (seq, entry) in (size.0..).zip(entries) {
@@ -58,11 +58,10 @@ impl<D: Disk> Ledger<D> {
         })
     }
 
-    /// Keeps the signed note of a checkpoint, whose text it carries; the same note again is no
-    /// change.
+    /// Stores a checkpoint's signed note. Storing the same note again does nothing.
     ///
     /// # Errors
-    /// [`StoreError::BadCheckpoint`] when it differs from the one kept or is not newer than all.
+    /// [`StoreError::BadCheckpoint`] if it differs from the stored note or is not the newest.
     pub fn put_checkpoint(
         &mut self,
         checkpoint: &Checkpoint,
@@ -76,9 +75,9 @@ impl<D: Disk> Ledger<D> {
                 size: appended,
             });
         }
-        // Where damage hides what it covers, keeping one too many does no harm.
+        // If damage hides which changes it covers, retain it: one checkpoint too many is harmless.
         let changes = self.reader().changes_sealed_at(checkpoint.size);
-        let for_good = changes.map_or(true, |changes| !changes.is_empty());
+        let permanent = changes.map_or(true, |changes| !changes.is_empty());
         self.write(|ledger| {
             let LedgerFiles {
                 disk,
@@ -86,35 +85,35 @@ impl<D: Disk> Ledger<D> {
                 checkpoints,
                 ..
             } = &*ledger.files;
-            checkpoints.put(disk, dirty, (checkpoint, note), for_good)
+            checkpoints.put(disk, dirty, (checkpoint, note), permanent)
         })
     }
 
-    /// Stops keeping what the newest checkpoint makes superfluous (`thinning.rs`), and says how
-    /// many those are. Their files are removed once a durable marker does not name them any more.
-    pub fn thin_checkpoints(&mut self, ages: ThinAges) -> usize {
+    /// Drops the checkpoints that the newest one makes superfluous (`thinning.rs`), and returns
+    /// their number. Their files are deleted once a durable marker no longer references them.
+    pub fn thin_checkpoints(&mut self, ages: ThinningAges) -> usize {
         self.files.checkpoints.thin(&mut self.thinner, ages)
     }
 
-    /// Stops keeping the note of a size, and says whether it was kept. Its file is removed once a
-    /// durable marker does not name it any more.
+    /// Drops the checkpoint of a size, and returns whether it was retained. Its file is deleted
+    /// once a durable marker no longer references it.
     pub fn drop_checkpoint(&mut self, size: TreeSize) -> bool {
-        self.files.checkpoints.drop_kept(size)
+        self.files.checkpoints.remove(size)
     }
 
-    /// Stores a value under its SHA3-256; `false` when it was there already.
+    /// Stores a value under its SHA3-256; `false` if it was already stored.
     ///
     /// Cost: one write.
     ///
     /// # Errors
-    /// [`StoreError::BadValue`] for a tenant without a name.
+    /// [`StoreError::BadValue`] if the tenant name is empty.
     pub fn put_value(&mut self, tenant: &str, value: HashedValue<'_>) -> Result<bool, StoreError> {
         self.write(|ledger| ledger.files.put_value(tenant, value))
     }
 
-    /// Overwrites a value; `false` when it was not there.
+    /// Overwrites a value with zeros; `false` if it was not stored.
     ///
-    /// Cost: one write as long as the value.
+    /// Cost: one write of the value's length.
     ///
     /// # Errors
     /// [`StoreError::Io`].
@@ -122,10 +121,10 @@ impl<D: Disk> Ledger<D> {
         self.write(|ledger| ledger.files.erase_value(tenant, hash))
     }
 
-    /// Counts what stands here now, after the outcome of log id `last_applied` and before that of
-    /// the next; [`MarkerWriter::write`] makes it durable.
+    /// Drafts a marker for the current contents, which must be the result of applying the log
+    /// exactly up to `last_applied`. [`MarkerWriter::write`] makes it durable.
     ///
-    /// Cost: copies the list of kept checkpoints and packs.
+    /// Cost: copies the lists of retained checkpoints and packs.
     pub fn draft_marker(
         &self,
         last_applied: Option<LogPos>,
@@ -141,7 +140,7 @@ impl<D: Disk> Ledger<D> {
             last_applied,
             membership,
             sealed,
-            checkpoints: self.files.checkpoints.kept(),
+            checkpoints: self.files.checkpoints.retained(),
             packs: self.files.values.lengths(),
             tails: Vec::new(),
         };
@@ -151,28 +150,30 @@ impl<D: Disk> Ledger<D> {
         }
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     pub fn size(&self) -> TreeSize {
         TreeSize(read_locked(&self.files.published).size)
     }
 
-    /// The kept checkpoints, each with the CRC-32C of its note.
-    pub fn kept_checkpoints(&self) -> BTreeMap<u64, u32> {
-        let kept = self.files.checkpoints.kept().by_size.into_iter();
-        kept.map(|(size, kept)| (size, kept.crc)).collect()
+    /// Returns the retained checkpoints, with the CRC-32C of each note.
+    pub fn retained_checkpoints(&self) -> BTreeMap<u64, u32> {
+        let meta = self.files.checkpoints.retained().by_size.into_iter();
+        meta.map(|(size, meta)| (size, meta.crc)).collect()
     }
 
-    /// A handle that writes beside this one what was damaged or never came.
+    /// Returns a handle that repairs damaged data and adds missing values, concurrently with this
+    /// writer.
     pub fn repairer(&self) -> Repairer<D> {
         Repairer::new(Arc::clone(&self.files))
     }
 
-    /// A reader of this ledger.
+    /// Returns a reader of this ledger.
     pub fn reader(&self) -> LedgerReader<D> {
         LedgerReader::new(Arc::clone(&self.files))
     }
 
-    /// Runs a write; an error of the system leaves the files in an unknown state.
+    /// Runs a write. An I/O error leaves the files in an unknown state, and stops all further
+    /// writes.
     fn write<T>(
         &mut self,
         write: impl FnOnce(&mut Self) -> Result<T, StoreError>,
@@ -180,8 +181,8 @@ impl<D: Disk> Ledger<D> {
         if self.stopped {
             return Err(StoreError::Stopped);
         }
-        let done = write(self);
-        self.stopped = matches!(done, Err(StoreError::Io(_)));
-        done
+        let result = write(self);
+        self.stopped = matches!(result, Err(StoreError::Io(_)));
+        result
     }
 }

@@ -1,4 +1,4 @@
-//! Lengths in memory, as files count them.
+//! Converts in-memory lengths to `u64` file lengths.
 
 pub(super) fn bytes_of(bytes: &[u8]) -> u64 {
     u64_of(bytes.len())

@@ -1,8 +1,9 @@
-//! Locks that a panic elsewhere does not close.
+//! Lock helpers that ignore poisoning.
 
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// A lock is poisoned only by a panic between two assignments; each leaves the content valid.
+/// Poisoning is harmless here: a panic can occur only between two assignments, and each leaves the
+/// data valid.
 pub(super) fn locked<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
     lock.lock().unwrap_or_else(PoisonError::into_inner)
 }

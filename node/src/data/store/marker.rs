@@ -1,10 +1,10 @@
-//! The marker: what of the ledger, the values and the checkpoints is durable, and up to which
-//! entry of the Raft log that is the outcome.
+//! The marker: records how much of the ledger, values and checkpoints is durable, and the Raft log
+//! position that produced them.
 //!
-//! Two files, `marker.0` and `marker.1`, written in turn: generation `g` goes to slot `g mod 2`, by
-//! a temporary file and a rename. The rename alone would survive a crash; the second slot survives
-//! a slot whose bytes have gone bad, and files of their own let a slot grow with the number of
-//! checkpoints. The readable slot of the greatest generation counts.
+//! There are two slots, `marker.0` and `marker.1`. Generation `g` is written to slot `g mod 2`
+//! through a temporary file and a rename. The rename alone would survive a crash; the second slot
+//! also survives corruption of the first. Separate files let a slot grow with the number of
+//! checkpoints. The readable slot with the highest generation is used.
 //!
 //! ```text
 //! slot   "CANDORMK" | u32 format = 3 | u32 length of the body | body | SHA3-256 of all before
@@ -15,15 +15,15 @@
 //!        | 32 bytes key-set id of the newest checkpoint
 //!        | varint count | count x (varint size - previous size, u32 CRC-32C,
 //!                                  varint 2 x (microseconds sealed - previous)
-//!                                         + 1 if kept for good)                  kept checkpoints
+//!                                         + 1 if permanent)                      checkpoints
 //!        | varint count | count x (varint length | tenant | varint count
 //!                                  | count x (varint number, varint length))     packs
 //!        | varint count | count x (varint length | file | varint offset
 //!                                  | varint length | bytes)                      tails (tails.rs)
 //! ```
-//! Integers are little-endian, varints LEB128 without spare bytes. By default the checkpoints of an
-//! hour, ten a second, the last of each minute of a week and of each hour of a year are kept: 36,000,
-//! 10,020 and 8,592 notes of 8 to 11 bytes each = 470 KB.
+//! Integers are little-endian, and varints are minimal LEB128. By default a ledger retains every
+//! checkpoint of the last hour (ten a second), the last of each minute for a week, and the last of
+//! each hour for a year: 36,000 + 10,020 + 8,592 checkpoints of 8 to 11 bytes each = 470 KB.
 
 use std::collections::BTreeMap;
 
@@ -35,46 +35,47 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{NodeHash, empty_root};
 
-use super::framed::{self, NoBody};
+use super::framed::{self, FrameError};
 use super::tails::Tail;
 use super::values::PackLengths;
-use super::{Kept, KeptNotes, StoreError};
+use super::{CheckpointIndex, CheckpointMeta, StoreError};
 use crate::data::position::LogPos;
 use crate::env::{Disk, MODE_PUBLIC};
 
 const MAGIC: [u8; 8] = *b"CANDORMK";
 
-/// The format version that this program writes and reads. Version 1 stood over tree files of another
-/// layout, one for each level; version 2 knew no times of checkpoints.
+/// The format version that this program writes and reads. Version 1 had one tree file per level,
+/// and version 2 had no checkpoint times.
 const FORMAT: u32 = 3;
 
-/// What is durable: everything up to it, nothing promised beyond it.
+/// The durable state of a ledger. Nothing beyond it is guaranteed to survive a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// Counts the markers written here, from 1; two nodes with equal ledgers differ in it.
+    /// The number of markers written on this node, from 1. It may differ between nodes with equal
+    /// ledgers.
     pub generation: u64,
-    /// How many entries are durable.
+    /// The number of durable entries.
     pub size: TreeSize,
     /// Chain head at that size.
     pub head: ChainHash,
     /// Tree root at that size.
     pub root: NodeHash,
-    /// The last entry of the Raft log whose outcome all this is; `None` before the first.
+    /// The last applied Raft log entry; `None` before the first.
     pub last_applied: Option<LogPos>,
     /// The Raft membership at that log id, in the encoding of consensus; `None` before the first.
     pub membership: Option<Bytes>,
     /// The size that the newest checkpoint covers, 0 before the first.
     pub sealed: TreeSize,
-    /// The kept checkpoints.
-    pub checkpoints: KeptNotes,
-    /// Length of each pack of values, by tenant and number.
+    /// The retained checkpoints.
+    pub checkpoints: CheckpointIndex,
+    /// The length of each pack file, by tenant and pack number.
     pub packs: PackLengths,
-    /// The last, unfinished block of each file that later writes go on in.
+    /// The last, partial block of each file that is still being appended to.
     pub(super) tails: Vec<Tail>,
 }
 
 impl Marker {
-    /// The marker of an empty ledger.
+    /// Returns the marker of an empty ledger.
     pub(super) fn empty(generation: u64) -> Self {
         Self {
             generation,
@@ -84,13 +85,13 @@ impl Marker {
             last_applied: None,
             membership: None,
             sealed: TreeSize(0),
-            checkpoints: KeptNotes::default(),
+            checkpoints: CheckpointIndex::default(),
             packs: BTreeMap::new(),
             tails: Vec::new(),
         }
     }
 
-    /// The bytes of a slot.
+    /// Encodes the contents of a slot.
     fn encode(&self) -> Vec<u8> {
         let mut body = Writer::default();
         body.u64_le(self.generation).u64_le(self.size.0);
@@ -121,41 +122,44 @@ impl Marker {
         body.raw(&self.checkpoints.keyset);
         body.varint_count(self.checkpoints.by_size.len());
         let mut previous = (0, 0);
-        for (size, kept) in &self.checkpoints.by_size {
-            body.varint(size - previous.0).u32_le(kept.crc);
-            let later = kept.sealed.0 - previous.1;
-            body.varint(later * 2 + u64::from(kept.for_good));
-            previous = (*size, kept.sealed.0);
+        for (size, meta) in &self.checkpoints.by_size {
+            body.varint(size - previous.0).u32_le(meta.crc);
+            let time_delta = meta.sealed.0 - previous.1;
+            body.varint(time_delta * 2 + u64::from(meta.for_good));
+            previous = (*size, meta.sealed.0);
         }
     }
 
-    fn decode_checkpoints(body: &mut Reader<'_>) -> Result<KeptNotes, Malformed> {
-        let mut kept = KeptNotes {
+    fn decode_checkpoints(body: &mut Reader<'_>) -> Result<CheckpointIndex, Malformed> {
+        let mut index = CheckpointIndex {
             keyset: body.array()?,
-            ..KeptNotes::default()
+            ..CheckpointIndex::default()
         };
         let (mut size, mut sealed) = (0_u64, 0_u64);
         for _ in 0..body.varint()? {
-            let (larger, crc, later) = (body.varint()?, body.u32_le()?, body.varint()?);
-            let sums = size.checked_add(larger).zip(sealed.checked_add(later / 2));
-            (size, sealed) = sums.ok_or_else(|| body.refused("a checkpoint is beyond all"))?;
-            let note = Kept {
+            let (size_delta, crc, time_delta) = (body.varint()?, body.u32_le()?, body.varint()?);
+            let sums = size
+                .checked_add(size_delta)
+                .zip(sealed.checked_add(time_delta / 2));
+            (size, sealed) =
+                sums.ok_or_else(|| body.refused("checkpoint size or time overflows"))?;
+            let note = CheckpointMeta {
                 crc,
                 sealed: Micros(sealed),
-                for_good: later % 2 == 1,
+                for_good: time_delta % 2 == 1,
             };
-            kept.by_size.insert(size, note);
+            index.by_size.insert(size, note);
         }
-        Ok(kept)
+        Ok(index)
     }
 
-    /// Reads a slot; the inner error says why its bytes are none.
+    /// Decodes a slot. The inner error describes why it is damaged.
     fn decode(file: &str, slot: &[u8]) -> Result<Result<Self, &'static str>, StoreError> {
         let body = framed::decode(slot, MAGIC, FORMAT);
         match body.and_then(|body| Ok(Self::decode_body(body)?)) {
             Ok(marker) => Ok(Ok(marker)),
-            Err(NoBody::Damaged(why)) => Ok(Err(why)),
-            Err(NoBody::Format(found)) => Err(StoreError::FormatUnknown {
+            Err(FrameError::Damaged(why)) => Ok(Err(why)),
+            Err(FrameError::Format(found)) => Err(StoreError::FormatUnknown {
                 file: file.to_owned(),
                 found,
                 known: FORMAT,
@@ -184,7 +188,7 @@ impl Marker {
             let mut packs = BTreeMap::new();
             for _ in 0..body.varint()? {
                 let number = u32::try_from(body.varint()?);
-                let number = number.map_err(|_| body.refused("a pack has too high a number"))?;
+                let number = number.map_err(|_| body.refused("pack number overflows"))?;
                 packs.insert(number, body.varint()?);
             }
             marker.packs.insert(tenant, packs);
@@ -201,17 +205,17 @@ impl Marker {
     }
 }
 
-/// The slots as they were found.
+/// The result of reading both slots.
 pub(super) struct Slots {
-    /// The readable marker of the greatest generation.
+    /// The readable marker with the highest generation.
     pub(super) newest: Marker,
-    /// The last applied log id of the other slot, when that is readable.
+    /// The last applied log id of the other slot, if that slot is readable.
     pub(super) older_applied: Option<LogPos>,
-    /// Why the other slot is not readable, when it should be.
+    /// The reason why the other slot is unreadable, if it should be readable.
     pub(super) lost: Option<String>,
 }
 
-/// Reads both slots; `None` when there is neither, as before the first start.
+/// Reads both slots; `None` if neither exists, as before the first start.
 pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<Slots>, StoreError> {
     let [zero, one] = [read_slot(disk, 0)?, read_slot(disk, 1)?];
     let (newest, other) = match (zero, one) {
@@ -227,7 +231,7 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<Slots>, StoreError> {
     let other_slot = (newest.generation + 1) % 2;
     let (older_applied, lost) = match other {
         Slot::Good(older) => (older.last_applied, None),
-        // A crash in the first start, between the two slots.
+        // The first start crashed between writing the two slots.
         Slot::Absent if newest.generation == 1 => (None, None),
         other => (None, Some(other.lost(other_slot))),
     };
@@ -238,7 +242,7 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<Slots>, StoreError> {
     }))
 }
 
-/// Makes a marker durable in its slot.
+/// Writes a marker durably to its slot.
 pub(super) fn write<D: Disk>(disk: &D, marker: &Marker) -> Result<(), StoreError> {
     let file = slot_name(marker.generation % 2);
     Ok(disk.write_durable(&file, &marker.encode(), MODE_PUBLIC)?)
@@ -256,7 +260,7 @@ impl Slot {
         match self {
             Self::Good(_) => format!("`{file}` is readable"),
             Self::Bad(why) => format!("`{file}`: {why}"),
-            Self::Absent => format!("`{file}` is not there"),
+            Self::Absent => format!("`{file}` is missing"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Writing the marker beside apply.
+//! Writes markers concurrently with apply.
 
 use std::sync::Arc;
 
@@ -9,30 +9,30 @@ use super::{StoreError, tails};
 use crate::data::position::LogPos;
 use crate::env::Disk;
 
-/// What stood in a ledger at one boundary between two entries of the Raft log, not yet durable.
+/// A marker that is not durable yet: the ledger's state between two Raft log entries.
 #[derive(Clone, Debug)]
 pub struct MarkerDraft {
     pub(crate) marker: Marker,
-    /// Where the last line of the last file of entries ends; what the offsets should say, and cannot be
-    /// believed to.
+    /// The end offset of the last line in the last entry file. The offsets file holds it too, but
+    /// may be damaged.
     pub(super) lines_end: u64,
 }
 
 impl MarkerDraft {
-    /// The log id whose outcome it counts last. It must be on this node's own disk, in the Raft
-    /// log, before the draft is written.
+    /// Returns the last log id that the draft covers. That entry must be durable in this node's
+    /// Raft log before the draft is written.
     pub fn last_applied(&self) -> Option<LogPos> {
         self.marker.last_applied
     }
 }
 
-/// Makes markers durable; owned by one background lane.
+/// Makes markers durable; owned by one background thread.
 pub struct MarkerWriter<D: Disk> {
     files: Arc<LedgerFiles<D>>,
     newest: Marker,
-    /// Of the newest, as in a draft.
+    /// The `lines_end` of the newest marker's draft.
     lines_end: u64,
-    /// Last applied log id of the other slot; `None` where that slot is not readable.
+    /// The last applied log id of the other slot; `None` if that slot is unreadable.
     older_applied: Option<LogPos>,
     stopped: bool,
 }
@@ -53,16 +53,17 @@ impl<D: Disk> MarkerWriter<D> {
         }
     }
 
-    /// Makes everything durable that the draft counts, then the marker itself, then removes the
-    /// checkpoints that it names no more.
+    /// Syncs everything that the draft covers, writes the marker, and then deletes the checkpoints
+    /// that it no longer references.
     ///
     /// Returns after fsync of values, entries, offsets, tree, checkpoints and their directories,
     /// and of the slot. A crash at any point leaves the earlier marker or this one.
     ///
     /// # Errors
-    /// [`StoreError::BadMarker`] for a draft older than the newest marker. [`StoreError::Damaged`] or an
-    /// unreadable file before anything was written: the draft may be tried again. Once the
-    /// writer [has stopped](MarkerWriter::has_stopped) nobody knows what is durable: the process must end.
+    /// [`StoreError::BadMarker`] for a draft older than the newest marker. [`StoreError::Damaged`]
+    /// or a read error before anything was written, after which the draft may be retried. Once the
+    /// writer [has stopped](MarkerWriter::has_stopped), the durable state is unknown and the
+    /// process must end.
     pub fn write(&mut self, draft: MarkerDraft) -> Result<&Marker, StoreError> {
         if self.stopped {
             return Err(StoreError::Stopped);
@@ -87,7 +88,7 @@ impl<D: Disk> MarkerWriter<D> {
         self.stopped = true;
         dirty.take().sync(disk)?;
         marker::write(disk, &next)?;
-        // A crash here leaves files that the marker does not name; the next start removes them.
+        // A crash here leaves unreferenced files, which the next start removes.
         checkpoints.unlink_dropped(disk, dirty, &next.checkpoints)?;
         self.stopped = false;
         self.older_applied = self.newest.last_applied;
@@ -96,12 +97,12 @@ impl<D: Disk> MarkerWriter<D> {
         Ok(&self.newest)
     }
 
-    /// Writes the newest marker into both slots again, one after the other, with the last blocks as the
-    /// files have them by now: they may have been repaired.
+    /// Rewrites the newest marker into both slots in turn. It rereads the tail blocks from the
+    /// files, because they may have been repaired.
     ///
     /// # Errors
     /// As [`MarkerWriter::write`].
-    pub fn again(&mut self) -> Result<(), StoreError> {
+    pub fn rewrite(&mut self) -> Result<(), StoreError> {
         if self.stopped {
             return Err(StoreError::Stopped);
         }
@@ -120,18 +121,18 @@ impl<D: Disk> MarkerWriter<D> {
         Ok(())
     }
 
-    /// Whether a write has failed, and it is unknown what is durable.
+    /// Returns whether a write has failed, which leaves the durable state unknown.
     pub fn has_stopped(&self) -> bool {
         self.stopped
     }
 
-    /// The newest durable marker.
+    /// Returns the newest durable marker.
     pub fn newest(&self) -> &Marker {
         &self.newest
     }
 
-    /// Up to where the Raft log may be purged: the log id of the OLDER slot, so that a start which
-    /// can read only that one still finds the log it needs.
+    /// Returns the position up to which the Raft log may be purged: the log id of the OLDER slot,
+    /// so that a start that can read only that slot still finds the log it needs.
     pub fn purgeable(&self) -> Option<LogPos> {
         self.older_applied
     }

@@ -1,26 +1,27 @@
-//! The ledger on disk, the values beside it, and the marker that says what of them is durable.
+//! The ledger store: the ledger's files, the values beside them, and the marker that records how
+//! much of both is durable.
 //!
 //! ```text
-//! ledger/entries/000000000000.jsonl      entries, one a line           (entries.rs)
-//! ledger/entries/000000000000.offsets    where each line ends
+//! ledger/entries/000000000000.jsonl      entries, one per line         (entries.rs)
+//! ledger/entries/000000000000.offsets    end offset of each line
 //! ledger/tree/00-000000000000            complete nodes of one level   (tree.rs)
 //! ledger/checkpoints/0000000000000042    signed notes                  (checkpoints.rs)
 //! values/<tenant>/00000000.pack          values of one tenant          (values.rs)
-//! marker.0, marker.1                     what is durable               (marker.rs)
-//! repair                                 a repair that is under way    (redo.rs)
+//! marker.0, marker.1                     the durable state             (marker.rs)
+//! repair                                 the repair in progress        (redo.rs)
 //! ```
 //!
-//! Three handles share one ledger. [`Ledger`] writes and belongs to apply. [`LedgerReader`] reads
-//! only what has been appended entirely, in any number of tasks. [`MarkerWriter`] makes durable
-//! what a [`MarkerDraft`] counts while apply goes on: all files are append-only, so syncing more
-//! than was counted does no harm.
+//! Three handles share one ledger. [`Ledger`] is the writer, owned by apply. [`LedgerReader`] reads
+//! completed appends, from any number of tasks. [`MarkerWriter`] makes a [`MarkerDraft`] durable
+//! while apply continues: all files are append-only, so syncing more than the draft covers is
+//! harmless.
 //!
-//! Nothing is durable until a marker that counts it has been written. A start cuts everything to
-//! the marker, and the Raft log is applied again from there; the same commands make the same
-//! bytes. Files under `ledger/` depend on the entries and kept checkpoints alone, so nodes with
-//! equal markers have equal folders.
+//! Nothing is durable until a marker that covers it has been written. Startup truncates everything
+//! to the marker and replays the Raft log from there; the same commands produce the same bytes. The
+//! files under `ledger/` depend only on the entries and the retained checkpoints, so nodes with
+//! equal markers have equal directories.
 //!
-//! Calls block on the disk and are short: appends and reads go to the page cache. Only
+//! Calls are blocking but short, because appends and reads use the page cache. Only
 //! [`MarkerWriter::write`] waits for the device.
 
 mod checkpoint_index;
@@ -51,21 +52,29 @@ mod tree;
 mod value_cache;
 mod values;
 
-pub use self::checkpoint_index::{Kept, KeptNotes};
+pub use self::checkpoint_index::{CheckpointIndex, CheckpointMeta};
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};
 pub use self::error::StoreError;
 pub(crate) use self::files::ERASED;
 pub use self::files::Layout;
-pub use self::install::{InstallError, Target};
+pub use self::install::{InstallError, InstallTarget};
 pub use self::ledger::Ledger;
 pub use self::marker::Marker;
 pub use self::marker_writer::{MarkerDraft, MarkerWriter};
 pub use self::reader::{LedgerReader, Tip};
-pub use self::recover::Opened;
+pub use self::recover::OpenedLedger;
 pub use self::registry::{Damage, DamageKind, ledger_damage};
-pub use self::repair::{Repaired, Repairer, Stretch, Walk};
-pub use self::thinning::ThinAges;
+pub use self::repair::{Chunk, Mismatch, Repairer, ScanCursor};
+pub use self::thinning::ThinningAges;
 pub use self::values::{HashedValue, PACK_BYTES_MAX};
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{
+    CheckpointIndex as KeptNotes, CheckpointMeta as Kept, Chunk as Stretch,
+    InstallTarget as Target, Mismatch as Repaired, OpenedLedger as Opened, ScanCursor as Walk,
+    ThinningAges as ThinAges,
+};
 
 #[cfg(test)]
 mod tests;

@@ -7,43 +7,43 @@ pub(super) const TREE: &str = "ledger/tree";
 pub(super) const CHECKPOINTS: &str = "ledger/checkpoints";
 pub(super) const VALUES: &str = "values";
 
-/// Longest escaped tenant that is a directory name by itself; file systems stop at 255 bytes.
+/// The longest escaped tenant name that is used as a directory name. File systems allow 255 bytes.
 const ESCAPED_BYTES_MAX: usize = 200;
 
-/// Entries that start at `first`, one a line.
+/// Returns the path of the entry file that starts at entry `first`.
 pub(super) fn lines(first: u64) -> String {
     format!("{ENTRIES}/{first:012}.jsonl")
 }
 
-/// Where each of those lines ends.
+/// Returns the path of that file's line offsets.
 pub(super) fn offsets(first: u64) -> String {
     format!("{ENTRIES}/{first:012}.offsets")
 }
 
-/// Complete nodes of one level, from index `first` of that level on.
+/// Returns the path of the tree file of one level that starts at node `first`.
 pub(super) fn nodes(level: u8, first: u64) -> String {
     format!("{TREE}/{level:02}-{first:012}")
 }
 
-/// One signed note.
+/// Returns the path of a checkpoint's signed note.
 pub(super) fn checkpoint(size: u64) -> String {
     format!("{CHECKPOINTS}/{size:016}")
 }
 
-/// One pack of a tenant's values.
+/// Returns the path of one of a tenant's pack files.
 pub(super) fn pack(tenant: &str, number: u32) -> String {
     format!("{}/{number:08}.pack", tenant_dir(tenant))
 }
 
-/// The folder of a tenant's packs.
+/// Returns the directory of a tenant's pack files.
 pub(super) fn tenant_dir(tenant: &str) -> String {
     format!("{VALUES}/{}", tenant_name(tenant))
 }
 
-/// A directory name for a tenant: no two tenants share one, whatever the file system folds.
+/// Returns a tenant's directory name, which is unique even on a case-insensitive file system.
 ///
-/// Bytes outside `[a-z0-9_-]` become `%` and two lower-case hex digits. What would be too long for
-/// a name becomes `~` and the SHA3-256 of the tenant; the escape itself never makes a `~`.
+/// Bytes outside `[a-z0-9_-]` become `%` and two lower-case hex digits. A name that would be too
+/// long becomes `~` and the SHA3-256 of the tenant; escaping itself never produces a `~`.
 pub(super) fn tenant_name(tenant: &str) -> String {
     let mut escaped = String::with_capacity(tenant.len());
     for byte in tenant.bytes() {
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_tenants_share_a_folder_and_none_leaves_it() {
+    fn tenant_directories_are_unique_and_cannot_escape() {
         let printable: Vec<String> = (0x21_u8..0x7f).map(|b| char::from(b).to_string()).collect();
         let mut tenants = printable.clone();
         for a in &printable {
@@ -82,7 +82,10 @@ mod tests {
         assert_eq!(names.len(), tenants.iter().collect::<BTreeSet<_>>().len());
         for name in &names {
             let folded = name.to_lowercase();
-            assert_eq!(*name, folded, "a file system that folds case merges it");
+            assert_eq!(
+                *name, folded,
+                "the name could collide on a case-insensitive file system"
+            );
             assert!(!name.contains(['/', '.', '\\']) && name.len() <= ESCAPED_BYTES_MAX);
         }
         assert_eq!(pack("a.b", 3), "values/a%2eb/00000003.pack");

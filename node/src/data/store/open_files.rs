@@ -1,4 +1,4 @@
-//! Files held open for readers, few at a time: a ledger has many more than a process may open.
+//! A bounded cache of open files, because a ledger has more files than a process may open.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,36 +6,36 @@ use std::sync::{Arc, Mutex};
 
 use super::locks::locked;
 
-/// Open files by where they stand; the one used longest ago gives way.
+/// A least-recently-used cache of open files.
 pub(super) struct OpenFiles<K, F> {
-    most: usize,
+    capacity: usize,
     open: Mutex<Open<K, F>>,
 }
 
 struct Open<K, F> {
-    /// Each with the tick of its last use.
+    /// Each file with the tick of its last use.
     files: BTreeMap<K, (u64, Arc<F>)>,
     tick: u64,
 }
 
 impl<K: Ord + Clone, F> OpenFiles<K, F> {
-    /// At most `most` are held; readers that still use others keep those open.
-    pub(super) fn new(most: usize) -> Self {
+    /// Creates a cache of `capacity` files. An evicted file stays open while a reader uses it.
+    pub(super) fn new(capacity: usize) -> Self {
         let open = Mutex::new(Open {
             files: BTreeMap::new(),
             tick: 0,
         });
-        Self { most, open }
+        Self { capacity, open }
     }
 
-    /// The file at `key`, opened by `open` when it is not held.
+    /// Returns the file for `key`, calling `open` if it is not cached.
     pub(super) fn file(&self, key: K, open: impl FnOnce() -> io::Result<F>) -> io::Result<Arc<F>> {
         if let Some(file) = locked(&self.open).used(&key) {
             return Ok(file);
         }
-        // Opened outside the lock: two readers may both do it, and one handle is dropped.
+        // Open outside the lock. If two readers race, one handle is dropped.
         let file = Arc::new(open()?);
-        locked(&self.open).keep(self.most, key, &file);
+        locked(&self.open).insert(self.capacity, key, &file);
         Ok(file)
     }
 }
@@ -48,8 +48,8 @@ impl<K: Ord + Clone, F> Open<K, F> {
         Some(Arc::clone(file))
     }
 
-    fn keep(&mut self, most: usize, key: K, file: &Arc<F>) {
-        if self.files.len() >= most {
+    fn insert(&mut self, capacity: usize, key: K, file: &Arc<F>) {
+        if self.files.len() >= capacity {
             let oldest = self.files.iter().min_by_key(|(_, (used, _))| *used);
             if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
                 self.files.remove(&oldest);

@@ -1,4 +1,4 @@
-//! Reading a ledger while it grows.
+//! Reads a ledger concurrently with appends.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,25 +13,25 @@ use candor_ledger::tree::{
 };
 use tokio::sync::watch;
 
-use super::entries::NotRead;
+use super::entries::ReadError;
 use super::files::LedgerFiles;
 use super::lengths::bytes_of;
 use super::locks::read_locked;
 use super::{Damage, StoreError};
 use crate::env::Disk;
 
-/// A view of everything that has been appended entirely; clones are cheap.
+/// A view of all completed appends. Clones are cheap.
 ///
-/// Whatever comes from the disk is compared with what stands beside it: an entry with its leaf in
-/// the tree, a node with its children, a checkpoint with its checksum, a value with its hash. So a
-/// changed byte is an error that names file and place, never an answer.
+/// Everything read from disk is verified: an entry against its leaf, a tree node against its
+/// children, a checkpoint against its checksum, and a value against its hash. So a corrupted byte
+/// causes an error that names the file and location, and is never returned as data.
 #[derive(Clone)]
 pub struct LedgerReader<D: Disk>(pub(super) Arc<LedgerFiles<D>>);
 
 /// The end of a ledger at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tip {
-    /// How many entries there are.
+    /// The number of entries.
     pub size: TreeSize,
     /// The chain head.
     pub head: ChainHash,
@@ -44,7 +44,7 @@ impl<D: Disk> LedgerReader<D> {
         Self(shared)
     }
 
-    /// Size, chain head and root, all of the same moment.
+    /// Returns the size, chain head and root as one consistent snapshot.
     pub fn tip(&self) -> Tip {
         let published = read_locked(&self.0.published);
         Tip {
@@ -54,20 +54,20 @@ impl<D: Disk> LedgerReader<D> {
         }
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     pub fn size(&self) -> TreeSize {
         self.tip().size
     }
 
-    /// The chain head.
+    /// Returns the chain head.
     pub fn head(&self) -> ChainHash {
         self.tip().head
     }
 
-    /// The chain head when the ledger had `size` entries.
+    /// Returns the chain head at ledger size `size`.
     ///
     /// # Errors
-    /// [`StoreError::Beyond`] above the present size; damage.
+    /// [`StoreError::Beyond`] above the current size, or [`StoreError::Damaged`].
     pub fn head_at(&self, size: TreeSize) -> Result<ChainHash, StoreError> {
         let tip = self.tip();
         match size.last() {
@@ -77,42 +77,42 @@ impl<D: Disk> LedgerReader<D> {
         }
     }
 
-    /// The bytes of one entry, without LF.
+    /// Reads one entry, without its LF.
     ///
     /// # Errors
-    /// [`StoreError::Beyond`] when there is none yet; damage.
+    /// [`StoreError::Beyond`] if it does not exist yet, or [`StoreError::Damaged`].
     pub fn entry(&self, seq: Seq) -> Result<Vec<u8>, StoreError> {
         let end = seq.size_including().map_or(seq, |size| Seq(size.0));
-        let mut found = self.entries(seq..end, 0)?;
-        Ok(found
+        let mut entries = self.entries(seq..end, 0)?;
+        Ok(entries
             .pop()
             .expect("invariant: a range that is not empty has at least one entry"))
     }
 
-    /// Entries of a range, in order: at least one unless the range is empty, then as many as take
-    /// `bytes_max` bytes at most. The caller asks again for the rest.
+    /// Reads the first entries of a range: at least one unless the range is empty, then as many as
+    /// fit in `bytes_max`. Call again for the rest.
     ///
     /// # Errors
-    /// [`StoreError::Beyond`] when the range ends above the present size; damage.
+    /// [`StoreError::Beyond`] if the range ends above the current size, or [`StoreError::Damaged`].
     pub fn entries(&self, range: Range<Seq>, bytes_max: u64) -> Result<Vec<Vec<u8>>, StoreError> {
-        self.noted(self.read_entries(range, bytes_max))
+        self.report_damage(self.read_entries(range, bytes_max))
     }
 
-    /// The root when the ledger had `size` entries.
+    /// Returns the root at ledger size `size`.
     ///
     /// # Errors
-    /// [`StoreError::Beyond`] above the present size; damage.
+    /// [`StoreError::Beyond`] above the current size, or [`StoreError::Damaged`].
     pub fn root_at(&self, size: TreeSize) -> Result<NodeHash, StoreError> {
-        self.0.within(size.0)?;
-        self.noted(root_at(&*self.0, size))
+        self.0.check_size(size.0)?;
+        self.report_damage(root_at(&*self.0, size))
     }
 
-    /// The right edge of the tree of `size` entries, from which it can be grown.
+    /// Returns the right edge of the tree of `size` entries, from which the tree can be extended.
     ///
     /// # Errors
-    /// [`StoreError::Beyond`] above the present size; damage.
+    /// [`StoreError::Beyond`] above the current size, or [`StoreError::Damaged`].
     pub fn frontier(&self, size: TreeSize) -> Result<Frontier, StoreError> {
-        self.0.within(size.0)?;
+        self.0.check_size(size.0)?;
         let complete = (0..u64::BITS)
             .rev()
             .filter(|level| size.0 >> level & 1 == 1);
@@ -122,58 +122,58 @@ impl<D: Disk> LedgerReader<D> {
             self.0.node(level, index)
         });
         let nodes: Result<Vec<NodeHash>, StoreError> = nodes.collect();
-        let frontier = Frontier::from_nodes(size, self.noted(nodes)?);
-        Ok(frontier.expect("invariant: one node for each bit of a size that is here"))
+        let frontier = Frontier::from_nodes(size, self.report_damage(nodes)?);
+        Ok(frontier.expect("invariant: there is one node for each set bit of the size"))
     }
 
-    /// The inclusion path of an entry in the tree of `size` entries.
+    /// Returns the inclusion path of an entry in the tree of `size` entries.
     ///
     /// # Errors
-    /// [`StoreError::Beyond`] when the entry is not in that tree, or the size above the present
-    /// one; damage.
+    /// [`StoreError::Beyond`] if the entry is not in that tree or `size` is above the current size,
+    /// or [`StoreError::Damaged`].
     pub fn inclusion(&self, seq: Seq, size: TreeSize) -> Result<Vec<NodeHash>, StoreError> {
-        self.0.within(size.0)?;
-        self.noted(inclusion_path(&*self.0, seq, size).map_err(path_error))
+        self.0.check_size(size.0)?;
+        self.report_damage(inclusion_path(&*self.0, seq, size).map_err(path_error))
     }
 
-    /// The consistency path between two sizes.
+    /// Returns the consistency path between two sizes.
     ///
     /// # Errors
-    /// [`StoreError::NoPath`] when `old` is above `new`, or 0 while `new` is not;
-    /// [`StoreError::Beyond`]; damage.
+    /// [`StoreError::NoPath`] if `old` is above `new`, or is 0 while `new` is not;
+    /// [`StoreError::Beyond`]; or [`StoreError::Damaged`].
     pub fn consistency(&self, old: TreeSize, new: TreeSize) -> Result<Vec<NodeHash>, StoreError> {
-        self.0.within(new.0)?;
-        self.noted(consistency_path(&*self.0, old, new).map_err(path_error))
+        self.0.check_size(new.0)?;
+        self.report_damage(consistency_path(&*self.0, old, new).map_err(path_error))
     }
 
-    /// The kept signed note of exactly this size.
+    /// Reads the signed note of exactly this size, if it is retained.
     ///
     /// # Errors
-    /// Damage.
+    /// [`StoreError::Damaged`].
     pub fn checkpoint(&self, size: TreeSize) -> Result<Option<String>, StoreError> {
-        self.noted(self.0.checkpoints.read(&self.0.disk, size))
+        self.report_damage(self.0.checkpoints.read(&self.0.disk, size))
     }
 
-    /// When a kept checkpoint was sealed; `None` when it is not kept.
+    /// Returns the time at which a checkpoint was sealed; `None` if it is not retained.
     pub fn sealed(&self, size: TreeSize) -> Option<Micros> {
         self.0.checkpoints.sealed(size)
     }
 
-    /// As [`LedgerReader::latest_checkpoint`], from memory.
+    /// Like [`LedgerReader::latest_checkpoint`], but cached in memory.
     ///
     /// # Errors
-    /// Damage, the first time.
+    /// [`StoreError::Damaged`], on the first read only.
     pub fn newest_note(&self) -> Result<Option<(TreeSize, Bytes)>, StoreError> {
-        self.noted(self.0.checkpoints.newest_note(&self.0.disk))
+        self.report_damage(self.0.checkpoints.newest_note(&self.0.disk))
     }
 
-    /// The newest kept signed note and its size.
+    /// Reads the newest signed note, and returns it with its size.
     ///
     /// # Errors
-    /// Damage.
+    /// [`StoreError::Damaged`].
     pub fn latest_checkpoint(&self) -> Result<Option<(TreeSize, String)>, StoreError> {
         while let Some(size) = self.newest_checkpoint() {
-            // Unless it was dropped since.
+            // Retry if the checkpoint was dropped in the meantime.
             if let Some(note) = self.checkpoint(size)? {
                 return Ok(Some((size, note)));
             }
@@ -181,23 +181,24 @@ impl<D: Disk> LedgerReader<D> {
         Ok(None)
     }
 
-    /// The sizes of all kept checkpoints, ascending.
+    /// Returns the sizes of all retained checkpoints, ascending.
     pub fn checkpoints(&self) -> Vec<TreeSize> {
-        let kept = self.0.checkpoints.kept().by_size;
-        kept.into_keys().map(TreeSize).collect()
+        let retained = self.0.checkpoints.retained().by_size;
+        retained.into_keys().map(TreeSize).collect()
     }
 
-    /// The sizes of the checkpoints that are never thinned out, ascending.
-    pub fn checkpoints_for_good(&self) -> Vec<TreeSize> {
-        let kept = self.0.checkpoints.kept().by_size.into_iter();
-        let for_good = kept.filter(|(_, kept)| kept.for_good);
+    /// Returns the sizes of the checkpoints that are exempt from thinning, ascending.
+    pub fn permanent_checkpoints(&self) -> Vec<TreeSize> {
+        let meta = self.0.checkpoints.retained().by_size.into_iter();
+        let for_good = meta.filter(|(_, meta)| meta.for_good);
         for_good.map(|(size, _)| TreeSize(size)).collect()
     }
 
-    /// The changes of members that the seal before `size` was the first to cover, ascending.
+    /// Returns the membership changes that the seal ending at `size` was the first to cover,
+    /// ascending.
     ///
     /// # Errors
-    /// [`StoreError::Beyond`]; damage.
+    /// [`StoreError::Beyond`] or [`StoreError::Damaged`].
     pub fn changes_sealed_at(
         &self,
         size: TreeSize,
@@ -215,13 +216,13 @@ impl<D: Disk> LedgerReader<D> {
         Ok(changes)
     }
 
-    /// The changes of members from entry `from` on, the newest first. `last` is an entry about the
-    /// log itself, from which the others are found.
+    /// Returns the membership changes from entry `from` on, newest first. It follows the links back
+    /// from `last`, which must be an entry whose subject is the ledger itself.
     ///
-    /// Cost: one entry for each about the log itself; seals are among them.
+    /// Cost: reads every such entry in the range, including seals.
     ///
     /// # Errors
-    /// [`StoreError::Beyond`]; damage.
+    /// [`StoreError::Beyond`] or [`StoreError::Damaged`].
     pub fn member_changes(
         &self,
         from: Seq,
@@ -240,16 +241,16 @@ impl<D: Disk> LedgerReader<D> {
         Ok(changes)
     }
 
-    /// A value by its SHA3-256; `None` when it is not here.
+    /// Reads a value by its SHA3-256; `None` if it is not stored.
     ///
     /// # Errors
-    /// [`StoreError::ValueDamaged`] when its bytes do not hash to that name any more; it is
-    /// missing from then on, until it is put anew.
+    /// [`StoreError::ValueDamaged`] if it no longer matches its hash. The value is then missing
+    /// until it is stored again.
     pub fn value(&self, tenant: &str, hash: &[u8; 32]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.noted(self.0.value(tenant, hash))
+        self.report_damage(self.0.value(tenant, hash))
     }
 
-    /// The same value for whoever may have it disclosed; one that was lately comes from memory.
+    /// Reads a value to serve to an authorized caller. Recently served values come from memory.
     ///
     /// # Errors
     /// As [`LedgerReader::value`].
@@ -259,8 +260,8 @@ impl<D: Disk> LedgerReader<D> {
             .serve(tenant, hash, || self.value(tenant, hash))
     }
 
-    /// Values by name, from the front as many as fit into so many bytes, but at least one; `None` for one
-    /// that is not here, or is damaged: whoever asks goes elsewhere.
+    /// Reads as many of the named values as fit in `bytes_max`, and at least one. A missing or
+    /// damaged value is `None`, and the caller must fetch it elsewhere.
     pub fn values<'a>(
         &self,
         names: impl Iterator<Item = (&'a str, [u8; 32])>,
@@ -278,46 +279,47 @@ impl<D: Disk> LedgerReader<D> {
         values
     }
 
-    /// Whether a value is here, without reading it.
+    /// Returns whether a value is stored, without reading it.
     pub fn has_value(&self, tenant: &str, hash: &[u8; 32]) -> bool {
         self.0.values.has(tenant, hash)
     }
 
-    /// What any reader has found damaged since the start, as it grows.
+    /// Watches the damage that any reader has found since startup.
     pub fn damages(&self) -> watch::Receiver<Vec<Damage>> {
-        self.0.register.watch()
+        self.0.registry.watch()
     }
 
     fn read_entries(&self, range: Range<Seq>, bytes_max: u64) -> Result<Vec<Vec<u8>>, StoreError> {
-        self.0.within(range.end.0)?;
+        self.0.check_size(range.end.0)?;
         let (mut from, until) = (range.start.0, range.end.0);
-        let (mut found, mut bytes) = (Vec::new(), 0_u64);
+        let (mut entries, mut bytes) = (Vec::new(), 0_u64);
         while from < until {
-            let left = bytes_max.saturating_sub(bytes);
-            let run = self.0.run(from, until, left)?;
+            let remaining = bytes_max.saturating_sub(bytes);
+            let run = self.0.run(from, until, remaining)?;
             let first = run.first().map_or(0, |entry| bytes_of(entry) + 1);
-            if !found.is_empty() && first > left {
+            if !entries.is_empty() && first > remaining {
                 break;
             }
             for entry in run {
                 (from, bytes) = (from + 1, bytes + bytes_of(&entry) + 1);
-                found.push(entry);
+                entries.push(entry);
             }
             if bytes >= bytes_max {
                 break;
             }
         }
-        Ok(found)
+        Ok(entries)
     }
 
-    /// Every way out of here passes this place: damage is never known to one caller alone.
-    pub(super) fn noted<T>(&self, read: Result<T, StoreError>) -> Result<T, StoreError> {
-        read.inspect_err(|error| self.0.register.note(error))
+    /// Reports any damage in a result to the registry. Every read returns through here, so damage
+    /// is never known to only one caller.
+    pub(super) fn report_damage<T>(&self, read: Result<T, StoreError>) -> Result<T, StoreError> {
+        read.inspect_err(|error| self.0.registry.report(error))
     }
 }
 
 impl<D: Disk> LedgerFiles<D> {
-    pub(super) fn within(&self, asked: u64) -> Result<(), StoreError> {
+    pub(super) fn check_size(&self, asked: u64) -> Result<(), StoreError> {
         let size = TreeSize(read_locked(&self.published).size);
         if asked > size.0 {
             return Err(StoreError::Beyond { asked, size });
@@ -325,7 +327,7 @@ impl<D: Disk> LedgerFiles<D> {
         Ok(())
     }
 
-    /// Entries of one file, each compared with its leaf.
+    /// Reads entries of one file, and verifies each against its leaf.
     pub(super) fn run(
         &self,
         from: u64,
@@ -336,7 +338,7 @@ impl<D: Disk> LedgerFiles<D> {
         let leaves = self.leaves(from, entries.len())?;
         for ((seq, leaf), stored) in (from..).zip(leaf_hashes(&entries)).zip(leaves) {
             if leaf != stored {
-                return Err(self.blame_entry(seq, &leaf, &stored));
+                return Err(self.diagnose_entry(seq, &leaf, &stored));
             }
         }
         Ok(entries)
@@ -350,13 +352,13 @@ impl<D: Disk> LedgerFiles<D> {
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         let run = self.entries.run(from, until, bytes_max);
         run.map_err(|error| match error {
-            NotRead::Store(error) => error,
-            NotRead::NoLine(seq) => self.blame_line(seq),
+            ReadError::Store(error) => error,
+            ReadError::NoLine(seq) => self.diagnose_line(seq),
         })
     }
 
     fn leaves(&self, from: u64, count: usize) -> Result<Vec<NodeHash>, StoreError> {
-        // What is in memory is a suffix: with the first leaf all are there.
+        // The cached leaves are a suffix, so if the first one is cached, all are.
         if let Some(leaves) = self.recent_leaves(from, count) {
             return Ok(leaves);
         }
@@ -375,7 +377,7 @@ impl<D: Disk> LedgerFiles<D> {
 impl<D: Disk> Nodes for LedgerFiles<D> {
     type Error = StoreError;
 
-    /// From memory as it was computed, or from the disk if it agrees with what it stands over.
+    /// Returns a node from memory, or reads it from disk and verifies it against the level below.
     fn node(&self, level: u8, index: u64) -> Result<NodeHash, StoreError> {
         let recent = read_locked(&self.published).recent.node(level, index);
         if let Some(node) = recent {
@@ -385,7 +387,7 @@ impl<D: Disk> Nodes for LedgerFiles<D> {
         if self.recomputed(level, index)? == stored {
             return Ok(stored);
         }
-        Err(self.blame_node(level, index))
+        Err(self.diagnose_node(level, index))
     }
 }
 

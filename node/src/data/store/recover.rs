@@ -1,10 +1,10 @@
-//! Opening a ledger: find the marker, check what it promises, cut away the rest.
+//! Crash recovery: finds the marker, verifies the data that it covers, and truncates the rest.
 //!
-//! Checks come before the cut and change nothing, so a folder that is refused stays as it was found.
-//! The cut is not made durable: until the next marker a start makes it again.
+//! The checks run before the truncation and change nothing, so a rejected directory is left as it
+//! was. The truncation is not synced: until the next marker, each start repeats it.
 //!
-//! Refused is what lacks files, or ends of them. Changed bytes are not: peers have them, so they are
-//! noted as damage, as if a reader had found them, and mended by the verifier.
+//! Missing or short files are rejected. Corrupted bytes are not, because peers have copies: they
+//! are reported as damage, as if a reader had found them, and the verifier repairs them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, RwLock};
@@ -21,7 +21,7 @@ use super::marker::{self, Slots};
 use super::open_files::OpenFiles;
 use super::reader::path_error;
 use super::redo;
-use super::registry::{Damage, Register};
+use super::registry::{Damage, DamageRegistry};
 use super::tails;
 use super::thinning::Thinner;
 use super::tree::{self, RecentNodes, TreeFiles, TreeWriter};
@@ -29,68 +29,71 @@ use super::values::{PackLengths, PackWriter, READ_PACKS_MAX, Values};
 use super::{Layout, Ledger, Marker, MarkerWriter, StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
 
-/// What [`Ledger::open`] found.
-pub struct Opened<D: Disk> {
+/// The result of [`Ledger::open`].
+pub struct OpenedLedger<D: Disk> {
     /// The ledger at exactly the marker's size.
     pub ledger: Ledger<D>,
     /// Writes the next markers.
     pub markers: MarkerWriter<D>,
-    /// The marker that everything was cut to.
+    /// The marker that the files were truncated to.
     pub marker: Marker,
-    /// Why the other slot of the marker could not be read; the older generation was used then.
+    /// The reason why the other marker slot was unreadable. The marker used may then be the older
+    /// one.
     pub slot_lost: Option<String>,
-    /// Files that were written to: a repair had been cut off, or a last block is not as the marker has
-    /// it, because the power went while a later write to that block was under way, or it went bad.
+    /// The files that recovery rewrote: a repair had been interrupted, or a tail block differed
+    /// from the marker's copy because of a torn write or corruption.
     pub restored: Vec<String>,
-    /// Packs that could not be indexed to their end; the values after the damage are missing
-    /// here until a peer sends them.
+    /// The packs that could not be indexed completely. The values after the damage are missing
+    /// until a peer sends them.
     pub values_damaged: Vec<StoreError>,
 }
 
 impl<D: Disk> Ledger<D> {
-    /// Opens the ledger in a node's folder, cut to its newest readable marker.
+    /// Opens the ledger in a node's directory, and truncates it to its newest readable marker.
     ///
-    /// A folder without marker and entries becomes an empty ledger with a durable marker. Checked
-    /// are all lengths, the first and the last entry and the tree's frontier; the rest is checked when
-    /// it is read. Entries and nodes that are not what the marker says are noted as damage.
+    /// A directory without a marker or entries becomes an empty ledger with a durable marker.
+    /// Opening verifies all file lengths, the first and last entries, and the tree's frontier; the
+    /// rest is verified when it is read. Entries and nodes that do not match the marker are
+    /// reported as damage.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] names the first file that holds less than the marker says; nothing has
-    /// been changed then. [`StoreError::MarkerLost`] when no slot is readable, or both are gone while
-    /// there are entries.
-    pub fn open(disk: D) -> Result<Opened<D>, StoreError> {
+    /// [`StoreError::Damaged`] names the first file that is shorter than the marker requires;
+    /// nothing has been changed then. [`StoreError::MarkerLost`] if no slot is readable, or both
+    /// are missing although there are entries.
+    pub fn open(disk: D) -> Result<OpenedLedger<D>, StoreError> {
         Self::open_with(disk, Layout::default())
     }
 
-    /// As [`Ledger::open`], with files of other sizes.
-    pub fn open_with(disk: D, layout: Layout) -> Result<Opened<D>, StoreError> {
-        make_folders(&disk)?;
+    /// Like [`Ledger::open`], with custom file sizes.
+    pub fn open_with(disk: D, layout: Layout) -> Result<OpenedLedger<D>, StoreError> {
+        create_dirs(&disk)?;
         let slots = match marker::read(&disk)? {
             Some(slots) => slots,
-            None => first_start(&disk)?,
+            None => initialize(&disk)?,
         };
         let Slots {
             newest: marker,
             older_applied,
             lost,
         } = slots;
-        // The tails last: they may be of blocks that lay beside the repair and have grown since.
-        let mut restored: Vec<String> = redo::again(&disk)?.into_iter().collect();
-        restored.extend(tails::put_back(&disk, &marker.tails)?);
+        // Restore the tails last: they may cover blocks that were next to the repair and have grown
+        // since.
+        let mut restored: Vec<String> = redo::replay(&disk)?.into_iter().collect();
+        restored.extend(tails::restore(&disk, &marker.tails)?);
         let (files, values_damaged) = files(&disk, layout, &marker)?;
-        let checked = Check {
+        let checked = StartupCheck {
             files: &files,
             marker: &marker,
             layout,
         };
         let end = checked.entries()?;
         let frontier = checked.tree()?;
-        checked.noted(checked.genesis())?;
-        // An older marker may name checkpoints that a newer one, now unreadable, let go.
+        checked.tolerate_damage(checked.genesis())?;
+        // An older marker may reference checkpoints that a newer, now unreadable marker dropped.
         if lost.is_none() {
             checked.checkpoints()?;
         }
-        cut(&disk, layout, &marker, end)?;
+        truncate_to_marker(&disk, layout, &marker, end)?;
         let files = Arc::new(files);
         let ledger = Ledger {
             entries: EntryWriter::new(disk.clone(), layout.entries_per_file, marker.size.0, end),
@@ -99,7 +102,7 @@ impl<D: Disk> Ledger<D> {
             thinner: Thinner::default(),
             stopped: false,
         };
-        Ok(Opened {
+        Ok(OpenedLedger {
             ledger,
             markers: MarkerWriter::new(files, marker.clone(), end, older_applied),
             marker,
@@ -110,7 +113,7 @@ impl<D: Disk> Ledger<D> {
     }
 }
 
-fn make_folders<D: Disk>(disk: &D) -> Result<(), StoreError> {
+fn create_dirs<D: Disk>(disk: &D) -> Result<(), StoreError> {
     for dir in [
         names::ENTRIES,
         names::TREE,
@@ -123,8 +126,9 @@ fn make_folders<D: Disk>(disk: &D) -> Result<(), StoreError> {
     Ok(disk.sync_dir("")?)
 }
 
-/// Both slots are written before the first entry, so a ledger without any has lost them.
-fn first_start<D: Disk>(disk: &D) -> Result<Slots, StoreError> {
+/// Initializes an empty ledger. Both slots are written before the first entry, so a directory with
+/// data but no slots has lost them.
+fn initialize<D: Disk>(disk: &D) -> Result<Slots, StoreError> {
     for dir in [
         names::ENTRIES,
         names::TREE,
@@ -132,7 +136,7 @@ fn first_start<D: Disk>(disk: &D) -> Result<Slots, StoreError> {
         names::VALUES,
     ] {
         if !disk.list(dir)?.is_empty() {
-            let why = format!("there is none, yet `{dir}` is not empty");
+            let why = format!("no marker exists, but `{dir}` is not empty");
             return Err(StoreError::MarkerLost { why });
         }
     }
@@ -166,57 +170,57 @@ fn files<D: Disk>(
         read_packs: OpenFiles::new(READ_PACKS_MAX),
         packs: Mutex::new(PackWriter::new(disk.clone(), layout.pack_bytes_max)),
         dirty: Dirty::default(),
-        register: Register::new(&values_damaged),
+        registry: DamageRegistry::new(&values_damaged),
         repairing: Mutex::default(),
         disk: disk.clone(),
     };
     Ok((files, values_damaged))
 }
 
-/// The cheap checks of a start: what the marker names is there, is as long as it says, and ends
-/// as it says.
-struct Check<'a, D: Disk> {
+/// The cheap startup checks: every file that the marker references exists, is long enough, and ends
+/// as the marker says.
+struct StartupCheck<'a, D: Disk> {
     files: &'a LedgerFiles<D>,
     marker: &'a Marker,
     layout: Layout,
 }
 
-impl<D: Disk> Check<'_, D> {
-    /// Takes note of damage that a start goes on with; `None` then.
-    fn noted<T>(&self, checked: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+impl<D: Disk> StartupCheck<'_, D> {
+    /// Reports damage that does not prevent startup, and returns `None` for it.
+    fn tolerate_damage<T>(&self, checked: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
         match checked {
-            Ok(found) => Ok(Some(found)),
+            Ok(value) => Ok(Some(value)),
             Err(error) if Damage::of(&error).is_some() => {
-                self.files.register.note(&error);
+                self.files.registry.report(&error);
                 Ok(None)
             }
             Err(error) => Err(error),
         }
     }
 
-    /// All files of entries, and the last entry against the chain head. Returns where the last
-    /// line of the last file ends.
+    /// Checks all entry files, and the last entry against the chain head. Returns the end offset of
+    /// the last line in the last file.
     fn entries(&self) -> Result<u64, StoreError> {
         let (size, per_file) = (self.marker.size.0, self.layout.entries_per_file);
         let lengths = lengths(&self.files.disk, names::ENTRIES)?;
         for first in (0..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
             let count = per_file.min(size - first);
             let last = first + count - 1;
-            let whole = count == per_file;
-            holds(&lengths, &names::offsets(first), first, count * 8, whole)?;
-            holds(&lengths, &names::lines(first), last, 1, false)?;
-            let Some(span) = self.noted(self.files.entries.span(last))? else {
+            let full = count == per_file;
+            check_len(&lengths, &names::offsets(first), first, count * 8, full)?;
+            check_len(&lengths, &names::lines(first), last, 1, false)?;
+            let Some(span) = self.tolerate_damage(self.files.entries.span(last))? else {
                 continue;
             };
-            if let Err(short) = holds(&lengths, &names::lines(first), last, span.end, whole) {
-                // Unless it is the offset that is wrong.
+            if let Err(short) = check_len(&lengths, &names::lines(first), last, span.end, full) {
+                // The file is too short, unless the offset itself is damaged.
                 let line = self.files.unchecked_run(last, last + 1, 0);
-                if self.noted(line)?.is_some() {
+                if self.tolerate_damage(line)?.is_some() {
                     return Err(short);
                 }
             }
         }
-        self.noted(self.last_entry())?;
+        self.tolerate_damage(self.last_entry())?;
         self.lines_end()
     }
 
@@ -239,8 +243,8 @@ impl<D: Disk> Check<'_, D> {
         ))
     }
 
-    /// Where the next line goes in its file: after the tail that the marker has of it, or where the
-    /// offsets say if it ends with a block.
+    /// Returns the offset of the next line in its file: the end of the marker's tail or, if the
+    /// file ends on a block boundary, the last stored offset.
     fn lines_end(&self) -> Result<u64, StoreError> {
         let size = self.marker.size;
         let Some(last) = size
@@ -257,13 +261,13 @@ impl<D: Disk> Check<'_, D> {
         }
     }
 
-    /// All levels, and the frontier against the root.
+    /// Checks the files of all tree levels, and the frontier against the root.
     fn tree(&self) -> Result<Frontier, StoreError> {
         let size = self.marker.size.0;
         let lengths = lengths(&self.files.disk, names::TREE)?;
         for file in tree::files(size, self.layout.entries_per_file) {
             let seq = file.first << file.level;
-            holds(&lengths, &file.name(), seq, file.bytes(), file.whole)?;
+            check_len(&lengths, &file.name(), seq, file.bytes(), file.full)?;
         }
         let mut nodes = Vec::new();
         let of_size = (0..tree::levels(size))
@@ -272,22 +276,22 @@ impl<D: Disk> Check<'_, D> {
         for level in of_size {
             let index = (size >> level) - 1;
             let stored = self.files.tree.stored_one(level, index)?;
-            let below = self.noted(self.files.recomputed(level, index))?;
+            let below = self.tolerate_damage(self.files.recomputed(level, index))?;
             if below.is_some_and(|below| below != stored) {
                 self.files
-                    .register
-                    .note(&self.files.blame_node(level, index));
+                    .registry
+                    .report(&self.files.diagnose_node(level, index));
             }
             nodes.push(stored);
         }
         match Frontier::from_nodes(self.marker.size, nodes) {
             Ok(frontier) if frontier.root() == self.marker.root => Ok(frontier),
-            other => Err(self.no_root(other.ok().map(|frontier| frontier.root()))),
+            other => Err(self.root_mismatch(other.ok().map(|frontier| frontier.root()))),
         }
     }
 
-    /// The first entry, up to the root: every checkpoint takes the log's name from it, and the way
-    /// leads through whole files, of which the marker has no tail.
+    /// Verifies the first entry against the root. Every checkpoint takes its origin from that
+    /// entry, and its path runs through full files, for which the marker has no tail.
     fn genesis(&self) -> Result<(), StoreError> {
         let (first, size) = (Seq(0), self.marker.size);
         if !size.covers(first) {
@@ -295,46 +299,47 @@ impl<D: Disk> Check<'_, D> {
         }
         let entry = self.files.run(0, 1, 0)?.concat();
         let path = inclusion_path(self.files, first, size).map_err(path_error)?;
-        let under = verify_inclusion(&leaf_hash(&entry), first, size, &path, &self.marker.root);
-        under.map_err(|_| self.no_root(None))
+        let verified = verify_inclusion(&leaf_hash(&entry), first, size, &path, &self.marker.root);
+        verified.map_err(|_| self.root_mismatch(None))
     }
 
-    /// Every node looked at agrees with its children, yet together they are another tree.
-    fn no_root(&self, found: Option<NodeHash>) -> StoreError {
+    /// Returns the error for a tree whose checked nodes match their children, but whose root is
+    /// wrong.
+    fn root_mismatch(&self, found: Option<NodeHash>) -> StoreError {
         let last = self.marker.size.0.saturating_sub(1);
         let expected = format!("nodes with root `{}`", self.marker.root);
-        let found = found.map_or("another tree".to_owned(), |root| format!("`{root}`"));
+        let found = found.map_or("a different tree".to_owned(), |root| format!("`{root}`"));
         StoreError::damaged(names::TREE, last, expected, found)
     }
 
-    /// Every kept checkpoint has a file; its content is checked when it is read.
+    /// Checks that every retained checkpoint has a file. Its contents are verified when it is read.
     fn checkpoints(&self) -> Result<(), StoreError> {
         let lengths = lengths(&self.files.disk, names::CHECKPOINTS)?;
         for size in self.marker.checkpoints.by_size.keys() {
-            holds(&lengths, &names::checkpoint(*size), *size, 1, false)?;
+            check_len(&lengths, &names::checkpoint(*size), *size, 1, false)?;
         }
         Ok(())
     }
 }
 
-/// Lengths of the files of a directory, by path.
+/// Returns the lengths of a directory's files, by path.
 fn lengths<D: Disk>(disk: &D, dir: &str) -> Result<BTreeMap<String, u64>, StoreError> {
-    let found = disk.list(dir)?.into_iter();
-    Ok(found
+    let listing = disk.list(dir)?.into_iter();
+    Ok(listing
         .map(|entry| (format!("{dir}/{}", entry.name), entry.len))
         .collect())
 }
 
-/// Whether a file has its bytes; a whole one, that nothing is appended to, has no more.
-fn holds(
+/// Checks that a file has at least `bytes` bytes, or exactly that many if it is `full`.
+fn check_len(
     lengths: &BTreeMap<String, u64>,
     file: &str,
     seq: u64,
     bytes: u64,
-    whole: bool,
+    full: bool,
 ) -> Result<(), StoreError> {
     let found = match lengths.get(file) {
-        Some(len) if *len == bytes || (*len > bytes && !whole) => return Ok(()),
+        Some(len) if *len == bytes || (*len > bytes && !full) => return Ok(()),
         Some(len) => format!("`{len}`"),
         None => "no such file".to_owned(),
     };
@@ -342,14 +347,19 @@ fn holds(
     Err(StoreError::damaged(file, seq, expected, found))
 }
 
-/// Removes every file under `ledger/` and `values/` that the marker does not name, and shortens
-/// the others to what it counts.
-fn cut<D: Disk>(disk: &D, layout: Layout, marker: &Marker, end: u64) -> Result<(), StoreError> {
+/// Removes every file under `ledger/` and `values/` that the marker does not reference, and
+/// truncates the others to the marker's lengths.
+fn truncate_to_marker<D: Disk>(
+    disk: &D,
+    layout: Layout,
+    marker: &Marker,
+    end: u64,
+) -> Result<(), StoreError> {
     let (size, per_file) = (marker.size.0, layout.entries_per_file);
     let mut entries = BTreeMap::new();
     for first in (0..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
-        let whole = size - first >= per_file;
-        let (lines, offsets) = if whole {
+        let full = size - first >= per_file;
+        let (lines, offsets) = if full {
             (None, per_file)
         } else {
             (Some(end), size - first)
@@ -357,21 +367,21 @@ fn cut<D: Disk>(disk: &D, layout: Layout, marker: &Marker, end: u64) -> Result<(
         entries.insert(names::lines(first), lines);
         entries.insert(names::offsets(first), Some(offsets * 8));
     }
-    cut_dir(disk, names::ENTRIES, &entries)?;
+    truncate_dir(disk, names::ENTRIES, &entries)?;
     let nodes = tree::files(size, per_file).map(|file| (file.name(), Some(file.bytes())));
-    cut_dir(disk, names::TREE, &nodes.collect())?;
+    truncate_dir(disk, names::TREE, &nodes.collect())?;
     let checkpoints = marker.checkpoints.by_size.keys();
-    let kept = checkpoints.map(|size| (names::checkpoint(*size), None));
-    cut_dir(disk, names::CHECKPOINTS, &kept.collect())?;
-    cut_values(disk, &marker.packs)
+    let retained = checkpoints.map(|size| (names::checkpoint(*size), None));
+    truncate_dir(disk, names::CHECKPOINTS, &retained.collect())?;
+    truncate_values(disk, &marker.packs)
 }
 
-fn cut_values<D: Disk>(disk: &D, tenants: &PackLengths) -> Result<(), StoreError> {
+fn truncate_values<D: Disk>(disk: &D, tenants: &PackLengths) -> Result<(), StoreError> {
     let dirs: BTreeSet<String> = tenants.keys().map(|name| names::tenant_dir(name)).collect();
-    for found in disk.list(names::VALUES)? {
-        let path = format!("{}/{}", names::VALUES, found.name);
+    for entry in disk.list(names::VALUES)? {
+        let path = format!("{}/{}", names::VALUES, entry.name);
         if !dirs.contains(&path) {
-            remove(disk, &path, found.is_dir)?;
+            remove(disk, &path, entry.is_dir)?;
         }
     }
     for (tenant, packs) in tenants {
@@ -381,22 +391,22 @@ fn cut_values<D: Disk>(disk: &D, tenants: &PackLengths) -> Result<(), StoreError
         }
         let packs = packs.iter();
         let packs = packs.map(|(number, len)| (names::pack(tenant, *number), Some(*len)));
-        cut_dir(disk, &dir, &packs.collect())?;
+        truncate_dir(disk, &dir, &packs.collect())?;
     }
     Ok(())
 }
 
-/// Keeps the files named, each at most as long as given.
-fn cut_dir<D: Disk>(
+/// Removes the files that are not in `keep`, and truncates the others to the given lengths.
+fn truncate_dir<D: Disk>(
     disk: &D,
     dir: &str,
     keep: &BTreeMap<String, Option<u64>>,
 ) -> Result<(), StoreError> {
-    for found in disk.list(dir)? {
-        let path = format!("{dir}/{}", found.name);
+    for entry in disk.list(dir)? {
+        let path = format!("{dir}/{}", entry.name);
         match keep.get(&path) {
-            None => remove(disk, &path, found.is_dir)?,
-            Some(Some(len)) if found.len > *len => {
+            None => remove(disk, &path, entry.is_dir)?,
+            Some(Some(len)) if entry.len > *len => {
                 disk.open(&path, OpenMode::ReadWrite)?.set_len(*len)?;
             }
             Some(_) => {}

@@ -1,31 +1,31 @@
-//! A repair that a crash has cut off is done again by the next start.
+//! The redo record with which the next start completes a repair that a crash interrupted.
 //!
-//! Repairs are made in place, and a device that loses power in the middle of a block may leave all of
-//! it unreadable: bytes beside the damaged ones too, which were whole until then. So before a repair
-//! touches a file, it writes down what the blocks that it touches shall hold.
+//! Repairs are made in place, and a power loss during a write may leave the whole block unreadable,
+//! including intact bytes next to the damaged ones. So before a repair modifies a file, it records
+//! the intended contents of the affected blocks.
 //!
 //! ```text
 //! repair   "CANDORRP" | u32 format = 1 | u32 length of the body | body | SHA3-256 of all before
 //! body     varint length | file | varint offset | varint length | bytes
 //! ```
-//! Integers are little-endian, varints LEB128. One repair at a time, and no marker while it lasts
-//! (`LedgerFiles::repairing`), so what is in those blocks and not written down was appended later, and no
-//! marker counts it.
+//! Integers are little-endian, varints LEB128. Only one repair runs at a time, and no marker is
+//! written meanwhile (`LedgerFiles::repairing`). So any bytes in those blocks that are not in the
+//! record were appended later, and no marker covers them.
 //!
-//! A repair writes what is true of the ledger for good, so one done once more does no harm. Only the
-//! bytes beside it could have been repaired since, and then that repair has taken the place of this.
+//! A repair writes data that never changes, so repeating it is harmless. Only the neighbouring
+//! bytes could have been repaired since, and that repair would have replaced this record.
 
 use candor_ledger::codec::Writer;
 
 use super::StoreError;
-use super::framed::{self, NoBody};
+use super::framed::{self, FrameError};
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
 const PATH: &str = "repair";
 const MAGIC: [u8; 8] = *b"CANDORRP";
 const FORMAT: u32 = 1;
 
-/// What a file shall hold at an offset.
+/// The bytes that a file must contain at an offset.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Redo {
     pub(super) file: String,
@@ -34,7 +34,7 @@ pub(super) struct Redo {
 }
 
 impl Redo {
-    /// Writes it down, durably.
+    /// Writes the redo record durably.
     pub(super) fn begin<D: Disk>(&self, disk: &D) -> std::io::Result<()> {
         let mut body = Writer::default();
         body.varint_bytes(self.file.as_bytes());
@@ -43,19 +43,19 @@ impl Redo {
         disk.write_durable(PATH, &file, MODE_PUBLIC)
     }
 
-    /// Writes to the file itself, durably.
+    /// Writes the bytes to the target file durably.
     pub(super) fn write<D: Disk>(&self, disk: &D) -> std::io::Result<()> {
         let open = disk.open(&self.file, OpenMode::Create)?;
         open.write_all_at(&self.bytes, self.offset)?;
         open.sync_data()?;
-        // Its name may be new, or that of a process that died before it was durable.
+        // The directory entry may be new, or come from a process that died before syncing it.
         match self.file.rsplit_once('/') {
             Some((dir, _)) => disk.sync_dir(dir),
             None => Ok(()),
         }
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, NoBody> {
+    fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
         let mut body = framed::decode(bytes, MAGIC, FORMAT)?;
         let redo = Self {
             file: body.varint_text()?,
@@ -67,16 +67,17 @@ impl Redo {
     }
 }
 
-/// The repair is durable. A crash may bring this back, and then it is done once more.
+/// Removes the redo record once the repair is durable. A crash may undo the removal, and the repair
+/// is then repeated.
 pub(super) fn end<D: Disk>(disk: &D) -> std::io::Result<()> {
     disk.remove_file(PATH)
 }
 
-/// Does a repair again that was cut off, and says which file it was.
+/// Repeats an interrupted repair, and returns the repaired file.
 ///
-/// Something that was not written whole by [`Redo::begin`] is damage of its own, and costs the
-/// repair: what it was about is found again when it is read.
-pub(super) fn again<D: Disk>(disk: &D) -> Result<Option<String>, StoreError> {
+/// A damaged redo record is discarded. The damage that it was meant to repair is detected again on
+/// the next read.
+pub(super) fn replay<D: Disk>(disk: &D) -> Result<Option<String>, StoreError> {
     let Some(bytes) = disk.read(PATH)? else {
         return Ok(None);
     };
@@ -84,7 +85,10 @@ pub(super) fn again<D: Disk>(disk: &D) -> Result<Option<String>, StoreError> {
     if let Some(redo) = &redo {
         redo.write(disk)?;
     } else {
-        tracing::error!(file = PATH, "it is damaged; what it was about is as it was");
+        tracing::error!(
+            file = PATH,
+            "discarding a damaged redo record; its repair is not repeated"
+        );
     }
     end(disk)?;
     Ok(redo.map(|redo| redo.file))

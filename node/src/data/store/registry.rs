@@ -1,7 +1,8 @@
-//! What readers have found damaged since the start, in one place, so that the node can act on it.
+//! The registry of all damage that readers have found since startup, so that the node can act on
+//! it.
 //!
-//! An error tells the caller of one read. The register tells the node: whoever found it, the first
-//! damage of a place is noted once, and whoever watches learns of it at once.
+//! An error informs only the caller of one read. The registry informs the node: each damaged
+//! location is recorded once, whichever reader found it, and watchers are notified immediately.
 
 use std::io;
 
@@ -9,33 +10,34 @@ use tokio::sync::watch;
 
 use super::StoreError;
 
-/// Places remembered; more would only be more of the same.
+/// The maximum number of locations recorded. More would add no information.
 const DAMAGES_MAX: usize = 64;
 
-/// Linux's number for "the device failed".
+/// The Linux error number for an I/O error.
 const EIO: i32 = 5;
 
-/// One damaged place of this node's files.
+/// One damaged location in this node's files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// What it is damage to, and so what the node has to give up.
+    /// The kind of data affected, which determines what the node must stop doing.
     pub kind: DamageKind,
-    /// The file, from the node's folder; `ledger` when the system does not say which.
+    /// The file, relative to the node's directory; `ledger` if the I/O error does not name one.
     pub file: String,
-    /// Where in it: the entry concerned, of a checkpoint its size, of a pack the byte.
+    /// The location in the file: the affected entry, a checkpoint's size, or a pack's byte offset.
     pub place: u64,
-    /// One sentence that names both.
+    /// A description that names the file and the location.
     pub problem: String,
 }
 
-/// What a damaged place belongs to.
+/// The kind of data that is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageKind {
-    /// The Raft log: nothing that was applied rests on it any more.
+    /// The Raft log. Data that is already applied no longer depends on it.
     RaftLog,
-    /// Entries, offsets, tree or checkpoints: what this node says of the ledger rests on them.
+    /// Entries, offsets, tree or checkpoints. This node's statements about the ledger depend on
+    /// them.
     Ledger,
-    /// A value beside the ledger: no hash of the ledger rests on it.
+    /// A value beside the ledger. No ledger hash depends on it.
     Value,
 }
 
@@ -43,7 +45,7 @@ impl DamageKind {
     /// Every kind.
     pub const ALL: [Self; 3] = [Self::RaftLog, Self::Ledger, Self::Value];
 
-    /// As metrics and the API have it.
+    /// Returns the name used in metrics and the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::RaftLog => "raft_log",
@@ -54,7 +56,7 @@ impl DamageKind {
 }
 
 impl Damage {
-    /// `None` for errors that say nothing about what is on the disk.
+    /// Converts an error; `None` if it does not indicate damage on the disk.
     pub(super) fn of(error: &StoreError) -> Option<Self> {
         let (file, place) = match error {
             StoreError::Damaged { file, seq, .. } => (file.as_str(), *seq),
@@ -76,43 +78,43 @@ impl Damage {
     }
 }
 
-/// Everything found, in the order it was found; written by readers, watched by the node.
-pub(super) struct Register(watch::Sender<Vec<Damage>>);
+/// All damage in order of discovery. Readers write it, and the node watches it.
+pub(super) struct DamageRegistry(watch::Sender<Vec<Damage>>);
 
-impl Register {
-    /// Begins with what opening found.
-    pub(super) fn new(found: &[StoreError]) -> Self {
-        let register = Self(watch::Sender::new(Vec::new()));
-        for error in found {
-            register.note(error);
+impl DamageRegistry {
+    /// Creates a registry with the damage found during recovery.
+    pub(super) fn new(errors: &[StoreError]) -> Self {
+        let registry = Self(watch::Sender::new(Vec::new()));
+        for error in errors {
+            registry.report(error);
         }
-        register
+        registry
     }
 
-    pub(super) fn note(&self, error: &StoreError) {
+    pub(super) fn report(&self, error: &StoreError) {
         if let Some(damage) = Damage::of(error) {
             self.put(damage);
         }
     }
 
-    /// Whether the place was not known.
+    /// Records damage, and returns whether it was added.
     pub(super) fn put(&self, damage: Damage) -> bool {
-        self.0.send_if_modified(|found| {
+        self.0.send_if_modified(|damages| {
             let known = |old: &Damage| (&old.file, old.place) == (&damage.file, damage.place);
-            let new = found.len() < DAMAGES_MAX && !found.iter().any(known);
+            let new = damages.len() < DAMAGES_MAX && !damages.iter().any(known);
             if new {
-                found.push(damage);
+                damages.push(damage);
             }
             new
         })
     }
 
-    /// Forgets places that have been repaired.
-    pub(super) fn remove(&self, healed: &[Damage]) {
-        self.0.send_if_modified(|found| {
-            let before = found.len();
-            found.retain(|damage| !healed.contains(damage));
-            found.len() < before
+    /// Removes locations that have been repaired.
+    pub(super) fn remove(&self, repaired: &[Damage]) {
+        self.0.send_if_modified(|damages| {
+            let before = damages.len();
+            damages.retain(|damage| !repaired.contains(damage));
+            damages.len() < before
         });
     }
 
@@ -121,14 +123,15 @@ impl Register {
     }
 }
 
-/// The first damage to the ledger itself, if any was found.
-pub fn ledger_damage(found: &[Damage]) -> Option<&Damage> {
-    found
+/// Returns the first damage of kind [`DamageKind::Ledger`], if any.
+pub fn ledger_damage(damages: &[Damage]) -> Option<&Damage> {
+    damages
         .iter()
         .find(|damage| damage.kind == DamageKind::Ledger)
 }
 
-/// The device failed, or the bytes are not there; no want of file handles or memory.
+/// Returns whether the device failed or the bytes are missing, as opposed to a lack of file handles
+/// or memory.
 fn is_unreadable(error: &io::Error) -> bool {
     let kinds = [io::ErrorKind::UnexpectedEof, io::ErrorKind::InvalidData];
     error.raw_os_error() == Some(EIO) || kinds.contains(&error.kind())

@@ -1,11 +1,11 @@
-//! Comparing the files of the ledger with what a walk from the first entry computes, and writing
-//! back what differs.
+//! Compares the ledger's files with what a scan from the first entry computes, and rewrites the
+//! differences.
 //!
-//! A [`Walk`] carries the frontier of the tree, so it knows what every node and every offset must be
-//! once it knows the entries. Which entries are right the caller decides: it holds the root that
-//! the walk grows into against a signed one. Files are repaired in place, because appending goes on
-//! after the place that is repaired; what a crash cuts off there the next start does again
-//! (`redo.rs`). The bytes that were there are kept in `quarantine/`.
+//! A [`ScanCursor`] carries the tree's frontier, so given the entries it can compute every node and
+//! offset. The caller decides which entries are correct, by comparing the resulting root with a
+//! signed one. Files are repaired in place, because appends continue after the repaired region; the
+//! next start completes a repair that a crash interrupts (`redo.rs`). The replaced bytes are saved
+//! in `quarantine/`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,78 +21,78 @@ use super::marker;
 use super::redo::{self, Redo};
 use super::registry::{Damage, DamageKind};
 use super::tails::BLOCK_BYTES;
-use super::tree::{Grown, NODE_BYTES, grow};
+use super::tree::{NODE_BYTES, NewNodes, grow};
 use super::values::HashedValue;
 use super::{LedgerReader, StoreError, names};
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
-/// Where bytes that were replaced are kept for whoever wants to know how they came about.
+/// The directory in which replaced bytes are saved for later investigation.
 const QUARANTINE: &str = "quarantine";
 
-/// Most bytes kept of one damaged run; more of the same tells nothing more.
+/// The maximum number of bytes saved per damaged region.
 const QUARANTINE_BYTES_MAX: usize = 1 << 20;
 
-/// A walk over the ledger: what all entries up to here amount to.
+/// The position of a scan over the ledger, with the tree of all entries so far.
 #[derive(Clone, Debug, Default)]
-pub struct Walk {
+pub struct ScanCursor {
     frontier: Frontier,
-    /// Where the next line starts in its file.
+    /// The offset of the next line in its file.
     line: u64,
 }
 
-impl Walk {
-    /// How many entries it has passed.
+impl ScanCursor {
+    /// Returns the number of entries scanned.
     pub fn size(&self) -> TreeSize {
         self.frontier.size()
     }
 
-    /// The root over them.
+    /// Returns the root over those entries.
     pub fn root(&self) -> NodeHash {
         self.frontier.root()
     }
 }
 
-/// Some entries, and what files must hold because of them.
-pub struct Stretch<'a> {
-    /// The walk after them.
-    pub to: Walk,
+/// A run of entries, and the file contents that follow from them.
+pub struct Chunk<'a> {
+    /// The cursor after these entries.
+    pub to: ScanCursor,
     entries: &'a [Vec<u8>],
     first: u64,
-    /// Start of the first line in its file.
+    /// The offset of the first line in its file.
     start: u64,
     ends: Vec<u64>,
-    nodes: Grown,
+    nodes: NewNodes,
     per_file: u64,
 }
 
-/// A place in a file that was not what it must be.
+/// A location in a file that differed from its expected contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Repaired {
-    /// The file, from the node's folder.
+pub struct Mismatch {
+    /// The file, relative to the node's directory.
     pub file: String,
     /// The first byte that differed.
     pub offset: u64,
-    /// The entry concerned: of a node the first that it covers.
+    /// The affected entry; for a tree node, the first entry that it covers.
     pub seq: Seq,
 }
 
-/// Bytes that a file must hold because of a stretch.
-struct Due {
+/// The bytes that a chunk requires a file to contain.
+struct ExpectedBytes {
     file: String,
-    /// The first entry of the file, or node of its level.
+    /// The index of the file's first entry or tree node.
     first: u64,
     offset: u64,
     bytes: Vec<u8>,
-    of: Of,
+    of: FileKind,
 }
 
-enum Of {
+enum FileKind {
     Lines,
     Offsets,
     Nodes { level: u8 },
 }
 
-/// Compares files with what they must hold, and writes them anew; it shares a ledger with apply.
+/// Compares files with their expected contents and rewrites them, concurrently with apply.
 #[derive(Clone)]
 pub struct Repairer<D: Disk>(Arc<LedgerFiles<D>>);
 
@@ -101,12 +101,12 @@ impl<D: Disk> Repairer<D> {
         Self(shared)
     }
 
-    /// Marks every value for [`Repairer::remove_marked_value`]. Storing a value takes its mark off.
+    /// Marks every value for [`Repairer::remove_marked_value`]. Storing a value clears its mark.
     pub fn mark_values(&self) {
         self.0.values.mark_all();
     }
 
-    /// Takes the mark off a value that is needed.
+    /// Clears the mark of a value that is needed.
     pub fn unmark_value(&self, tenant: &str, hash: &[u8; 32]) {
         self.0.values.unmark(tenant, hash);
     }
@@ -119,19 +119,19 @@ impl<D: Disk> Repairer<D> {
         locked(&self.0.packs).remove_marked(&self.0.values, &self.0.dirty)
     }
 
-    /// Has the bytes of a value go that an entry erased; `false` when they are not there.
+    /// Erases a value that a ledger entry has erased; `false` if it is not stored.
     ///
     /// # Errors
-    /// The disk's.
+    /// [`StoreError::Io`].
     pub fn erase_value(&self, tenant: &str, hash: &[u8; 32]) -> Result<bool, StoreError> {
         self.0.erase_value(tenant, hash)
     }
 
-    /// Up to `bytes_max` bytes of entries as the files have them, at least one and all of one file;
-    /// nothing is compared with the tree. `None` where the files hold no such entries.
+    /// Reads up to `bytes_max` bytes of entries from one file (at least one entry), without
+    /// verifying them against the tree. Returns `None` if damage prevents reading them.
     ///
     /// # Errors
-    /// The system's, when it says nothing about what is on the disk.
+    /// An I/O error that does not indicate damage.
     pub fn unchecked(
         &self,
         from: TreeSize,
@@ -145,7 +145,7 @@ impl<D: Disk> Repairer<D> {
         }
     }
 
-    /// Where the file ends that entry `from` lies in; a stretch does not go beyond.
+    /// Returns the end of the file that contains entry `from`. A chunk must not extend beyond it.
     pub fn file_end(&self, from: TreeSize) -> TreeSize {
         let shared = &*self.0;
         TreeSize(
@@ -156,8 +156,8 @@ impl<D: Disk> Repairer<D> {
         )
     }
 
-    /// What the files must hold if these are the next entries, all of one file.
-    pub fn stretch<'a>(&self, from: &Walk, entries: &'a [Vec<u8>]) -> Stretch<'a> {
+    /// Computes the expected file contents if `entries`, all of one file, follow the cursor `from`.
+    pub fn chunk<'a>(&self, from: &ScanCursor, entries: &'a [Vec<u8>]) -> Chunk<'a> {
         let per_file = self.0.tree.per_file();
         let mut to = from.clone();
         if from.size().0.is_multiple_of(per_file) {
@@ -170,7 +170,7 @@ impl<D: Disk> Repairer<D> {
             ends.push(to.line);
         }
         let nodes = grow(&mut to.frontier, entries);
-        Stretch {
+        Chunk {
             first: from.size().0,
             to,
             entries,
@@ -181,37 +181,37 @@ impl<D: Disk> Repairer<D> {
         }
     }
 
-    /// Whether offsets and nodes are what a stretch of the files' own entries says.
+    /// Returns whether the stored offsets and nodes match a chunk of the locally stored entries.
     ///
     /// # Errors
-    /// The system's.
-    pub fn agrees(&self, stretch: &Stretch<'_>) -> Result<bool, StoreError> {
-        for due in stretch.derived() {
-            if self.0.differs(&due)?.is_some() {
+    /// [`StoreError::Io`].
+    pub fn matches(&self, chunk: &Chunk<'_>) -> Result<bool, StoreError> {
+        for expected in chunk.derived() {
+            if self.0.first_difference(&expected)?.is_some() {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Writes back what the files do not hold of a stretch, durably, and says what that was. What
-    /// stood there is in `quarantine/` before.
+    /// Durably rewrites the parts of the files that differ from a chunk, and returns their
+    /// locations. The old bytes are saved in `quarantine/` first.
     ///
     /// # Errors
-    /// [`StoreError::NotRepaired`], after which the process must end; the system's, with nothing
+    /// [`StoreError::NotRepaired`], after which the process must end; or an I/O error, with nothing
     /// written.
-    pub fn repair(&self, stretch: &Stretch<'_>) -> Result<Vec<Repaired>, StoreError> {
+    pub fn repair(&self, chunk: &Chunk<'_>) -> Result<Vec<Mismatch>, StoreError> {
         let mut repaired = Vec::new();
-        for due in std::iter::once(stretch.lines()).chain(stretch.derived()) {
-            if let Some(offset) = self.0.differs(&due)? {
-                self.0.put_back(&due)?;
-                repaired.push(stretch.place(due, offset));
+        for expected in std::iter::once(chunk.lines()).chain(chunk.derived()) {
+            if let Some(offset) = self.0.first_difference(&expected)? {
+                self.0.overwrite(&expected)?;
+                repaired.push(chunk.locate(expected, offset));
             }
         }
         Ok(repaired)
     }
 
-    /// Writes a kept note back; `false` when it is not the one that was kept.
+    /// Rewrites a retained note; `false` if `note` does not match the stored checksum.
     ///
     /// # Errors
     /// As [`Repairer::repair`].
@@ -228,21 +228,21 @@ impl<D: Disk> Repairer<D> {
         Ok(true)
     }
 
-    /// Puts a value beside apply, one that no command of the Raft log brings; `false` when it is
-    /// here. Durable with the next marker, and cut off by a crash before it.
+    /// Stores a value that no command in the Raft log supplies; `false` if it is already stored. It
+    /// becomes durable with the next marker, and a crash before that loses it.
     ///
     /// # Errors
-    /// [`StoreError::BadValue`] for a tenant without a name; the disk's, after which what was written
-    /// of it is overwritten by the next.
+    /// [`StoreError::BadValue`] if the tenant name is empty; or an I/O error, after which the next
+    /// value overwrites the partial write.
     pub fn put_value(&self, tenant: &str, value: HashedValue<'_>) -> Result<bool, StoreError> {
         self.0.put_value(tenant, value)
     }
 
-    /// Notes where files differ from each other after a walk, when nobody repairs them.
-    pub fn note_differing(&self, walk: &Walk, own: Option<&[Vec<u8>]>, until: TreeSize) {
-        // A read names the place itself, unless entries and leaves agree.
+    /// Reports the inconsistencies after the cursor as damage, for when they cannot be repaired.
+    pub fn report_mismatches(&self, cursor: &ScanCursor, own: Option<&[Vec<u8>]>, until: TreeSize) {
+        // A read reports the damage itself, unless the entries match their leaves.
         let reader = LedgerReader::new(Arc::clone(&self.0));
-        let mut from = walk.size().0;
+        let mut from = cursor.size().0;
         while from < until.0 {
             match reader.entries(Seq(from)..Seq(until.0), u64::MAX) {
                 Ok(entries) => from += u64_of(entries.len()),
@@ -250,79 +250,79 @@ impl<D: Disk> Repairer<D> {
             }
         }
         let Some(own) = own else { return };
-        let stretch = self.stretch(walk, own);
-        for due in stretch.derived() {
-            if let Ok(Some(offset)) = self.0.differs(&due) {
-                self.note(&stretch.place(due, offset));
+        let chunk = self.chunk(cursor, own);
+        for expected in chunk.derived() {
+            if let Ok(Some(offset)) = self.0.first_difference(&expected) {
+                self.report(&chunk.locate(expected, offset));
             }
         }
     }
 
-    /// Notes a damaged place for whoever watches; returns it as noted.
-    pub fn note(&self, place: &Repaired) -> Option<Damage> {
-        let found = format!("other bytes from byte `{}` on", place.offset);
-        let file = place.file.as_str();
-        let error = StoreError::damaged(file, place.seq.0, "what the ledger says", found);
-        self.0.register.note(&error);
+    /// Reports a damaged location to the registry, and returns the damage.
+    pub fn report(&self, mismatch: &Mismatch) -> Option<Damage> {
+        let actual = format!("different bytes starting at byte `{}`", mismatch.offset);
+        let file = mismatch.file.as_str();
+        let error = StoreError::damaged(file, mismatch.seq.0, "the ledger's contents", actual);
+        self.0.registry.report(&error);
         Damage::of(&error)
     }
 
-    /// Notes damage to the Raft log; `None` when that place is known.
-    pub fn note_log(&self, file: &str, offset: u64, problem: &str) -> Option<Damage> {
+    /// Reports damage to the Raft log; `None` if that location is already known.
+    pub fn report_log_damage(&self, file: &str, offset: u64, problem: &str) -> Option<Damage> {
         let damage = Damage {
             kind: DamageKind::RaftLog,
             file: file.to_owned(),
             place: offset,
             problem: format!("`{file}` is damaged at byte `{offset}`: {problem}"),
         };
-        self.0.register.put(damage.clone()).then_some(damage)
+        self.0.registry.put(damage.clone()).then_some(damage)
     }
 
-    /// Reads both slots of the marker.
+    /// Checks that both marker slots are readable.
     ///
     /// # Errors
-    /// Why one of them is not readable, or neither.
+    /// The reason why one or both slots are unreadable.
     pub fn check_marker(&self) -> Result<(), String> {
         let slots = marker::read(&self.0.disk).map_err(|problem| problem.to_string())?;
         match slots.map(|slots| slots.lost) {
-            None => Err("both slots are gone".to_owned()),
+            None => Err("both slots are missing".to_owned()),
             Some(None) => Ok(()),
             Some(Some(lost)) => Err(lost),
         }
     }
 
-    /// Takes damage out of the register that is no more.
-    pub fn healed(&self, damages: &[Damage]) {
-        self.0.register.remove(damages);
+    /// Removes repaired damage from the registry.
+    pub fn clear_damage(&self, damages: &[Damage]) {
+        self.0.registry.remove(damages);
     }
 }
 
-impl Stretch<'_> {
-    fn lines(&self) -> Due {
+impl Chunk<'_> {
+    fn lines(&self) -> ExpectedBytes {
         let mut bytes = Vec::with_capacity(self.entries.iter().map(|entry| entry.len() + 1).sum());
         for entry in self.entries {
             bytes.extend_from_slice(entry);
             bytes.push(b'\n');
         }
         let first = self.first - self.first % self.per_file;
-        Due {
+        ExpectedBytes {
             file: names::lines(first),
             first,
             offset: self.start,
             bytes,
-            of: Of::Lines,
+            of: FileKind::Lines,
         }
     }
 
-    /// What follows from the entries.
-    fn derived(&self) -> Vec<Due> {
+    /// Returns the offsets and tree nodes that derive from the entries.
+    fn derived(&self) -> Vec<ExpectedBytes> {
         let at = self.first % self.per_file;
-        let mut derived = vec![Due {
+        let mut derived = vec![ExpectedBytes {
             file: names::offsets(self.first - at),
             first: self.first - at,
             offset: at * OFFSET_BYTES,
             bytes: self.ends.iter().flat_map(|end| end.to_le_bytes()).collect(),
-            of: Of::Offsets,
+            of: FileKind::Offsets,
         }];
         for (level, (first, nodes)) in &self.nodes {
             let mut by_file: BTreeMap<u64, (u64, Vec<u8>)> = BTreeMap::new();
@@ -334,26 +334,30 @@ impl Stretch<'_> {
                 bytes.extend_from_slice(&node.0);
             }
             let level = *level;
-            derived.extend(by_file.into_iter().map(|(first, (offset, bytes))| Due {
-                file: names::nodes(level, first),
-                first,
-                offset,
-                bytes,
-                of: Of::Nodes { level },
-            }));
+            derived.extend(
+                by_file
+                    .into_iter()
+                    .map(|(first, (offset, bytes))| ExpectedBytes {
+                        file: names::nodes(level, first),
+                        first,
+                        offset,
+                        bytes,
+                        of: FileKind::Nodes { level },
+                    }),
+            );
         }
         derived
     }
 
-    /// Which entry a byte of what is due belongs to.
-    fn place(&self, due: Due, offset: u64) -> Repaired {
-        let seq = match due.of {
-            Of::Lines => self.first + u64_of(self.ends.partition_point(|end| *end <= offset)),
-            Of::Offsets => self.first + (offset - due.offset) / OFFSET_BYTES,
-            Of::Nodes { level } => (due.first + offset / NODE_BYTES) << level,
+    /// Maps a differing byte to the entry that it belongs to.
+    fn locate(&self, expected: ExpectedBytes, offset: u64) -> Mismatch {
+        let seq = match expected.of {
+            FileKind::Lines => self.first + u64_of(self.ends.partition_point(|end| *end <= offset)),
+            FileKind::Offsets => self.first + (offset - expected.offset) / OFFSET_BYTES,
+            FileKind::Nodes { level } => (expected.first + offset / NODE_BYTES) << level,
         };
-        Repaired {
-            file: due.file,
+        Mismatch {
+            file: expected.file,
             offset,
             seq: Seq(seq),
         }
@@ -361,89 +365,97 @@ impl Stretch<'_> {
 }
 
 impl<D: Disk> LedgerFiles<D> {
-    /// The first byte of a file that is not what is due; all of a file that is not there or cannot
-    /// be read.
-    fn differs(&self, due: &Due) -> Result<Option<u64>, StoreError> {
-        if self.disk.stat(&due.file)?.is_none() {
-            return Ok(Some(due.offset));
+    /// Returns the offset of the first byte that differs from `expected`. A missing or unreadable
+    /// file differs from the start.
+    fn first_difference(&self, expected: &ExpectedBytes) -> Result<Option<u64>, StoreError> {
+        if self.disk.stat(&expected.file)?.is_none() {
+            return Ok(Some(expected.offset));
         }
-        let mut found = vec![0; due.bytes.len()];
-        let open = self.disk.open(&due.file, OpenMode::Read)?;
-        let read = open.read_at(&mut found, due.offset).unwrap_or(0);
-        found.truncate(read);
-        if found == due.bytes {
+        let mut actual = vec![0; expected.bytes.len()];
+        let open = self.disk.open(&expected.file, OpenMode::Read)?;
+        let read = open.read_at(&mut actual, expected.offset).unwrap_or(0);
+        actual.truncate(read);
+        if actual == expected.bytes {
             return Ok(None);
         }
-        let same = found.iter().zip(&due.bytes).take_while(|(a, b)| a == b);
-        Ok(Some(due.offset + u64_of(same.count())))
+        let same = actual
+            .iter()
+            .zip(&expected.bytes)
+            .take_while(|(a, b)| a == b);
+        Ok(Some(expected.offset + u64_of(same.count())))
     }
 
-    /// Makes a file hold what is due, durably.
+    /// Durably writes the expected bytes to a file.
     ///
-    /// What is true if we die here: the file is as it was, or the next start writes it again.
-    fn put_back(&self, due: &Due) -> Result<(), StoreError> {
+    /// After a crash, the file is either unchanged, or the next start writes it again.
+    fn overwrite(&self, expected: &ExpectedBytes) -> Result<(), StoreError> {
         let _no_marker = locked(&self.repairing);
-        let mut found = vec![0; due.bytes.len()];
-        let open = self.disk.open(&due.file, OpenMode::Read);
-        let read = open.and_then(|open| open.read_at(&mut found, due.offset));
-        found.truncate(read.unwrap_or(0));
-        let kept = found.len().min(QUARANTINE_BYTES_MAX);
-        self.quarantine(&due.file, due.offset, found.get(..kept).unwrap_or_default())?;
-        let redo = self.redo(due, &found);
+        let mut actual = vec![0; expected.bytes.len()];
+        let open = self.disk.open(&expected.file, OpenMode::Read);
+        let read = open.and_then(|open| open.read_at(&mut actual, expected.offset));
+        actual.truncate(read.unwrap_or(0));
+        let saved_len = actual.len().min(QUARANTINE_BYTES_MAX);
+        self.quarantine(
+            &expected.file,
+            expected.offset,
+            actual.get(..saved_len).unwrap_or_default(),
+        )?;
+        let redo = self.redo(expected, &actual);
         redo.begin(&self.disk)?;
         let written = redo.write(&self.disk).and_then(|()| redo::end(&self.disk));
-        let file = due.file.clone();
+        let file = expected.file.clone();
         written.map_err(|problem| StoreError::NotRepaired { file, problem })
     }
 
-    /// What differs of what is due, and the rest of the blocks that this lies in.
-    fn redo(&self, due: &Due, found: &[u8]) -> Redo {
-        let len = due.bytes.len();
-        let differs = |at: &usize| found.get(*at) != due.bytes.get(*at);
+    /// Builds the redo record: the differing bytes, and the rest of the blocks that contain them.
+    fn redo(&self, expected: &ExpectedBytes, actual: &[u8]) -> Redo {
+        let len = expected.bytes.len();
+        let differs = |at: &usize| actual.get(*at) != expected.bytes.get(*at);
         let from = (0..len).find(differs).unwrap_or(0);
         let to = (0..len).rev().find(differs).map_or(len, |last| last + 1);
-        let (start, end) = (due.offset + u64_of(from), due.offset + u64_of(to));
-        let bytes = due.bytes.get(from..to).unwrap_or_default();
-        let [before, behind] = [
+        let (start, end) = (expected.offset + u64_of(from), expected.offset + u64_of(to));
+        let bytes = expected.bytes.get(from..to).unwrap_or_default();
+        let [before, after] = [
             start - start % BLOCK_BYTES..start,
-            end..self.settled(due, end),
+            end..self.immutable_end(expected, end),
         ];
-        // What cannot be read cannot be made worse.
-        let [before, behind] = [before, behind].map(|range| {
+        // Omit unreadable neighbours: a torn write cannot make them worse.
+        let [before, after] = [before, after].map(|range| {
             let mut bytes = vec![0; usize::try_from(range.end - range.start).unwrap_or(0)];
-            let open = self.disk.open(&due.file, OpenMode::Read);
+            let open = self.disk.open(&expected.file, OpenMode::Read);
             let read = open.and_then(|open| open.read_exact_at(&mut bytes, range.start));
             read.map_or(Vec::new(), |()| bytes)
         });
         Redo {
-            file: due.file.clone(),
+            file: expected.file.clone(),
             offset: start - bytes_of(&before),
-            bytes: [&*before, bytes, &*behind].concat(),
+            bytes: [&*before, bytes, &*after].concat(),
         }
     }
 
-    /// Up to where the block that ends a repair holds what is never written again.
+    /// Returns the offset up to which the repair's last block holds data that is never rewritten.
     ///
-    /// In the last block of a file that grows that is not known here; but what of it counts stands in
-    /// the marker, of which there is no newer one before the repair is done.
-    fn settled(&self, due: &Due, end: u64) -> u64 {
+    /// That is unknown for the last block of a growing file. But the durable part of that block is
+    /// in the marker, and no newer marker is written before the repair is done.
+    fn immutable_end(&self, expected: &ExpectedBytes, end: u64) -> u64 {
         let block = end.next_multiple_of(BLOCK_BYTES);
-        let stat = self.disk.stat(&due.file).ok().flatten();
+        let stat = self.disk.stat(&expected.file).ok().flatten();
         let len = stat.map_or(0, |stat| stat.len).max(end);
-        let level = match due.of {
-            Of::Lines | Of::Offsets => 0,
-            Of::Nodes { level } => level,
+        let level = match expected.of {
+            FileKind::Lines | FileKind::Offsets => 0,
+            FileKind::Nodes { level } => level,
         };
         let grown = read_locked(&self.published).size >> level;
-        let whole = grown >= due.first + self.tree.per_file();
-        if whole || len >= block {
+        let full = grown >= expected.first + self.tree.per_file();
+        if full || len >= block {
             block.min(len)
         } else {
             end
         }
     }
 
-    /// Keeps bytes that are about to be replaced, durably; the latest of a place stays.
+    /// Durably saves bytes that are about to be replaced. A later copy of the same location
+    /// replaces it.
     fn quarantine(&self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         self.disk.create_dir_all(QUARANTINE)?;
         self.disk.sync_dir("")?;

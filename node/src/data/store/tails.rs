@@ -1,9 +1,9 @@
-//! The last blocks of growing files, kept a second time in the marker.
+//! Protects the last block of each growing file against torn writes, with a copy in the marker.
 //!
-//! Entries, offsets and nodes follow each other without padding, so bytes that are durable share
-//! their last block with bytes written later. A device that loses power in the middle of a block
-//! may leave all of it unreadable, the durable part too. The marker therefore carries that part of
-//! each such file, and a start puts it back. About 25 files and 2 KiB each: 50 KB a marker.
+//! Entries, offsets and nodes are stored without padding, so durable bytes share their last block
+//! with bytes written later. A power loss during a write may leave the whole block unreadable,
+//! including the durable part. The marker therefore holds a copy of that part of each such file,
+//! and startup restores it. With about 25 files and 2 KiB each, this adds 50 KB to a marker.
 
 use candor_ledger::ids::TreeSize;
 
@@ -12,37 +12,37 @@ use super::lengths::bytes_of;
 use super::{StoreError, names, tree};
 use crate::env::{Disk, DiskFile, OpenMode};
 
-/// The largest block that a device writes in one piece.
+/// The largest block that a device writes as a unit.
 pub(super) const BLOCK_BYTES: u64 = 4_096;
 
-/// Durable bytes that share a block with what follows them.
+/// Durable bytes that share a block with later writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Tail {
     pub(super) file: String,
-    /// Where they start: a multiple of the block.
+    /// The offset of the bytes; a multiple of the block size.
     pub(super) offset: u64,
     pub(super) bytes: Vec<u8>,
 }
 
 impl Tail {
-    /// How long the file was that it was taken of.
+    /// Returns the length that the file had when the tail was copied.
     pub(super) fn end(&self) -> u64 {
         self.offset + bytes_of(&self.bytes)
     }
 }
 
-/// The tails of a ledger of this size, which may have grown since; the lines of its last file took `lines_end`
-/// bytes then.
+/// Reads the tails for ledger size `size`, at which the last lines file had `lines_end` bytes. The
+/// ledger may have grown since.
 ///
 /// # Errors
-/// What is damaged is in the register then.
+/// A read error. Damage is also reported to the registry.
 pub(super) fn of<D: Disk>(
     files: &LedgerFiles<D>,
     size: u64,
     lines_end: u64,
 ) -> Result<Vec<Tail>, StoreError> {
     let read = read(files, size, lines_end);
-    read.inspect_err(|error| files.register.note(error))
+    read.inspect_err(|error| files.registry.report(error))
 }
 
 fn read<D: Disk>(
@@ -52,8 +52,8 @@ fn read<D: Disk>(
 ) -> Result<Vec<Tail>, StoreError> {
     let mut lengths = Vec::new();
     for file in tree::files(size, files.tree.per_file()) {
-        // Nothing is written after a whole file.
-        if !file.whole {
+        // A full file is never appended to.
+        if !file.full {
             lengths.push((file.name(), file.bytes()));
         }
     }
@@ -71,14 +71,14 @@ fn read<D: Disk>(
             let offset = len - rest;
             let mut bytes = vec![0; usize::try_from(rest).expect("invariant: below a block")];
             let open = files.disk.open(&file, OpenMode::Read)?;
-            let found = open.read_at(&mut bytes, offset)?;
-            if found < bytes.len() {
-                let found = format!(
+            let actual = open.read_at(&mut bytes, offset)?;
+            if actual < bytes.len() {
+                let actual = format!(
                     "only `{}`",
-                    offset + bytes_of(bytes.get(..found).unwrap_or(&[]))
+                    offset + bytes_of(bytes.get(..actual).unwrap_or(&[]))
                 );
                 let expected = format!("`{len}` bytes");
-                return Err(StoreError::damaged(file, size - 1, expected, found));
+                return Err(StoreError::damaged(file, size - 1, expected, actual));
             }
             tails.push(Tail {
                 file,
@@ -90,10 +90,10 @@ fn read<D: Disk>(
     Ok(tails)
 }
 
-/// Puts tails back where the disk has something else, durably, and returns the files concerned.
+/// Durably restores the tails that differ on disk, and returns the affected files.
 ///
-/// A file that is too short is left to the checks: no later write makes a file shorter.
-pub(super) fn put_back<D: Disk>(disk: &D, tails: &[Tail]) -> Result<Vec<String>, StoreError> {
+/// A file that is too short is left to the startup checks, because no later write shortens a file.
+pub(super) fn restore<D: Disk>(disk: &D, tails: &[Tail]) -> Result<Vec<String>, StoreError> {
     let mut restored = Vec::new();
     for Tail {
         file,
@@ -106,9 +106,9 @@ pub(super) fn put_back<D: Disk>(disk: &D, tails: &[Tail]) -> Result<Vec<String>,
             continue;
         }
         let open = disk.open(file, OpenMode::ReadWrite)?;
-        let mut found = vec![0; bytes.len()];
-        // A block that cannot be read may be written again.
-        let same = open.read_exact_at(&mut found, *offset).is_ok() && found == *bytes;
+        let mut actual = vec![0; bytes.len()];
+        // An unreadable block may still be writable.
+        let same = open.read_exact_at(&mut actual, *offset).is_ok() && actual == *bytes;
         if !same {
             open.write_all_at(bytes, *offset)?;
             open.sync_data()?;

@@ -1,4 +1,4 @@
-//! The store against a model that keeps everything in memory.
+//! Tests the store against an in-memory model.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 mod crash;
@@ -27,11 +27,12 @@ const SMALL: Layout = Layout {
     pack_bytes_max: 600,
 };
 
-fn open<D: Disk>(disk: &D) -> Opened<D> {
+fn open<D: Disk>(disk: &D) -> OpenedLedger<D> {
     Ledger::open_with(disk.clone(), SMALL).unwrap()
 }
 
-/// Entry `seq` of every ledger in these tests; lengths differ, some cross a sector.
+/// Returns entry `seq` of every ledger in these tests. Lengths vary, and some entries cross a
+/// sector.
 fn entry(seq: u64) -> Vec<u8> {
     let filler = "x".repeat(usize::try_from(seq * 37 % 190).unwrap());
     format!("{{\"body\":\"{filler}\",\"seq\":{seq}}}").into_bytes()
@@ -45,7 +46,7 @@ fn note(size: u64) -> String {
     format!("candor.example/log\n{size}\n\n{}\n", "s".repeat(300))
 }
 
-/// What the note of a size says; a checkpoint every 20 seconds.
+/// Returns checkpoint `number`, with one checkpoint every 20 seconds.
 fn checkpoint(size: u64, number: u64) -> Checkpoint {
     Checkpoint {
         origin: "candor.example/log".to_owned(),
@@ -57,7 +58,7 @@ fn checkpoint(size: u64, number: u64) -> Checkpoint {
     }
 }
 
-fn keep<D: Disk>(ledger: &mut Ledger<D>, size: u64) -> Result<(), StoreError> {
+fn put_checkpoint<D: Disk>(ledger: &mut Ledger<D>, size: u64) -> Result<(), StoreError> {
     ledger.put_checkpoint(&checkpoint(size, size), &note(size))
 }
 
@@ -81,15 +82,15 @@ fn model(size: u64) -> MemoryNodes {
     nodes
 }
 
-/// Reads all a ledger has, and fails on the first thing that is not as in the model.
+/// Reads the whole ledger, and fails on the first difference from the model.
 fn read_all<D: Disk>(reader: &LedgerReader<D>) -> Result<(), StoreError> {
     let tip = reader.tip();
     let size = tip.size.0;
-    let mut found = Vec::new();
-    while u64_of(found.len()) < size {
-        found.extend(reader.entries(Seq(u64_of(found.len()))..Seq(size), 500)?);
+    let mut actual = Vec::new();
+    while u64_of(actual.len()) < size {
+        actual.extend(reader.entries(Seq(u64_of(actual.len()))..Seq(size), 500)?);
     }
-    assert_eq!(found, entries(0..size));
+    assert_eq!(actual, entries(0..size));
     let nodes = model(size);
     assert_eq!(tip.root, nodes.root());
     let head = size
@@ -107,8 +108,8 @@ fn read_all<D: Disk>(reader: &LedgerReader<D>) -> Result<(), StoreError> {
         assert_eq!(root, grown.root());
         verify_consistency(old, &root, tip.size, &tip.root, &path).unwrap();
     }
-    for kept in reader.checkpoints() {
-        assert_eq!(reader.checkpoint(kept)?, Some(note(kept.0)));
+    for retained in reader.checkpoints() {
+        assert_eq!(reader.checkpoint(retained)?, Some(note(retained.0)));
     }
     Ok(())
 }
@@ -116,7 +117,7 @@ fn read_all<D: Disk>(reader: &LedgerReader<D>) -> Result<(), StoreError> {
 #[test]
 fn reads_and_proves_every_entry_hot_and_cold() {
     let disk = SimDisk::new();
-    let Opened {
+    let OpenedLedger {
         mut ledger,
         mut markers,
         ..
@@ -130,17 +131,17 @@ fn reads_and_proves_every_entry_hot_and_cold() {
         read_all(&reader).unwrap();
     }
     for (range, bytes_max) in [(3..9, 1), (3..20, 700), (0..41, u64::MAX), (5..5, 9)] {
-        let found = reader
+        let actual = reader
             .entries(Seq(range.start)..Seq(range.end), bytes_max)
             .unwrap();
         assert_eq!(
-            found,
-            entries(range.start..range.start + u64_of(found.len()))
+            actual,
+            entries(range.start..range.start + u64_of(actual.len()))
         );
-        let bytes: u64 = found.iter().map(|entry| bytes_of(entry) + 1).sum();
-        assert!(bytes <= bytes_max || found.len() == 1, "{bytes}");
-        let more = bytes + bytes_of(&entry(range.start + u64_of(found.len()))) + 1;
-        assert!(u64_of(found.len()) == range.end - range.start || more > bytes_max);
+        let bytes: u64 = actual.iter().map(|entry| bytes_of(entry) + 1).sum();
+        assert!(bytes <= bytes_max || actual.len() == 1, "{bytes}");
+        let more = bytes + bytes_of(&entry(range.start + u64_of(actual.len()))) + 1;
+        assert!(u64_of(actual.len()) == range.end - range.start || more > bytes_max);
     }
     let beyond = reader.entry(Seq(41)).unwrap_err();
     assert!(
@@ -161,13 +162,13 @@ fn reads_and_proves_every_entry_hot_and_cold() {
 
 /// INV-3.
 #[test]
-fn nodes_with_equal_markers_have_equal_folders() {
-    // Same entries and checkpoints; batches, markers, restarts and values differ.
+fn nodes_with_equal_markers_have_equal_directories() {
+    // The entries and checkpoints are the same; batches, markers, restarts and values differ.
     let [one, two] = [SimDisk::new(), SimDisk::new()];
     let mut a = open(&one);
     a.ledger.append(&entries(0..20)).unwrap();
     for size in [4, 9, 20] {
-        keep(&mut a.ledger, size).unwrap();
+        put_checkpoint(&mut a.ledger, size).unwrap();
     }
     a.ledger.drop_checkpoint(TreeSize(4));
     a.markers.write(draft(&a.ledger, 9)).unwrap();
@@ -177,7 +178,7 @@ fn nodes_with_equal_markers_have_equal_folders() {
         assert_eq!(b.marker.size, TreeSize(seq));
         b.ledger.append(&entries(seq..seq + 1)).unwrap();
         if [3, 8, 19].contains(&seq) {
-            keep(&mut b.ledger, seq + 1).unwrap();
+            put_checkpoint(&mut b.ledger, seq + 1).unwrap();
         }
         if seq == 19 {
             assert!(b.ledger.drop_checkpoint(TreeSize(4)));
@@ -185,22 +186,22 @@ fn nodes_with_equal_markers_have_equal_folders() {
         let (_, bytes) = value(seq);
         b.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap();
         b.markers.write(draft(&b.ledger, seq)).unwrap();
-        // What no marker counts is gone at the next start.
+        // Data that no marker covers is gone after the next start.
         b.ledger.append(&entries(seq + 1..seq + 12)).unwrap();
-        keep(&mut b.ledger, seq + 12).unwrap();
+        put_checkpoint(&mut b.ledger, seq + 12).unwrap();
     }
     drop(open(&two));
     assert_eq!(dump(&one, "ledger"), dump(&two, "ledger"));
 }
 
 #[test]
-fn keeps_a_checkpoint_until_a_durable_marker_does_not_name_it() {
+fn a_dropped_checkpoint_is_deleted_once_no_durable_marker_references_it() {
     let disk = SimDisk::new();
     let mut a = open(&disk);
     a.ledger.append(&entries(0..30)).unwrap();
     for size in [10, 20, 30] {
-        keep(&mut a.ledger, size).unwrap();
-        keep(&mut a.ledger, size).unwrap();
+        put_checkpoint(&mut a.ledger, size).unwrap();
+        put_checkpoint(&mut a.ledger, size).unwrap();
     }
     for (size, text) in [(30, "other"), (25, "older"), (31, "beyond")] {
         assert!(
@@ -216,7 +217,10 @@ fn keeps_a_checkpoint_until_a_durable_marker_does_not_name_it() {
     assert_eq!(reader.checkpoints(), [10, 30].map(TreeSize));
     a.markers.write(early).unwrap();
     let file = "ledger/checkpoints/0000000000000020";
-    assert!(disk.stat(file).unwrap().is_some(), "the marker names it");
+    assert!(
+        disk.stat(file).unwrap().is_some(),
+        "the marker references it"
+    );
     a.markers.write(draft(&a.ledger, 2)).unwrap();
     assert!(disk.stat(file).unwrap().is_none());
     assert_eq!(
@@ -227,7 +231,7 @@ fn keeps_a_checkpoint_until_a_durable_marker_does_not_name_it() {
 }
 
 #[test]
-fn refuses_what_is_no_entry_or_value_before_writing() {
+fn invalid_entries_and_values_are_rejected_before_writing() {
     let disk = SimDisk::new();
     let mut a = open(&disk);
     a.ledger.append(&entries(0..3)).unwrap();
@@ -259,9 +263,9 @@ fn every_65536_entries_offsets_and_nodes_of_a_level_fill_a_file() {
     a.markers.write(draft(&a.ledger, 1)).unwrap();
     let reader = Ledger::open(disk.clone()).unwrap().ledger.reader();
     for from in [ENTRIES_PER_FILE - 2, size - 4] {
-        let found = reader.entries(Seq(from)..Seq(from + 4), u64::MAX).unwrap();
+        let actual = reader.entries(Seq(from)..Seq(from + 4), u64::MAX).unwrap();
         let expected: Vec<Vec<u8>> = (from..from + 4).map(|n| n.to_string().into()).collect();
-        assert_eq!(found, expected);
+        assert_eq!(actual, expected);
     }
     let root = a.ledger.reader().tip().root;
     assert_eq!(reader.root_at(TreeSize(size)).unwrap(), root);
@@ -271,8 +275,8 @@ fn every_65536_entries_offsets_and_nodes_of_a_level_fill_a_file() {
         verify_inclusion(&leaf, Seq(seq), TreeSize(size), &path, &root).unwrap();
     }
     let lengths = |dir| -> BTreeMap<String, u64> {
-        let found = disk.list(dir).unwrap().into_iter();
-        found.map(|entry| (entry.name, entry.len)).collect()
+        let actual = disk.list(dir).unwrap().into_iter();
+        actual.map(|entry| (entry.name, entry.len)).collect()
     };
     let entries = lengths("ledger/entries");
     assert_eq!(entries.len(), 6);
@@ -291,32 +295,32 @@ fn every_65536_entries_offsets_and_nodes_of_a_level_fill_a_file() {
 }
 
 #[test]
-fn an_erased_value_leaves_no_copy_and_nobody_brings_it_back() {
+fn an_erased_value_leaves_no_copy_and_cannot_be_stored_again() {
     let disk = SimDisk::new();
     let mut a = open(&disk);
     let (hash, bytes) = value(7);
     a.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap();
-    let place = |bytes: &[u8]| {
+    let find_in_packs = |bytes: &[u8]| {
         let packs = dump(&disk, "values");
         let find = |pack: &Vec<u8>| pack.windows(bytes.len()).position(|part| part == bytes);
         packs.values().find_map(find)
     };
-    // Its first byte is damaged, so a second copy follows.
-    let at = place(&bytes).unwrap();
+    // Damage its first byte, so that a second copy is written.
+    let at = find_in_packs(&bytes).unwrap();
     let (path, _) = dump(&disk, "values").into_iter().next().unwrap();
     disk.flip_bit(&path, at, 0).unwrap();
     assert!(a.ledger.reader().value("acme", &hash).is_err());
     assert!(a.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap());
-    // Served, it stays in memory too.
+    // Serving the value also caches it.
     let served = |ledger: &LedgerReader<_>| ledger.served_value("acme", &hash).unwrap();
     let reader = a.ledger.reader();
     assert_eq!(served(&reader).as_deref(), Some(bytes.as_slice()));
     assert!(a.ledger.erase_value("acme", &hash).unwrap());
     assert_eq!(served(&reader), None);
-    assert_eq!(place(&bytes[1..]), None);
+    assert_eq!(find_in_packs(&bytes[1..]), None);
     assert!(!a.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap());
-    assert_eq!(place(&bytes[1..]), None);
-    // A caller who brings it again and again does not keep the disk busy.
+    assert_eq!(find_in_packs(&bytes[1..]), None);
+    // Erasing it again causes no fsync.
     let before = disk.syncs();
     assert!(!a.ledger.erase_value("acme", &hash).unwrap());
     assert_eq!(disk.syncs(), before);
@@ -356,7 +360,7 @@ fn stores_a_value_once_per_tenant_and_finds_it_after_a_restart() {
 }
 
 #[test]
-fn stops_for_good_after_a_failed_write_or_sync() {
+fn a_failed_write_or_sync_stops_the_writer_permanently() {
     let disk = SimDisk::new();
     let mut a = open(&disk);
     a.ledger.append(&entries(0..3)).unwrap();
@@ -380,16 +384,16 @@ fn stops_for_good_after_a_failed_write_or_sync() {
     assert_eq!(
         a.ledger.size(),
         TreeSize(3),
-        "readers see whole appends only"
+        "readers see only complete appends"
     );
     assert_eq!(open(&disk).marker.size, TreeSize(0));
 }
 
 #[tokio::test]
-async fn readers_and_markers_run_beside_appends() {
-    let folder = tempfile::tempdir().unwrap();
-    let env = RealEnv::open(folder.path()).unwrap();
-    let Opened {
+async fn readers_and_markers_run_concurrently_with_appends() {
+    let dir = tempfile::tempdir().unwrap();
+    let env = RealEnv::open(dir.path()).unwrap();
+    let OpenedLedger {
         mut ledger,
         mut markers,
         ..
@@ -405,10 +409,10 @@ async fn readers_and_markers_run_beside_appends() {
         while reader.size() < TreeSize(600) {
             let tip = reader.tip();
             let from = tip.size.0.saturating_sub(30);
-            let found = reader
+            let actual = reader
                 .entries(Seq(from)..Seq(tip.size.0), u64::MAX)
                 .unwrap();
-            assert_eq!(found, entries(from..from + u64_of(found.len())));
+            assert_eq!(actual, entries(from..from + u64_of(actual.len())));
             assert_eq!(reader.root_at(tip.size).unwrap(), tip.root);
         }
     });
@@ -422,7 +426,7 @@ async fn readers_and_markers_run_beside_appends() {
     for task in [marking, reading] {
         assert_eq!(task.join().await, TaskEnd::Finished);
     }
-    let cold = Ledger::open_with(RealDisk::open(folder.path()).unwrap(), SMALL).unwrap();
+    let cold = Ledger::open_with(RealDisk::open(dir.path()).unwrap(), SMALL).unwrap();
     assert_eq!(cold.marker.size, TreeSize(581));
     read_all(&cold.ledger.reader()).unwrap();
 }

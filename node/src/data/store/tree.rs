@@ -4,8 +4,9 @@
 //! ledger/tree/<level, 2 digits>-<index of the first node, 12 digits>    NodeHash || NodeHash || ...
 //! ```
 //!
-//! A file holds as many nodes as a file of entries holds entries, so the leaves of one lie in one.
-//! At size `s` level `l` has `s >> l` nodes, and a file exists from its first node on.
+//! A tree file holds as many nodes as an entry file holds entries, so the leaves of one entry file
+//! are in one tree file. At size `s`, level `l` has `s >> l` nodes. A file is created with its
+//! first node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -19,35 +20,35 @@ use super::open_files::OpenFiles;
 use super::{StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
 
-/// Bytes of one node.
+/// The size of one node.
 const NODE_LEN: usize = 32;
 pub(super) const NODE_BYTES: u64 = 32;
 
-/// Levels with at least one node at the largest size, 2^53.
+/// The number of levels at the maximum size, 2^53.
 const LEVELS_MAX: u8 = 54;
 
-/// Files held open for readers: the last of each level, and as many again.
+/// The number of files held open for readers: the last of each level, and as many again.
 const OPEN_FILES_MAX: usize = 64;
 
-/// Nodes of each level that stay in memory: a path of one of the newest 4,096 entries is then read
-/// without the disk. At most 4,096 x 32 bytes x 42 full levels = 5.5 MiB at 2^53 entries.
+/// The number of nodes cached per level, so that the paths of the newest 4,096 entries need no disk
+/// read. At most 4,096 x 32 bytes x 42 full levels = 5.5 MiB at 2^53 entries.
 const RECENT_NODES: usize = 4_096;
 
-/// How many levels have a node at this size.
+/// Returns the number of levels that have a node at this size.
 pub(super) fn levels(size: u64) -> u8 {
     u8::try_from(u64::BITS - size.leading_zeros()).expect("invariant: a u64 has 64 bits")
 }
 
-/// One file of nodes at some size of the ledger.
+/// One tree file at a given ledger size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TreeFile {
     pub(super) level: u8,
-    /// Index of its first node.
+    /// The index of its first node.
     pub(super) first: u64,
-    /// Nodes in it.
+    /// The number of nodes in it.
     pub(super) count: u64,
-    /// It takes no more.
-    pub(super) whole: bool,
+    /// Whether the file is full.
+    pub(super) full: bool,
 }
 
 impl TreeFile {
@@ -60,7 +61,7 @@ impl TreeFile {
     }
 }
 
-/// All files of nodes at this size, level by level.
+/// Returns all tree files at this size, level by level.
 pub(super) fn files(size: u64, per_file: u64) -> impl Iterator<Item = TreeFile> {
     let step = usize::try_from(per_file).unwrap_or(usize::MAX);
     (0..levels(size)).flat_map(move |level| {
@@ -69,25 +70,25 @@ pub(super) fn files(size: u64, per_file: u64) -> impl Iterator<Item = TreeFile> 
             level,
             first,
             count: per_file.min(nodes - first),
-            whole: nodes - first >= per_file,
+            full: nodes - first >= per_file,
         })
     })
 }
 
-/// Nodes that became complete with one append, by level: the index of the first, then all.
-pub(super) type Grown = BTreeMap<u8, (u64, Vec<NodeHash>)>;
+/// The nodes that one append completed, by level: the index of the first, and the hashes.
+pub(super) type NewNodes = BTreeMap<u8, (u64, Vec<NodeHash>)>;
 
 /// Appends entries to a frontier, and returns the nodes that they complete.
-pub(super) fn grow<B: AsRef<[u8]>>(frontier: &mut Frontier, entries: &[B]) -> Grown {
+pub(super) fn grow<B: AsRef<[u8]>>(frontier: &mut Frontier, entries: &[B]) -> NewNodes {
     (0..).zip(frontier.extend(leaf_hashes(entries))).collect()
 }
 
-/// The right edge of the tree; owned by apply.
+/// Appends to the tree files, and holds the tree's right edge; owned by apply.
 pub(super) struct TreeWriter<D: Disk> {
     disk: D,
     per_file: u64,
     frontier: Frontier,
-    /// The file that each level goes on in.
+    /// The file that each level is appending to.
     current: BTreeMap<u8, Current<D::File>>,
 }
 
@@ -116,7 +117,7 @@ impl<D: Disk> TreeWriter<D> {
         &mut self,
         dirty: &Dirty<D>,
         entries: &[B],
-    ) -> Result<Grown, StoreError> {
+    ) -> Result<NewNodes, StoreError> {
         let grown = grow(&mut self.frontier, entries);
         for (level, (first, nodes)) in &grown {
             self.append_level(dirty, *level, *first, nodes)?;
@@ -124,7 +125,7 @@ impl<D: Disk> TreeWriter<D> {
         Ok(grown)
     }
 
-    /// Appends neighbours of one level, to as many files as they reach into.
+    /// Appends consecutive nodes of one level, which may span several files.
     fn append_level(
         &mut self,
         dirty: &Dirty<D>,
@@ -171,7 +172,7 @@ impl<D: Disk> TreeWriter<D> {
 pub(super) struct TreeFiles<D: Disk> {
     disk: D,
     per_file: u64,
-    /// By level and index of the first node.
+    /// The open files, by level and index of the first node.
     open: OpenFiles<(u8, u64), D::File>,
 }
 
@@ -188,15 +189,15 @@ impl<D: Disk> TreeFiles<D> {
         self.per_file
     }
 
-    /// One node as the file has it.
+    /// Reads one node, unverified.
     pub(super) fn stored_one(&self, level: u8, index: u64) -> Result<NodeHash, StoreError> {
         let nodes = self.stored(level, index, 1)?;
         Ok(*nodes
             .first()
-            .expect("invariant: one node was asked for and read"))
+            .expect("invariant: one node was requested and read"))
     }
 
-    /// Neighbouring nodes as their files have them.
+    /// Reads consecutive nodes, unverified.
     pub(super) fn stored(
         &self,
         level: u8,
@@ -221,7 +222,7 @@ impl<D: Disk> TreeFiles<D> {
         Ok(nodes.into_iter().map(NodeHash).collect())
     }
 
-    /// A node that is not what it should be; named by the first entry it covers.
+    /// Returns the error for a damaged node, located by the first entry that it covers.
     pub(super) fn damaged(
         &self,
         level: u8,
@@ -233,7 +234,7 @@ impl<D: Disk> TreeFiles<D> {
         StoreError::damaged(file, index << level, expected, found)
     }
 
-    /// The first node of the file that holds the one at `index`.
+    /// Returns the first node of the file that contains node `index`.
     fn first_of(&self, index: u64) -> u64 {
         index - index % self.per_file
     }
@@ -251,25 +252,25 @@ impl<D: Disk> TreeFiles<D> {
 
 /// The newest nodes of every level, as they were computed.
 #[derive(Default)]
-pub(super) struct RecentNodes(BTreeMap<u8, Recent>);
+pub(super) struct RecentNodes(BTreeMap<u8, RecentLevel>);
 
 #[derive(Default)]
-struct Recent {
+struct RecentLevel {
     first: u64,
     nodes: VecDeque<NodeHash>,
 }
 
 impl RecentNodes {
-    pub(super) fn extend(&mut self, grown: Grown) {
+    pub(super) fn extend(&mut self, grown: NewNodes) {
         for (level, (first, nodes)) in grown {
             let recent = self.0.entry(level).or_default();
             if recent.nodes.is_empty() {
                 recent.first = first;
             }
             recent.nodes.extend(nodes);
-            let spare = recent.nodes.len().saturating_sub(RECENT_NODES);
-            recent.nodes.drain(..spare);
-            recent.first += u64_of(spare);
+            let excess = recent.nodes.len().saturating_sub(RECENT_NODES);
+            recent.nodes.drain(..excess);
+            recent.first += u64_of(excess);
         }
     }
 

@@ -1,42 +1,43 @@
-//! Values that were served lately: those asked for again and again are not read and hashed each time.
+//! A cache of recently served values, so that hot values are not read and hashed on every request.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 
-/// Bytes that are held at most.
+/// The capacity of the cache in bytes.
 const BYTES_MAX: usize = 32 << 20;
 
-/// The longest value that is held.
+/// The maximum length of a cached value.
 const VALUE_BYTES_MAX: usize = BYTES_MAX / 16;
 
-/// Two generations: when the younger one is full, it becomes the older one, whose values are let go.
+/// A cache with two generations. When the young one is full, it replaces the old one.
 #[derive(Default)]
-pub(super) struct Recent(Mutex<[Generation; 2]>);
+pub(super) struct ValueCache(Mutex<[Generation; 2]>);
 
-/// By tenant and hash.
+/// Values by hash and tenant.
 #[derive(Default)]
 struct Generation {
     values: BTreeMap<([u8; 32], String), Bytes>,
     bytes: usize,
 }
 
-impl Recent {
+impl ValueCache {
     pub(super) fn get(&self, tenant: &str, hash: &[u8; 32]) -> Option<Bytes> {
-        let name = (*hash, tenant.to_owned());
+        let key = (*hash, tenant.to_owned());
         let mut generations = self.lock();
         let [young, old] = &mut *generations;
-        if let Some(value) = young.values.get(&name) {
+        if let Some(value) = young.values.get(&key) {
             return Some(value.clone());
         }
-        let value = old.take(&name)?;
-        put(&mut generations, name, value.clone());
+        let value = old.take(&key)?;
+        put(&mut generations, key, value.clone());
         Some(value)
     }
 
-    /// Holds a value, unless it was erased: `is_erased` is asked while no [`Recent::forget`] can end.
-    pub(super) fn keep(
+    /// Caches a value unless it was erased. `is_erased` runs under the lock, so no
+    /// [`ValueCache::forget`] can complete between the check and the insert.
+    pub(super) fn insert(
         &self,
         tenant: &str,
         hash: &[u8; 32],
@@ -53,9 +54,9 @@ impl Recent {
     }
 
     pub(super) fn forget(&self, tenant: &str, hash: &[u8; 32]) {
-        let name = (*hash, tenant.to_owned());
+        let key = (*hash, tenant.to_owned());
         for generation in &mut *self.lock() {
-            generation.take(&name);
+            generation.take(&key);
         }
     }
 
@@ -67,19 +68,19 @@ impl Recent {
 }
 
 impl Generation {
-    fn take(&mut self, name: &([u8; 32], String)) -> Option<Bytes> {
-        let value = self.values.remove(name)?;
+    fn take(&mut self, key: &([u8; 32], String)) -> Option<Bytes> {
+        let value = self.values.remove(key)?;
         self.bytes -= value.len();
         Some(value)
     }
 }
 
-fn put([young, old]: &mut [Generation; 2], name: ([u8; 32], String), value: Bytes) {
+fn put([young, old]: &mut [Generation; 2], key: ([u8; 32], String), value: Bytes) {
     if young.bytes + value.len() > BYTES_MAX / 2 {
         *old = std::mem::take(young);
     }
     young.bytes += value.len();
-    if let Some(before) = young.values.insert(name, value) {
+    if let Some(before) = young.values.insert(key, value) {
         young.bytes -= before.len();
     }
 }
@@ -90,25 +91,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_for_stays_and_all_else_goes_when_there_is_no_room() {
-        let recent = Recent::default();
+    fn a_full_cache_keeps_hot_values_and_evicts_the_rest() {
+        let cache = ValueCache::default();
         let hash = |number: u8| [number; 32];
         let value = Bytes::from(vec![7; VALUE_BYTES_MAX]);
         for number in 0..100 {
-            recent.keep("acme", &hash(number), &value, || false);
-            assert_eq!(
-                recent.get("acme", &hash(0)),
-                Some(value.clone()),
-                "{number}"
-            );
-            let held = recent.lock().iter().map(|held| held.bytes).sum::<usize>();
-            assert!(held <= BYTES_MAX);
+            cache.insert("acme", &hash(number), &value, || false);
+            assert_eq!(cache.get("acme", &hash(0)), Some(value.clone()), "{number}");
+            let used = cache.lock().iter().map(|used| used.bytes).sum::<usize>();
+            assert!(used <= BYTES_MAX);
         }
-        assert_eq!(recent.get("acme", &hash(50)), None);
-        assert_eq!(recent.get("other", &hash(0)), None);
-        recent.forget("acme", &hash(0));
-        assert_eq!(recent.get("acme", &hash(0)), None);
-        recent.keep("acme", &hash(0), &value, || true);
-        assert_eq!(recent.get("acme", &hash(0)), None);
+        assert_eq!(cache.get("acme", &hash(50)), None);
+        assert_eq!(cache.get("other", &hash(0)), None);
+        cache.forget("acme", &hash(0));
+        assert_eq!(cache.get("acme", &hash(0)), None);
+        cache.insert("acme", &hash(0), &value, || true);
+        assert_eq!(cache.get("acme", &hash(0)), None);
     }
 }

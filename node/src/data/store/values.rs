@@ -7,13 +7,13 @@
 //!         | u32 CRC-32C of the 48 bytes before | the value        integers little-endian
 //! ```
 //!
-//! Each frame starts at a multiple of 512 bytes, the gap before it being zeros: a write that the
-//! power cuts off then spoils no sector that an earlier frame lies in.
+//! Each frame starts at a multiple of 512 bytes, after zero padding, so a torn write cannot damage
+//! a sector of an earlier frame.
 //!
-//! An erased value is zeros, under a name of zeros.
+//! An erased value is overwritten with zeros, and so is its hash.
 //!
-//! The index (tenant, hash) -> place is rebuilt at start from the headers, up to the length that
-//! the marker gives for each pack. When a hash stands twice the later frame counts: it was written
+//! The index from (tenant, hash) to location is rebuilt at startup from the headers, up to each
+//! pack's length in the marker. If a hash occurs twice, the later frame is used: it was written
 //! because the earlier one had become unreadable.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,37 +26,37 @@ use candor_ledger::digest::sha3_256;
 use super::dirty::Dirty;
 use super::lengths::bytes_of;
 use super::locks::{read_locked, write_locked};
-use super::value_cache::Recent;
+use super::value_cache::ValueCache;
 use super::{StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
 
-/// A pack that has reached this length gets no further frame: small enough to copy, rewrite or
-/// fetch as one, large enough that a terabyte of values is 4,096 files.
+/// The length at which a pack is closed: small enough to copy, rewrite or fetch as a unit, and
+/// large enough that a terabyte of values takes 4,096 files.
 pub const PACK_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 const MAGIC: [u8; 4] = *b"CVAL";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 4 + 4 + 32 + 8 + 4;
 
-/// Where frames may start: the sector, which is what a device writes whole or not at all.
+/// The alignment of frames: one sector, which a device writes atomically.
 const FRAME_ALIGN: u64 = 512;
 
-/// The name of an erased value.
-const NO_NAME: [u8; 32] = [0; 32];
+/// The hash in the header of an erased value.
+const ERASED_HASH: [u8; 32] = [0; 32];
 
-/// What erased bytes become.
+/// The bytes with which erased values are overwritten.
 const ZEROS: [u8; 4_096] = [0; 4_096];
 
-/// Packs held open for appending; a tenant beyond these costs an open and a close.
+/// The number of packs held open for appending. Each further tenant costs an open and a close.
 const OPEN_PACKS_MAX: usize = 64;
 
-/// Packs held open for readers.
+/// The number of packs held open for readers.
 pub(super) const READ_PACKS_MAX: usize = 64;
 
-/// Length of each pack of each tenant, as the marker has it.
+/// The length of each pack of each tenant, as stored in the marker.
 pub(super) type PackLengths = BTreeMap<String, BTreeMap<u32, u64>>;
 
-/// A value and its SHA3-256, which is its name; hashed once.
+/// A value with its SHA3-256, so that it is hashed only once.
 #[derive(Clone, Copy, Debug)]
 pub struct HashedValue<'a> {
     hash: [u8; 32],
@@ -70,45 +70,47 @@ impl<'a> HashedValue<'a> {
         Self { hash, value }
     }
 
-    /// Its name.
+    /// Returns the value's SHA3-256.
     pub fn hash(&self) -> [u8; 32] {
         self.hash
     }
 }
 
-/// Where the values are; changed by apply, read by everybody.
+/// The index of the stored values. Apply changes it, and all readers share it.
 #[derive(Default)]
 pub(super) struct Values {
     tenants: RwLock<BTreeMap<String, Tenant>>,
-    /// Erased since this process began: whoever looked for them before that may bring them now.
+    /// The values erased since the process started. A fetch that began earlier may still deliver
+    /// one.
     erased: RwLock<BTreeSet<(String, [u8; 32])>>,
-    /// Values that are about to be removed, unless something turns out to need them.
+    /// The values that will be removed unless they turn out to be needed.
     marked: RwLock<BTreeSet<(String, [u8; 32])>>,
-    recent: Recent,
+    cache: ValueCache,
 }
 
 #[derive(Default)]
 struct Tenant {
     packs: BTreeMap<u32, u64>,
-    /// The newest pack has a damaged header or tail: no frame may follow there.
+    /// Whether the newest pack has a damaged header or tail, so that no frame may be appended to
+    /// it.
     closed: bool,
-    index: BTreeMap<[u8; 32], Place>,
-    /// Where other copies stand: damaged ones, and those before them.
-    copies: BTreeMap<[u8; 32], Vec<Place>>,
+    index: BTreeMap<[u8; 32], FrameLocation>,
+    /// The locations of other copies: damaged ones, and those written before them.
+    copies: BTreeMap<[u8; 32], Vec<FrameLocation>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct FrameLocation {
     pack: u32,
     offset: u64,
     len: u64,
 }
 
 impl Values {
-    /// Reads the headers of all packs the marker names, up to its lengths.
+    /// Builds the index from the headers of all packs in the marker, up to the marker's lengths.
     ///
-    /// A pack with a damaged header is read as far as it goes, and the damage is returned: the
-    /// values after it are missing here, and a peer can send them by hash.
+    /// A pack is indexed up to its first damaged header, and the damage is returned. The values
+    /// after it are missing, and a peer can send them by hash.
     pub(super) fn scan<D: Disk>(
         disk: &D,
         lengths: &PackLengths,
@@ -132,12 +134,12 @@ impl Values {
             tenants: RwLock::new(tenants),
             erased: RwLock::default(),
             marked: RwLock::default(),
-            recent: Recent::default(),
+            cache: ValueCache::default(),
         };
         Ok((values, damages))
     }
 
-    /// What a marker says about the packs.
+    /// Returns the pack lengths to store in a marker.
     pub(super) fn lengths(&self) -> PackLengths {
         let tenants = read_locked(&self.tenants);
         tenants
@@ -146,62 +148,63 @@ impl Values {
             .collect()
     }
 
-    /// Whether a value is indexed.
+    /// Returns whether a value is in the index.
     pub(super) fn has(&self, tenant: &str, hash: &[u8; 32]) -> bool {
-        self.place(tenant, hash).is_some()
+        self.location(tenant, hash).is_some()
     }
 
-    /// Reads a value from its pack, and hashes it again; `None` when there is none.
+    /// Reads a value from its pack and verifies its hash; `None` if it is not stored.
     ///
-    /// A damaged one is forgotten, so that it can be put anew.
+    /// A damaged value is removed from the index, so that it can be stored again.
     pub(super) fn read<F: DiskFile>(
         &self,
         open: impl FnOnce(&str) -> io::Result<Arc<F>>,
         tenant: &str,
         hash: &[u8; 32],
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let Some(place) = self.place(tenant, hash) else {
+        let Some(location) = self.location(tenant, hash) else {
             return Ok(None);
         };
-        let file = names::pack(tenant, place.pack);
+        let file = names::pack(tenant, location.pack);
         let header = u64::try_from(HEADER_BYTES).expect("invariant: a usize is 64 bits");
-        let mut value = vec![0; usize::try_from(place.len).expect("invariant: it was in memory")];
-        let read = open(&file).and_then(|pack| pack.read_at(&mut value, place.offset + header));
+        let mut value =
+            vec![0; usize::try_from(location.len).expect("invariant: it was in memory")];
+        let read = open(&file).and_then(|pack| pack.read_at(&mut value, location.offset + header));
         match read {
             Ok(read) if read == value.len() && sha3_256(&value) == *hash => return Ok(Some(value)),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
-            // It was removed while it was read.
-            _ if self.place(tenant, hash) != Some(place) => return Ok(None),
+            // The value was removed during the read.
+            _ if self.location(tenant, hash) != Some(location) => return Ok(None),
             _ => {}
         }
-        self.forget(tenant, hash, place);
+        self.forget(tenant, hash, location);
         Err(StoreError::ValueDamaged {
             tenant: tenant.to_owned(),
             hash: *hash,
             file,
-            offset: place.offset,
+            offset: location.offset,
         })
     }
 
-    /// As [`Values::read`], for a value that is disclosed: one that was lately comes from memory.
+    /// Like [`Values::read`], but serves recently served values from memory.
     pub(super) fn serve(
         &self,
         tenant: &str,
         hash: &[u8; 32],
         read: impl FnOnce() -> Result<Option<Vec<u8>>, StoreError>,
     ) -> Result<Option<Bytes>, StoreError> {
-        if let Some(value) = self.recent.get(tenant, hash) {
+        if let Some(value) = self.cache.get(tenant, hash) {
             return Ok(Some(value));
         }
         let value = read()?.map(Bytes::from);
         if let Some(value) = &value {
             let is_erased = || self.is_erased(tenant, hash);
-            self.recent.keep(tenant, hash, value, is_erased);
+            self.cache.insert(tenant, hash, value, is_erased);
         }
         Ok(value)
     }
 
-    fn place(&self, tenant: &str, hash: &[u8; 32]) -> Option<Place> {
+    fn location(&self, tenant: &str, hash: &[u8; 32]) -> Option<FrameLocation> {
         read_locked(&self.tenants)
             .get(tenant)?
             .index
@@ -209,18 +212,18 @@ impl Values {
             .copied()
     }
 
-    fn forget(&self, tenant: &str, hash: &[u8; 32], place: Place) {
+    fn forget(&self, tenant: &str, hash: &[u8; 32], location: FrameLocation) {
         let mut tenants = write_locked(&self.tenants);
         if let Some(tenant) = tenants.get_mut(tenant)
-            && tenant.index.get(hash) == Some(&place)
+            && tenant.index.get(hash) == Some(&location)
         {
             tenant.index.remove(hash);
-            tenant.copies.entry(*hash).or_default().push(place);
+            tenant.copies.entry(*hash).or_default().push(location);
         }
     }
 
-    /// Takes out every place of a value, and lets none come again.
-    fn take_erased(&self, tenant: &str, hash: &[u8; 32]) -> Vec<Place> {
+    /// Removes and returns every location of a value, and prevents it from being stored again.
+    fn take_erased(&self, tenant: &str, hash: &[u8; 32]) -> Vec<FrameLocation> {
         write_locked(&self.erased).insert((tenant.to_owned(), *hash));
         self.take(tenant, hash)
     }
@@ -229,13 +232,13 @@ impl Values {
     pub(super) fn mark_all(&self) {
         let tenants = read_locked(&self.tenants);
         let names = tenants.iter().flat_map(|(name, tenant)| {
-            let hashes = tenant.index.keys().filter(|hash| **hash != NO_NAME);
+            let hashes = tenant.index.keys().filter(|hash| **hash != ERASED_HASH);
             hashes.map(|hash| (name.clone(), *hash))
         });
         *write_locked(&self.marked) = names.collect();
     }
 
-    /// Takes the mark off a value that is needed.
+    /// Clears the mark of a value that is needed.
     pub(super) fn unmark(&self, tenant: &str, hash: &[u8; 32]) {
         let mut marked = write_locked(&self.marked);
         if !marked.is_empty() {
@@ -243,9 +246,9 @@ impl Values {
         }
     }
 
-    /// Takes out every place of a value.
-    fn take(&self, tenant: &str, hash: &[u8; 32]) -> Vec<Place> {
-        self.recent.forget(tenant, hash);
+    /// Removes and returns every location of a value.
+    fn take(&self, tenant: &str, hash: &[u8; 32]) -> Vec<FrameLocation> {
+        self.cache.forget(tenant, hash);
         let mut tenants = write_locked(&self.tenants);
         let Some(tenant) = tenants.get_mut(tenant) else {
             return Vec::new();
@@ -261,8 +264,8 @@ impl Values {
         read_locked(&self.erased).contains(&(tenant.to_owned(), *hash))
     }
 
-    /// The pack that the next frame of a tenant goes to, and where in it.
-    fn room(&self, tenant: &str, pack_bytes_max: u64) -> (u32, u64) {
+    /// Returns the pack number and offset for a tenant's next frame.
+    fn next_location(&self, tenant: &str, pack_bytes_max: u64) -> (u32, u64) {
         let tenants = read_locked(&self.tenants);
         let Some(tenant) = tenants.get(tenant) else {
             return (0, 0);
@@ -275,16 +278,16 @@ impl Values {
         }
     }
 
-    fn added(&self, name: &str, hash: [u8; 32], place: Place, end: u64) {
+    fn added(&self, name: &str, hash: [u8; 32], location: FrameLocation, end: u64) {
         let mut tenants = write_locked(&self.tenants);
         let tenant = tenants.entry(name.to_owned()).or_default();
-        tenant.packs.insert(place.pack, end);
+        tenant.packs.insert(location.pack, end);
         tenant.closed = false;
-        tenant.index.insert(hash, place);
+        tenant.index.insert(hash, location);
     }
 }
 
-/// The ends of the packs; owned by apply.
+/// Appends to the pack files, and erases values in them.
 pub(super) struct PackWriter<D: Disk> {
     disk: D,
     pack_bytes_max: u64,
@@ -300,7 +303,7 @@ impl<D: Disk> PackWriter<D> {
         }
     }
 
-    /// Appends a value unless it is there; `false` when it was.
+    /// Appends a value; `false` if it is already stored or was erased.
     pub(super) fn put(
         &mut self,
         values: &Values,
@@ -313,21 +316,21 @@ impl<D: Disk> PackWriter<D> {
             return Ok(false);
         }
         check(tenant)?;
-        let (pack, offset) = values.room(tenant, self.pack_bytes_max);
+        let (pack, offset) = values.next_location(tenant, self.pack_bytes_max);
         let header = header(&hash, bytes_of(value));
         let (path, file) = self.pack(dirty, tenant, pack)?;
         file.write_all_at(&header, offset)?;
         file.write_all_at(value, offset + bytes_of(&header))?;
         dirty.file(&path, &file);
         let len = bytes_of(value);
-        let place = Place { pack, offset, len };
-        values.added(tenant, hash, place, offset + bytes_of(&header) + len);
+        let location = FrameLocation { pack, offset, len };
+        values.added(tenant, hash, location, offset + bytes_of(&header) + len);
         Ok(true)
     }
 
-    /// Writes zeros in the place of a value and of its name; `false` when it is not there.
+    /// Overwrites a value and its hash with zeros; `false` if it is not stored.
     ///
-    /// The frame stays one, of a value that nobody asks for.
+    /// The frame remains valid, under a hash that is never looked up.
     pub(super) fn erase(
         &mut self,
         values: &Values,
@@ -335,15 +338,15 @@ impl<D: Disk> PackWriter<D> {
         tenant: &str,
         hash: &[u8; 32],
     ) -> Result<bool, StoreError> {
-        let places = values.take_erased(tenant, hash);
-        for place in &places {
-            self.write_zeros(dirty, tenant, *place)?;
+        let locations = values.take_erased(tenant, hash);
+        for location in &locations {
+            self.write_zeros(dirty, tenant, *location)?;
         }
-        Ok(!places.is_empty())
+        Ok(!locations.is_empty())
     }
 
-    /// Removes one marked value as [`PackWriter::erase`] does, but it may be stored again. `false`
-    /// when none is left.
+    /// Removes one marked value like [`PackWriter::erase`], but allows it to be stored again.
+    /// Returns `false` if none is left.
     pub(super) fn remove_marked(
         &mut self,
         values: &Values,
@@ -352,8 +355,8 @@ impl<D: Disk> PackWriter<D> {
         let Some((tenant, hash)) = write_locked(&values.marked).pop_first() else {
             return Ok(false);
         };
-        for place in values.take(&tenant, &hash) {
-            self.write_zeros(dirty, &tenant, place)?;
+        for location in values.take(&tenant, &hash) {
+            self.write_zeros(dirty, &tenant, location)?;
         }
         Ok(true)
     }
@@ -362,20 +365,20 @@ impl<D: Disk> PackWriter<D> {
         &mut self,
         dirty: &Dirty<D>,
         tenant: &str,
-        place: Place,
+        location: FrameLocation,
     ) -> Result<(), StoreError> {
-        let (path, file) = self.pack(dirty, tenant, place.pack)?;
-        let header = header(&NO_NAME, place.len);
-        let mut at = place.offset + bytes_of(&header);
-        let end = at + place.len;
+        let (path, file) = self.pack(dirty, tenant, location.pack)?;
+        let header = header(&ERASED_HASH, location.len);
+        let mut at = location.offset + bytes_of(&header);
+        let end = at + location.len;
         while at < end {
             let len = usize::try_from(end - at).unwrap_or(ZEROS.len());
             let zeros = ZEROS.get(..len.min(ZEROS.len())).unwrap_or(&ZEROS);
             file.write_all_at(zeros, at)?;
             at += bytes_of(zeros);
         }
-        file.write_all_at(&header, place.offset)?;
-        file.release(end - place.len, place.len);
+        file.write_all_at(&header, location.offset)?;
+        file.release(end - location.len, location.len);
         dirty.file(&path, &file);
         Ok(())
     }
@@ -410,7 +413,7 @@ fn check(tenant: &str) -> Result<(), StoreError> {
     if !tenant.is_empty() {
         return Ok(());
     }
-    let (tenant, problem) = (tenant.to_owned(), "a tenant has a name".to_owned());
+    let (tenant, problem) = (tenant.to_owned(), "the tenant name is empty".to_owned());
     Err(StoreError::BadValue { tenant, problem })
 }
 
@@ -425,7 +428,7 @@ fn header(hash: &[u8; 32], len: u64) -> Vec<u8> {
     header
 }
 
-/// Indexes one pack; returns why it could not be read to its end.
+/// Indexes one pack, and returns the damage that prevented reading it to the end, if any.
 fn scan_pack<D: Disk>(
     disk: &D,
     path: &str,
@@ -433,12 +436,12 @@ fn scan_pack<D: Disk>(
     len: u64,
     tenant: &mut Tenant,
 ) -> Result<Option<StoreError>, StoreError> {
-    let Some(found) = disk.stat(path)? else {
+    let Some(stat) = disk.stat(path)? else {
         let expected = format!("`{len}` bytes of frames");
         return Ok(Some(StoreError::damaged(path, 0, expected, "nothing")));
     };
     let file = disk.open(path, OpenMode::Read)?;
-    let end = len.min(found.len);
+    let end = len.min(stat.len);
     let (mut offset, mut after) = (0, 0);
     while offset < end {
         let mut header = [0; HEADER_BYTES];
@@ -447,23 +450,23 @@ fn scan_pack<D: Disk>(
             .then(|| parse_header(&header))
             .flatten();
         let Some((hash, len)) = frame else {
-            let damage = StoreError::damaged(path, offset, "a frame header", "something else");
+            let damage = StoreError::damaged(path, offset, "invalid bytes", "something else");
             return Ok(Some(damage));
         };
-        let place = Place { pack, offset, len };
-        let start = offset + bytes_of(&header);
-        match start.checked_add(len).filter(|after| *after <= end) {
+        let location = FrameLocation { pack, offset, len };
+        let value_start = offset + bytes_of(&header);
+        match value_start.checked_add(len).filter(|after| *after <= end) {
             Some(ends) => after = ends,
             None => break,
         }
         offset = after.next_multiple_of(FRAME_ALIGN);
-        if let Some(earlier) = tenant.index.insert(hash, place) {
+        if let Some(earlier) = tenant.index.insert(hash, location) {
             tenant.copies.entry(hash).or_default().push(earlier);
         }
     }
     let short = (after < len).then(|| {
         let expected = format!("frames up to byte `{len}`");
-        StoreError::damaged(path, offset, expected, format!("`{}` bytes", found.len))
+        StoreError::damaged(path, offset, expected, format!("`{}` bytes", stat.len))
     });
     Ok(short)
 }

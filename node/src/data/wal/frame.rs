@@ -1,7 +1,7 @@
-//! The bytes of a segment: groups of records, each group under one header.
+//! The segment format: groups of records, each group with one header.
 //!
 //! All integers are big-endian. A group begins at a multiple of [`SECTOR_LEN`] and is padded with
-//! zeros to the next, so that tearing its write damages no byte of an earlier group.
+//! zeros to the next, so that a torn write cannot damage an earlier group.
 //!
 //! ```text
 //! header   offset  0  magic "candwl"
@@ -28,31 +28,31 @@ use bytes::{BufMut, Bytes};
 use candor_ledger::codec::{Malformed, Reader};
 use candor_ledger::digest::sha256_parts;
 
-/// Where groups begin: a disk writes this much in one piece, or none of it.
+/// The alignment of groups: one sector, which a disk writes atomically.
 pub(super) const SECTOR_LEN: u64 = 512;
 
-/// Bytes of a group's header; it never crosses a sector.
+/// The length of a group header, which never crosses a sector boundary.
 pub(super) const HEADER_LEN: usize = 88;
 
-/// Bytes of a record before its payload.
+/// The length of a record before its payload.
 pub(super) const RECORD_HEADER_LEN: usize = 17;
 
-/// Longest payload of one record: a command of 16 MiB and what consensus puts around it, for which
-/// 64 KiB is ample.
+/// The maximum payload of one record: a command of 16 MiB, plus an ample 64 KiB for its Raft
+/// header.
 pub const RECORD_LEN_MAX: usize = (16 << 20) + (64 << 10);
 
-/// Longest body: one record of the largest size after a group that was just not full.
+/// The maximum body length: one record of the largest size, added to an almost full group.
 pub(super) const BODY_LEN_MAX: usize = 32 << 20;
 
-/// Which log a file belongs to.
+/// The random id of the log that a file belongs to.
 pub(super) type LogId = [u8; 16];
 
 const MAGIC: [u8; 6] = *b"candwl";
 const VERSION: u16 = 1;
 
-const _: () = assert!(HEADER_LEN <= 512, "a header lies in one sector");
+const _: () = assert!(HEADER_LEN <= 512, "a header must fit in one sector");
 
-/// What stands before a group's records.
+/// The header of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) log_id: LogId,
@@ -64,7 +64,7 @@ pub(super) struct Header {
     pub(super) previous: Previous,
 }
 
-/// What a header says of the group before its own; zeros in the first group of a log.
+/// A header's link to the previous group; zeros in the first group of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Previous {
     pub(super) segment: u64,
@@ -72,12 +72,12 @@ pub(super) struct Previous {
     pub(super) digest: [u8; 16],
 }
 
-/// Bytes that are no header.
+/// An error decoding a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderError {
-    /// Torn, damaged or never written.
+    /// The header is torn, damaged or was never written.
     Bad,
-    /// Of a version this program does not know.
+    /// The header has an unsupported version.
     Version(u16),
 }
 
@@ -90,11 +90,11 @@ impl From<Malformed> for HeaderError {
 /// One record of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Record {
-    /// How far the log was known to be committed; opaque.
+    /// The commit hint; opaque.
     Committed(Bytes),
     /// An entry of the log.
     Entry { index: u64, payload: Bytes },
-    /// Segments before this one are not needed any more.
+    /// Segments before this one are no longer needed.
     Floor(u64),
     /// Every entry from this index on is removed.
     Truncate(u64),
@@ -154,14 +154,14 @@ impl Header {
         Ok(header)
     }
 
-    /// What the next header repeats of this one.
+    /// Returns the digest with which the next header links to this one.
     pub(super) fn digest(&self) -> [u8; 16] {
         let [digest @ .., _, _, _, _, _, _, _, _, _, _, _, _, _, _, _, _] =
             sha256_parts(&[&self.encode()]);
         digest
     }
 
-    /// Bytes of the whole group, padding included.
+    /// Returns the length of the whole group, including padding.
     pub(super) fn group_len(&self) -> u64 {
         let header = u64::try_from(HEADER_LEN).expect("invariant: 88 fits");
         (header + u64::from(self.body_len)).next_multiple_of(SECTOR_LEN)
@@ -172,7 +172,7 @@ impl Header {
     }
 }
 
-/// Writes one record after a body.
+/// Appends one record to a body.
 pub(super) fn put_record(body: &mut Vec<u8>, record: &Record) {
     let (kind, number, payload) = match record {
         Record::Committed(payload) => (COMMITTED, 0, payload.as_ref()),
@@ -190,8 +190,7 @@ pub(super) fn put_record(body: &mut Vec<u8>, record: &Record) {
     body.put_slice(payload);
 }
 
-/// Reads the records of a body, each with the place of its first byte; `None` when they do not fill
-/// it exactly.
+/// Decodes the records of a body, each with its offset; `None` unless they fill the body exactly.
 pub(super) fn records(body: &Bytes, count: u32) -> Option<Vec<(usize, Record)>> {
     let mut records = Vec::new();
     let mut at = 0;
@@ -203,7 +202,7 @@ pub(super) fn records(body: &Bytes, count: u32) -> Option<Vec<(usize, Record)>> 
     (at == body.len()).then_some(records)
 }
 
-/// Reads the record at the front of `bytes`, and its length.
+/// Decodes the record at the start of `bytes`, and returns it with its length.
 pub(super) fn record(bytes: &Bytes) -> Option<(Record, usize)> {
     let mut from = Reader::new("record", bytes);
     let (kind, number) = (from.u8().ok()?, from.u64().ok()?);
@@ -249,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_has_the_bytes_its_table_says() {
+    fn a_header_matches_the_documented_layout() {
         let bytes = header().encode();
         let expected = "63616e64776c\
                         0001\
@@ -268,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_of_a_header_passes() {
+    fn every_bit_flip_in_a_header_is_detected() {
         let bytes = header().encode();
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes;
@@ -281,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_back_and_no_flipped_bit_of_them_passes() {
+    fn records_round_trip_and_every_bit_flip_is_detected() {
         let written = [
             Record::Entry {
                 index: u64::MAX,

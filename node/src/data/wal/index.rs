@@ -1,22 +1,22 @@
-//! Which entries the log holds now, where they lie, and the newest of them in memory.
+//! The index of the log's entries: their locations on disk, and a cache of the newest payloads.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-/// Where a record lies; 16 bytes, held for every entry of the log.
+/// The location of a record. One of these (16 bytes) is held for every entry in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Location {
-    /// First sequence number of its segment.
+    /// The first sequence number of its segment.
     pub(super) segment: u64,
-    /// Of the record's first byte.
+    /// The offset of the record's first byte.
     pub(super) offset: u32,
-    /// Of its payload.
+    /// The length of its payload.
     pub(super) len: u32,
 }
 
-/// The entries of the log, without gaps; those not written yet are always in memory.
+/// The log's entries, without gaps. Entries that are not written yet are always in memory.
 ///
 /// ```text
 /// range        first ......................... end
@@ -24,7 +24,7 @@ pub(super) struct Location {
 /// tail                   end - tail.len() .... end     reaches down to `written` or below
 /// ```
 #[derive(Debug, Default)]
-pub(super) struct Live {
+pub(super) struct EntryIndex {
     first: u64,
     end: u64,
     locations: VecDeque<Location>,
@@ -32,8 +32,8 @@ pub(super) struct Live {
     tail_bytes: usize,
 }
 
-impl Live {
-    /// The indices held.
+impl EntryIndex {
+    /// Returns the range of indexes in the log.
     pub(super) fn range(&self) -> Range<u64> {
         self.first..self.end
     }
@@ -46,15 +46,15 @@ impl Live {
         self.first().and(self.end.checked_sub(1))
     }
 
-    /// Whether an entry may come next: an empty log begins anywhere, else without a gap. The last
-    /// number of all is left free, so that every index has one after it.
+    /// Returns whether `index` may be appended next: an empty log may begin anywhere, and otherwise
+    /// there must be no gap. `u64::MAX` is rejected, so that every index has a successor.
     pub(super) fn accepts(&self, index: u64) -> bool {
         index < u64::MAX && (self.first == self.end || index == self.end)
     }
 
-    /// Takes the next entry, not written yet.
+    /// Adds the next entry, which is not written yet.
     pub(super) fn push(&mut self, index: u64, payload: Bytes) {
-        debug_assert!(self.accepts(index), "the caller has asked");
+        debug_assert!(self.accepts(index), "the caller checked `accepts`");
         if self.first == self.end {
             self.first = index;
         }
@@ -63,7 +63,7 @@ impl Live {
         self.tail.push_back(payload);
     }
 
-    /// Says where an entry was written; entries are written in order.
+    /// Records where an entry was written. Entries are written in order.
     pub(super) fn written(&mut self, index: u64, location: Location) {
         debug_assert_eq!(index, self.written_end(), "written in order");
         self.locations.push_back(location);
@@ -80,11 +80,11 @@ impl Live {
         if self.first == self.end {
             (self.first, self.end) = (0, 0);
         }
-        let held = usize::try_from(self.end - self.first).unwrap_or(usize::MAX);
-        self.locations.truncate(held);
+        let remaining = usize::try_from(self.end - self.first).unwrap_or(usize::MAX);
+        self.locations.truncate(remaining);
     }
 
-    /// Forgets the oldest entries, those written to segments before this one.
+    /// Removes the entries stored in segments before this one.
     pub(super) fn drop_before(&mut self, segment: u64) {
         while self
             .locations
@@ -99,26 +99,26 @@ impl Live {
         }
     }
 
-    /// Forgets the oldest payloads that are on file, until the rest fit.
+    /// Evicts the oldest payloads that are on disk, until the rest fit in `bytes_max`.
     pub(super) fn evict(&mut self, bytes_max: usize) {
         while self.tail_bytes > bytes_max && self.tail_first() < self.written_end() {
             self.drop_tail_front();
         }
     }
 
-    /// The payload, if it is in memory.
+    /// Returns the payload, if it is in memory.
     pub(super) fn cached(&self, index: u64) -> Option<Bytes> {
         let at = usize::try_from(index.checked_sub(self.tail_first())?).ok()?;
         self.tail.get(at).cloned()
     }
 
-    /// Where the entry was written, if it was.
+    /// Returns the entry's location, if it has been written.
     pub(super) fn location(&self, index: u64) -> Option<Location> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         self.locations.get(at).copied()
     }
 
-    /// The oldest segment that holds an entry above `upto`; `None` when none is written.
+    /// Returns the oldest segment with an entry above `upto`; `None` if no such entry is written.
     pub(super) fn oldest_segment_above(&self, upto: u64) -> Option<u64> {
         let from = upto.saturating_add(1).max(self.first);
         self.location(from).map(|at| at.segment)
@@ -161,54 +161,57 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_written_stays_in_memory_and_the_oldest_goes_first() {
-        let mut live = Live::default();
-        (10..15).for_each(|index| live.push(index, payload(index)));
-        live.evict(0);
-        assert_eq!(live.cached(10), Some(payload(10)));
-        (10..13).for_each(|index| live.written(index, at(1)));
-        live.evict(24);
+    fn unwritten_entries_stay_cached_and_the_oldest_is_evicted_first() {
+        let mut entries = EntryIndex::default();
+        (10..15).for_each(|index| entries.push(index, payload(index)));
+        entries.evict(0);
+        assert_eq!(entries.cached(10), Some(payload(10)));
+        (10..13).for_each(|index| entries.written(index, at(1)));
+        entries.evict(24);
         assert_eq!(
-            (live.cached(11), live.cached(12)),
+            (entries.cached(11), entries.cached(12)),
             (None, Some(payload(12)))
         );
-        live.evict(0);
+        entries.evict(0);
         assert_eq!(
-            (live.cached(12), live.cached(13)),
+            (entries.cached(12), entries.cached(13)),
             (None, Some(payload(13)))
         );
-        assert_eq!((live.location(12), live.location(13)), (Some(at(1)), None));
+        assert_eq!(
+            (entries.location(12), entries.location(13)),
+            (Some(at(1)), None)
+        );
     }
 
     #[test]
-    fn truncation_reaches_what_is_cached_what_is_on_file_and_everything() {
-        let mut live = Live::default();
-        (5..10).for_each(|index| live.push(index, payload(index)));
-        (5..9).for_each(|index| live.written(index, at(1)));
-        live.evict(8);
-        live.truncate(9);
-        assert_eq!((live.range(), live.cached(9)), (5..9, None));
-        live.truncate(7);
-        assert_eq!((live.range(), live.location(7)), (5..7, None));
-        assert!(live.accepts(7) && !live.accepts(8));
-        live.push(7, payload(70));
-        assert_eq!(live.cached(7), Some(payload(70)));
-        live.truncate(0);
-        assert_eq!((live.first(), live.last()), (None, None));
-        assert!(live.accepts(1_000));
+    fn truncation_removes_cached_written_or_all_entries() {
+        let mut entries = EntryIndex::default();
+        (5..10).for_each(|index| entries.push(index, payload(index)));
+        (5..9).for_each(|index| entries.written(index, at(1)));
+        entries.evict(8);
+        entries.truncate(9);
+        assert_eq!((entries.range(), entries.cached(9)), (5..9, None));
+        entries.truncate(7);
+        assert_eq!((entries.range(), entries.location(7)), (5..7, None));
+        assert!(entries.accepts(7) && !entries.accepts(8));
+        entries.push(7, payload(70));
+        assert_eq!(entries.cached(7), Some(payload(70)));
+        entries.truncate(0);
+        assert_eq!((entries.first(), entries.last()), (None, None));
+        assert!(entries.accepts(1_000));
     }
 
     #[test]
-    fn old_segments_take_their_entries_along() {
-        let mut live = Live::default();
-        (1..7).for_each(|index| live.push(index, payload(index)));
-        (1..4).for_each(|index| live.written(index, at(1)));
-        (4..6).for_each(|index| live.written(index, at(4)));
-        assert_eq!(live.oldest_segment_above(2), Some(1));
-        assert_eq!(live.oldest_segment_above(3), Some(4));
-        assert_eq!(live.oldest_segment_above(5), None);
-        live.drop_before(4);
-        assert_eq!((live.range(), live.location(4)), (4..7, Some(at(4))));
-        assert_eq!(live.cached(6), Some(payload(6)));
+    fn dropping_old_segments_drops_their_entries() {
+        let mut entries = EntryIndex::default();
+        (1..7).for_each(|index| entries.push(index, payload(index)));
+        (1..4).for_each(|index| entries.written(index, at(1)));
+        (4..6).for_each(|index| entries.written(index, at(4)));
+        assert_eq!(entries.oldest_segment_above(2), Some(1));
+        assert_eq!(entries.oldest_segment_above(3), Some(4));
+        assert_eq!(entries.oldest_segment_above(5), None);
+        entries.drop_before(4);
+        assert_eq!((entries.range(), entries.location(4)), (4..7, Some(at(4))));
+        assert_eq!(entries.cached(6), Some(payload(6)));
     }
 }

@@ -1,18 +1,19 @@
-//! How long writes took.
+//! Tracks the latency of recent writes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Writes remembered.
-const KEPT: usize = 8;
+/// The number of writes tracked.
+const HISTORY_LEN: usize = 8;
 
-/// The write under way, and how long the last eight took: each a group or a vote, with its sync.
+/// The write in progress and the latencies of the last eight. A write is a group or a vote,
+/// including its fsync.
 #[derive(Clone, Debug, Default)]
 pub struct WriteTimes {
     began: Option<Instant>,
-    /// When each ended, and how long it took.
+    /// The end time and latency of each completed write.
     ended: VecDeque<(Instant, Duration)>,
 }
 
@@ -25,30 +26,31 @@ impl WriteTimes {
         let Some(began) = self.began.take() else {
             return;
         };
-        if self.ended.len() == KEPT {
+        if self.ended.len() == HISTORY_LEN {
             self.ended.pop_front();
         }
         self.ended
             .push_back((now, now.saturating_duration_since(began)));
     }
 
-    /// How long the write under way has lasted; zero when none is.
-    pub fn under_way(&self, now: Instant) -> Duration {
+    /// Returns the duration so far of the write in progress; zero if there is none.
+    pub fn in_progress(&self, now: Instant) -> Duration {
         self.began
             .map_or(Duration::ZERO, |began| now.saturating_duration_since(began))
     }
 
-    /// The longest, that under way included.
+    /// Returns the highest latency, including the write in progress.
     pub fn longest(&self, now: Instant) -> Duration {
-        let ended = self.ended.iter().map(|(_, took)| *took);
-        ended.max().unwrap_or_default().max(self.under_way(now))
+        let ended = self.ended.iter().map(|(_, latency)| *latency);
+        ended.max().unwrap_or_default().max(self.in_progress(now))
     }
 
-    /// How many took at least so long and ended not longer than `lately` ago, that under way included.
-    pub fn slower(&self, than: Duration, now: Instant, lately: Duration) -> usize {
-        let counts = |(ended, took): &&(Instant, Duration)| {
-            *took >= than && now.saturating_duration_since(*ended) <= lately
+    /// Counts the writes that took at least `threshold` and ended within `window`, including the
+    /// one in progress.
+    pub fn count_slower(&self, threshold: Duration, now: Instant, window: Duration) -> usize {
+        let counts = |(ended, latency): &&(Instant, Duration)| {
+            *latency >= threshold && now.saturating_duration_since(*ended) <= window
         };
-        self.ended.iter().filter(counts).count() + usize::from(self.under_way(now) >= than)
+        self.ended.iter().filter(counts).count() + usize::from(self.in_progress(now) >= threshold)
     }
 }

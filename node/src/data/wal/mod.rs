@@ -1,25 +1,25 @@
-//! The write-ahead log: numbered entries and a vote, durable in the order they were given.
+//! The write-ahead log: numbered entries and a vote, made durable in submission order.
 //!
-//! It knows nothing of Raft: an entry is an index and bytes, a vote is bytes. Appends wait in
-//! memory, where they can be read at once; one lane writes whatever waits as one group, syncs it
-//! and then calls back, in order. So a log under load pays one sync for many entries, and an idle
-//! one pays no delay.
+//! It is independent of Raft: an entry is an index and bytes, and a vote is bytes. Appends are
+//! queued in memory, where they are readable immediately. One thread writes everything queued as
+//! one group, syncs it, and runs the callbacks in order (group commit). So a busy log pays one
+//! fsync for many entries, and an idle log adds no delay.
 //!
 //! ```text
 //! raft/<sequence of its first group, 16 digits>.wal     groups of records, see `frame`
 //! raft/vote                                             two slots, see `vote`
 //! ```
 //!
-//! No group is ever overwritten; removing the newest entries is a record like any other, and removing the
-//! oldest removes whole segments. A group names the one before it and is written only when that one is
-//! durable: the torn end of a log, which nobody was told of, is cut off at the next start, while
-//! damage to what was acknowledged is reported as [`WalError::Corrupt`] and changes nothing. A node
-//! that finds it must neither vote nor truncate.
+//! No group is ever overwritten. Truncating the newest entries appends a record, and purging the
+//! oldest deletes whole segments. Each group links to the previous one, and is written only after
+//! that one is durable. So a torn last group, which was never acknowledged, is truncated at the
+//! next start, while damage to acknowledged data is reported as [`WalError::Corrupt`] and changes
+//! nothing. A node that finds such damage must neither vote nor truncate.
 //!
-//! The last segment may end in zeros, which the next groups replace.
+//! The last segment may end in preallocated zeros, which the next groups overwrite.
 //!
-//! A failed write or sync ends the process: what is on the disk then is known only after reading it
-//! again.
+//! A failed write or fsync ends the process, because the contents of the disk are then unknown
+//! until they are read again.
 
 mod frame;
 mod index;
@@ -50,37 +50,38 @@ use writer::{Group, Job, Writer};
 
 pub use frame::RECORD_LEN_MAX;
 pub use latency::WriteTimes;
-pub use recover::Torn;
-pub use verify::Walk;
+pub use recover::TornWrite;
+pub use verify::VerifyCursor;
 pub use vote::VOTE_LEN_MAX;
 
-/// Called once the entries of an append are durable; entries are called back in order.
+/// The callback that runs once an append is durable. Callbacks run in append order.
 pub type AppendDone = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// What the process ends with when the log cannot be written: `EX_IOERR` of sysexits.
+/// The process's exit code when the log cannot be written: `EX_IOERR` from sysexits.
 pub const EXIT_DISK: i32 = 74;
 
-/// How much a log may hold where.
+/// The size and time limits of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// A segment is closed rather than grow beyond this; one group longer than it stands alone.
+    /// The maximum segment length. A group that is longer than this gets a segment of its own.
     pub segment_bytes: u64,
-    /// A group is closed once it is this long, and may pass it by one record.
+    /// The length at which a group is closed. It may exceed this by one record.
     pub group_bytes: usize,
-    /// Payloads of written entries kept in memory.
+    /// The bytes of written payloads that are cached in memory.
     pub cache_bytes: usize,
-    /// Payloads waiting to be written; an append that would pass it waits, one longer than all of
-    /// it waits for an empty queue.
+    /// The bytes of payloads that may be queued. An append that would exceed this waits, and one
+    /// that is larger than the whole limit waits for an empty queue.
     pub queue_bytes: usize,
-    /// How long nothing was asked for when an idle log covers its last group.
+    /// The idle time after which the log writes an empty group, whose header proves that the last
+    /// group was durable.
     pub idle: Duration,
 }
 
 impl Default for Limits {
-    /// Segments of 64 MiB: a few thousand groups, read in well under a second. Groups of 4 MiB: a
-    /// disk of 400 MB/s writes one in 10 ms, so that a vote never waits long. A cache of 32 MiB:
-    /// sixteen appends of the largest size to a follower that lags. A queue of 64 MiB: three
-    /// commands of the largest size, or what the same disk writes in 160 ms.
+    /// Returns the defaults. Segments of 64 MiB hold a few thousand groups and are read in well
+    /// under a second. A group of 4 MiB takes 10 ms at 400 MB/s, so a vote never waits long. A
+    /// cache of 32 MiB holds sixteen full appends for a lagging follower. A queue of 64 MiB holds
+    /// three commands of the largest size, or 160 ms of writes on the same disk.
     fn default() -> Self {
         Self {
             segment_bytes: 64 << 20,
@@ -93,7 +94,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// With what the formats can hold.
+    /// Clamps the limits to what the formats can represent.
     fn clamped(self) -> Self {
         let segment_bytes = self.segment_bytes.min(SEGMENT_BYTES_MAX);
         Self {
@@ -104,49 +105,50 @@ impl Limits {
     }
 }
 
-/// Where a group is closed at the latest.
+/// The upper bound of [`Limits::group_bytes`].
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// Longest segment: offsets in memory are 32 bits, and one group may pass the limit.
+/// The maximum segment length: in-memory offsets are 32 bits, and one group may exceed the limit.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
-/// Bytes that a group may hold beside the gathered records: two records, of which the hint is
-/// bounded like a vote.
+/// The maximum length of a group's prefix: a floor record and a commit hint, which has the same
+/// limit as a vote.
 const PREFIX_LEN_MAX: usize = 2 * RECORD_HEADER_LEN + VOTE_LEN_MAX;
 
 const _: () = assert!(
     GROUP_BYTES_MAX + RECORD_HEADER_LEN + RECORD_LEN_MAX + PREFIX_LEN_MAX <= BODY_LEN_MAX,
-    "a record of the largest size fits after a group that was just not full"
+    "a record of the largest size must fit in an almost full group"
 );
 
-/// An open log; a clone is another handle on the same one.
+/// A handle to an open write-ahead log. Clones share the same log.
 #[derive(Clone)]
 pub struct Wal<D: Disk> {
     dir: Arc<str>,
     shared: Arc<SharedLog<D>>,
-    /// Ends the lane when the last handle is dropped.
+    /// The job queue. Dropping the last handle closes it, which ends the writer thread.
     jobs: Jobs,
-    lane: Arc<Mutex<Option<Task>>>,
+    thread: Arc<Mutex<Option<Task>>>,
 }
 
 type Jobs = Arc<Mutex<Option<UnboundedSender<Job>>>>;
 
-/// What a log held when it was opened; all of it is durable.
+/// The contents of a log when it was opened, all of which are durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// The vote saved last.
+    /// The last saved vote.
     pub vote: Option<Bytes>,
-    /// A hint saved at some time, not always the last.
+    /// A saved commit hint, not necessarily the last one.
     pub committed: Option<Bytes>,
-    /// Index of the oldest entry; entries purged may still be there, as segments go whole.
+    /// The index of the oldest entry. Purged entries may remain, because only whole segments are
+    /// deleted.
     pub first: Option<u64>,
-    /// Index of the newest entry.
+    /// The index of the newest entry.
     pub last: Option<u64>,
-    /// The unacknowledged group that was cut off, if there was one.
-    pub torn: Option<Torn>,
+    /// The unacknowledged torn group that was truncated, if there was one.
+    pub torn: Option<TornWrite>,
 }
 
-/// What was done since the log was opened.
+/// Statistics since the log was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Groups written.
@@ -155,38 +157,39 @@ pub struct Counters {
     pub entries: u64,
     /// Bytes written to segments, padding included.
     pub bytes: u64,
-    /// Syncs of segments and of the vote.
+    /// Fsyncs of segments and of the vote.
     pub syncs: u64,
 }
 
-/// Why a log cannot be opened.
+/// An error opening or verifying a log.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
-    /// The disk lost or changed what it had acknowledged. Nothing was changed; the node must not
-    /// vote, and rejoins as a new one.
+    /// The disk lost or changed acknowledged data. Nothing was modified. The node must not vote,
+    /// and must rejoin as a new node.
     #[error(
-        "`{file}` is damaged at byte `{offset}`: {problem}; this node may not vote with it: \
-         add a new node with an empty folder, and remove this one"
+        "`{file}` is damaged at byte `{offset}`: {problem}; this node must not vote with a \
+             damaged log: add a new node with an empty directory, and remove this one"
     )]
     Corrupt {
-        /// Path inside the node's folder.
+        /// The path, relative to the node's directory.
         file: String,
-        /// Where the group or slot begins.
+        /// The offset of the group or slot.
         offset: u64,
-        /// What does not hold.
+        /// The check that failed.
         problem: &'static str,
     },
-    /// The disk failed; nothing is known about the log.
+    /// An I/O error. The condition of the log is unknown.
     #[error("the raft log cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// A later program wrote this.
+    /// A newer version of Candor wrote the log.
     #[error(
-        "`{file}` has version `{version}` at byte `{offset}`, which this program is too old for"
+        "`{file}` has unsupported version `{version}` at byte `{offset}`: run a newer \
+             version of Candor"
     )]
     UnknownVersion {
-        /// Path inside the node's folder.
+        /// The path, relative to the node's directory.
         file: String,
-        /// Where the group or slot begins.
+        /// The offset of the group or slot.
         offset: u64,
         /// The version found.
         version: u16,
@@ -194,40 +197,40 @@ pub enum WalError {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Reads the log in a directory, made if need be, and starts its lane.
+    /// Recovers the log in a directory, creating it if necessary, and starts the writer thread.
     ///
-    /// Blocks for as long as it takes to read the log. A torn end is cut off; what is returned is
-    /// durable, even if the process before died between write and sync.
+    /// Blocks while it reads the log. A torn last group is truncated. Everything returned is
+    /// durable, even if the previous process died between a write and its fsync.
     ///
     /// # Errors
-    /// [`WalError::Corrupt`] when acknowledged bytes are missing or changed.
+    /// [`WalError::Corrupt`] if acknowledged bytes are missing or changed.
     pub fn open<E: Env<Disk = D>>(
         env: &E,
         dir: &str,
         limits: Limits,
     ) -> Result<(Self, Recovered), WalError> {
         let (dir, limits): (Arc<str>, _) = (dir.into(), limits.clamped());
-        let found = recover(env.disk(), &dir, &limits)?;
+        let recovery = recover(env.disk(), &dir, &limits)?;
         let recovered = Recovered {
-            vote: found.vote.as_ref().map(|vote| vote.payload.clone()),
-            committed: found.committed.clone(),
-            first: found.live.first(),
-            last: found.live.last(),
-            torn: found.torn.clone(),
+            vote: recovery.vote.as_ref().map(|vote| vote.payload.clone()),
+            committed: recovery.committed.clone(),
+            first: recovery.entries.first(),
+            last: recovery.entries.last(),
+            torn: recovery.torn.clone(),
         };
         let Recovery {
             vote_file,
             vote,
             committed,
-            live,
+            entries,
             files,
             end,
             ..
-        } = found;
+        } = recovery;
         let segment = files
             .last_key_value()
             .map(|(segment, file)| (*segment, Arc::clone(file)));
-        let shared = Arc::new(SharedLog::new(live, files, end.previous, &limits));
+        let shared = Arc::new(SharedLog::new(entries, files, end.previous, &limits));
         let log_id = end.log_id.unwrap_or_else(|| {
             let mut id = [0; 16];
             env.fill_random(&mut id);
@@ -246,14 +249,14 @@ impl<D: Disk> Wal<D> {
             votes: vote.as_ref().map_or(0, |vote| vote.number),
             vote: vote.map(|vote| vote.payload),
             committed,
-            leaving: false,
+            force_roll: false,
             group: Group::default(),
         };
         writer.cover()?;
         let (sender, receiver) = unbounded_channel();
-        let room = Room(Arc::clone(&shared.room));
-        let lane = env.lane("wal", move || async move {
-            let _room = room;
+        let closer = QueueCloser(Arc::clone(&shared.space));
+        let thread = env.lane("wal", move || async move {
+            let _closer = closer;
             writer.run(receiver).await;
         });
         let jobs = Arc::new(Mutex::new(Some(sender)));
@@ -263,52 +266,52 @@ impl<D: Disk> Wal<D> {
                 dir,
                 shared,
                 jobs,
-                lane: Arc::new(Mutex::new(Some(lane))),
+                thread: Arc::new(Mutex::new(Some(thread))),
             },
             recovered,
         ))
     }
 
-    /// Appends entries without a gap after the last; an empty log begins anywhere.
+    /// Appends entries directly after the last one. An empty log may begin at any index.
     ///
-    /// They can be read when this returns, and are durable when `done` is called. Waits while the
-    /// queue is full.
+    /// The entries are readable when this returns, and durable when `done` is called. Waits while
+    /// the queue is full.
     ///
     /// # Errors
-    /// `InvalidInput` for a gap or a payload above [`RECORD_LEN_MAX`], `BrokenPipe` when the log is
-    /// closed; nothing was appended, and `done` is dropped.
+    /// `InvalidInput` for a gap or a payload above [`RECORD_LEN_MAX`], or `BrokenPipe` if the log
+    /// is closed. Nothing was appended then, and `done` is dropped.
     pub async fn append(&self, records: Vec<(u64, Bytes)>, done: AppendDone) -> io::Result<()> {
         let bytes = check(&records)?;
-        let room = self.shared.room(bytes).await?;
+        let space = self.shared.space(bytes).await?;
         let mut state = self.shared.state();
         if let Some((first, _)) = records
             .first()
-            .filter(|(first, _)| !state.live.accepts(*first))
+            .filter(|(first, _)| !state.entries.accepts(*first))
         {
-            let last = state.live.last();
+            let last = state.entries.last();
             return Err(invalid(format!(
                 "entry `{first}` does not follow entry `{last:?}`"
             )));
         }
         let jobs = self.jobs()?;
         for (index, payload) in &records {
-            state.live.push(*index, payload.clone());
+            state.entries.push(*index, payload.clone());
         }
         jobs.send(Job::Append {
             records,
             done,
-            room,
+            space,
         })
         .map_err(|_| ended())
     }
 
-    /// How long the newest writes took, and how long the one under way has.
+    /// Returns the latencies of the latest writes, including the one in progress.
     pub fn write_times(&self) -> WriteTimes {
         self.shared.writes().clone()
     }
 
-    /// Saves the vote, in order with appends: durable on return, and so is every entry appended
-    /// before.
+    /// Saves the vote, ordered with appends. On return the vote and all earlier appends are
+    /// durable.
     ///
     /// # Errors
     /// `InvalidInput` above [`VOTE_LEN_MAX`] bytes, `BrokenPipe` when the log is closed.
@@ -326,16 +329,16 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// The vote saved last; durable.
+    /// Returns the last saved vote, which is durable.
     pub fn vote(&self) -> Option<Bytes> {
         self.shared.state().vote.clone()
     }
 
-    /// Bytes of the segments that are kept.
+    /// Returns the total length of all segments in bytes.
     ///
     /// # Errors
-    /// The disk's.
-    pub fn kept_bytes(&self) -> io::Result<u64> {
+    /// An I/O error.
+    pub fn size_bytes(&self) -> io::Result<u64> {
         let files: Vec<_> = self.shared.state().files.values().cloned().collect();
         files
             .iter()
@@ -343,21 +346,23 @@ impl<D: Disk> Wal<D> {
             .sum()
     }
 
-    /// Keeps a hint that is written with some later group and never synced for its own sake.
+    /// Sets the commit hint. It is written with a later group, and never causes an fsync of its
+    /// own.
     ///
     /// # Errors
     /// `InvalidInput` above [`VOTE_LEN_MAX`] bytes.
     pub fn save_committed(&self, hint: Bytes) -> io::Result<()> {
         if hint.len() > VOTE_LEN_MAX {
             return Err(invalid(format!(
-                "the hint is longer than {VOTE_LEN_MAX} bytes"
+                "the commit hint is longer than {VOTE_LEN_MAX} bytes"
             )));
         }
         *self.shared.hint() = Some(hint);
         Ok(())
     }
 
-    /// Removes every entry after `last`, or all: for readers at once, durable on return.
+    /// Removes every entry after `last`, or all entries for `None`. Readers see this immediately,
+    /// and it is durable on return.
     ///
     /// # Errors
     /// `BrokenPipe` when the log is closed.
@@ -366,13 +371,14 @@ impl<D: Disk> Wal<D> {
         let (done, truncated) = oneshot::channel();
         {
             let mut state = self.shared.state();
-            let is_there = state.live.last().is_some_and(|last| last >= from);
-            // Behind a truncation that is still queued, durable means waiting for it too.
-            if !is_there && state.truncations.is_empty() {
+            let has_entries = state.entries.last().is_some_and(|last| last >= from);
+            // If an earlier truncation is still queued, this call must wait until that one is
+            // durable too.
+            if !has_entries && state.truncations.is_empty() {
                 return Ok(());
             }
             let jobs = self.jobs()?;
-            state.live.truncate(from);
+            state.entries.truncate(from);
             state.durable = state.durable.min(from.checked_sub(1));
             state.truncations.push_back(from);
             jobs.send(Job::Truncate { from, done })
@@ -381,9 +387,9 @@ impl<D: Disk> Wal<D> {
         truncated.await.map_err(|_| ended())
     }
 
-    /// Removes the segments all of whose entries have an index up to `upto`, or were truncated.
+    /// Deletes the segments whose entries are all at or below `upto`, or truncated.
     ///
-    /// Entries beside others that stay are kept, and may be there again after a restart.
+    /// Entries that share a segment with later ones remain, and may reappear after a restart.
     ///
     /// # Errors
     /// `BrokenPipe` when the log is closed.
@@ -393,42 +399,43 @@ impl<D: Disk> Wal<D> {
         purged.await.map_err(|_| ended())
     }
 
-    /// The entries of `range` that exist, from its front, until their payloads reach `bytes_max`;
-    /// at least one if there is any.
+    /// Reads the existing entries of `range` from its start, up to `bytes_max` bytes of payloads,
+    /// and at least one if there is any.
     ///
-    /// Served from memory, or from the page cache for entries that left it.
+    /// Recent entries come from memory, and older ones from the page cache.
     ///
     /// # Errors
-    /// The disk's, or `InvalidData` when a record is no longer what was written.
+    /// An I/O error, or `InvalidData` if a record is damaged.
     pub fn read(&self, range: Range<u64>, bytes_max: u64) -> io::Result<Vec<(u64, Bytes)>> {
-        let found = self.shared.find(range, bytes_max);
-        found
+        let source = self.shared.find(range, bytes_max);
+        source
             .into_iter()
-            .map(|(index, found)| Ok((index, found.payload(index)?)))
+            .map(|(index, source)| Ok((index, source.payload(index)?)))
             .collect()
     }
 
-    /// Index of the oldest entry.
+    /// Returns the index of the oldest entry.
     pub fn first_index(&self) -> Option<u64> {
-        self.shared.state().live.first()
+        self.shared.state().entries.first()
     }
 
-    /// Index of the newest entry, durable or not.
+    /// Returns the index of the newest entry, durable or not.
     pub fn last_index(&self) -> Option<u64> {
-        self.shared.state().live.last()
+        self.shared.state().entries.last()
     }
 
-    /// The greatest index such that it and every entry before it is durable.
+    /// Returns the durable watermark: the highest index up to which all entries are durable.
     pub fn durable_index(&self) -> Option<u64> {
         self.shared.state().durable
     }
 
-    /// What was done since the log was opened.
+    /// Returns statistics since the log was opened.
     pub fn counters(&self) -> Counters {
         self.shared.state().counters
     }
 
-    /// Writes what waits, covers it, and ends the lane; later calls on any handle fail.
+    /// Writes the queued jobs and a covering group, and ends the writer thread. Later calls on any
+    /// handle fail.
     pub async fn close(&self) {
         drop(
             self.jobs
@@ -436,17 +443,17 @@ impl<D: Disk> Wal<D> {
                 .unwrap_or_else(PoisonError::into_inner)
                 .take(),
         );
-        let lane = self
-            .lane
+        let thread = self
+            .thread
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        if let Some(lane) = lane {
-            lane.join().await;
+        if let Some(thread) = thread {
+            thread.join().await;
         }
     }
 
-    /// The sender of jobs, while the lane runs.
+    /// Returns the job sender, if the writer thread is still running.
     fn jobs(&self) -> io::Result<UnboundedSender<Job>> {
         let jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
         jobs.as_ref()
@@ -460,7 +467,7 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-/// The room that an append takes in the queue, if its entries are what they must be.
+/// Validates the entries of an append, and returns the queue space that they take.
 fn check(records: &[(u64, Bytes)]) -> io::Result<usize> {
     let mut expected = records.first().map(|(index, _)| *index);
     let mut bytes = 0;
@@ -479,19 +486,23 @@ fn check(records: &[(u64, Bytes)]) -> io::Result<usize> {
     Ok(bytes)
 }
 
-/// Lets no append wait for room when the lane is gone.
-struct Room(Arc<Semaphore>);
+/// Closes the queue's semaphore when the writer thread ends, so that no append waits forever.
+struct QueueCloser(Arc<Semaphore>);
 
-impl Drop for Room {
+impl Drop for QueueCloser {
     fn drop(&mut self) {
         self.0.close();
     }
 }
 
-fn invalid(why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, why)
+fn invalid(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, reason)
 }
 
 fn ended() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the raft log is closed")
 }
+
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{TornWrite as Torn, VerifyCursor as Walk};

@@ -1,9 +1,9 @@
-//! Reading a log again: what is there, what was torn, what is damaged.
+//! WAL recovery: reads the log, and distinguishes a torn write from corruption.
 //!
-//! A group is written only when the one before it is durable. So a group that cannot be read may be
-//! the torn last one, which nobody was told of, only as long as nothing says that a later one was
-//! begun: neither a later header, nor a later segment, nor a vote. If something does, an
-//! acknowledged group is damaged, and the log is left exactly as it was found.
+//! A group is written only after the previous one is durable. So an unreadable group can be the
+//! torn, unacknowledged last one only if nothing shows that it was durable: no later header, no
+//! later segment, and no vote. Otherwise an acknowledged group is damaged, and the log is left
+//! unmodified.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,69 +14,69 @@ use bytes::Bytes;
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
 use super::frame::{self, HEADER_LEN, Header, HeaderError, LogId, Previous, Record, SECTOR_LEN};
-use super::index::{Live, Location};
+use super::index::{EntryIndex, Location};
 use super::vote::{Vote, VoteFile};
 use super::{Limits, WalError};
 
-/// What was found, and all that a writer needs to go on.
+/// The recovered log, with everything that the writer needs to continue.
 pub(super) struct Recovery<D: Disk> {
     pub(super) vote_file: VoteFile<D>,
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<Bytes>,
-    pub(super) live: Live,
+    pub(super) entries: EntryIndex,
     pub(super) files: BTreeMap<u64, Arc<D::File>>,
-    pub(super) end: End,
-    pub(super) torn: Option<Torn>,
+    pub(super) end: LogEnd,
+    pub(super) torn: Option<TornWrite>,
 }
 
-/// Where a log ends.
+/// The state at the end of a log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct End {
-    /// `None` as long as nothing was ever written.
+pub(super) struct LogEnd {
+    /// `None` if nothing was ever written.
     pub(super) log_id: Option<LogId>,
-    /// Of the last group; 0 without one.
+    /// The sequence number of the last group; 0 if there is none.
     pub(super) sequence: u64,
     pub(super) previous: Previous,
     /// The oldest segment still needed.
     pub(super) floor: u64,
-    /// The newest vote that the headers tell of.
+    /// The number of the newest vote that a header records.
     pub(super) votes: u64,
     /// Whether the last group holds neither entries nor truncations.
     pub(super) closed: bool,
 }
 
-/// A group that was not written to its end, and is cut off.
+/// A partially written group that recovery truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Torn {
-    /// The file that held it.
+pub struct TornWrite {
+    /// The segment that contained it.
     pub file: String,
-    /// Where it began.
+    /// The offset at which it began.
     pub offset: u64,
-    /// The length of the file that was cut.
+    /// The length of the segment before truncation.
     pub len: u64,
 }
 
-/// The name of the segment whose first group has this sequence number.
+/// Returns the path of the segment whose first group has this sequence number.
 pub(super) fn segment_path(dir: &str, segment: u64) -> String {
     format!("{dir}/{segment:016}.wal")
 }
 
-/// Reads a log, cuts a torn group off, and makes durable what it read.
+/// Reads a log, truncates a torn last group, and makes the result durable.
 ///
-/// A sync that failed under the process before leaves bytes that are read from memory and are on no disk, and
-/// another sync does not write them: to the system they are written. Only the last group can be such, and
-/// the newest vote. So the last segment and the vote are written to new files that take their places; never
-/// over themselves, as acknowledged bytes may not be what the next power cut tears. That takes room for one
-/// segment.
+/// If an fsync failed in the previous process, the page cache may hold bytes that are not on disk.
+/// Another fsync does not write them, because the kernel considers them clean. Only the last group
+/// and the newest vote can be affected. So the last segment and the vote are copied to new files
+/// that replace them. They are never rewritten in place, because a power loss must not tear
+/// acknowledged bytes. This needs free space for one segment.
 ///
 /// # Errors
-/// [`WalError::Corrupt`] leaves every file as it was.
+/// [`WalError::Corrupt`], which leaves every file unmodified.
 pub(super) fn recover<D: Disk>(
     disk: &D,
     dir: &Arc<str>,
     limits: &Limits,
 ) -> Result<Recovery<D>, WalError> {
-    make_dir(disk, dir)?;
+    create_dir(disk, dir)?;
     let mut vote_file = VoteFile::new(disk.clone(), Arc::clone(dir));
     let vote = vote_file.newest()?;
     let segments = open_segments(disk, dir)?;
@@ -85,24 +85,24 @@ pub(super) fn recover<D: Disk>(
         dir,
         limits,
         durable_by_vote: vote.as_ref().map_or(0, |vote| vote.sequence),
-        end: End {
+        end: LogEnd {
             log_id: vote.as_ref().map(|vote| vote.log_id),
             floor,
-            ..End::default()
+            ..LogEnd::default()
         },
-        live: Live::default(),
+        entries: EntryIndex::default(),
         committed: None,
     };
     let torn = scan.segments(&segments)?;
     scan.check_vote(vote.as_ref())?;
     let Scan {
         end,
-        live,
+        entries,
         committed,
         ..
     } = scan;
 
-    // From here on the log is whole, but for a group that nobody was told of.
+    // The log is intact, except possibly for one unacknowledged group.
     let mut files = segments;
     let obsolete: Vec<u64> = files
         .range(..end.floor)
@@ -112,35 +112,35 @@ pub(super) fn recover<D: Disk>(
         files.remove(&segment);
         disk.remove_file(&segment_path(dir, segment))?;
     }
-    let torn = torn.map(|(segment, offset)| cut(disk, dir, &mut files, segment, offset));
+    let torn = torn.map(|(segment, offset)| discard_torn(disk, dir, &mut files, segment, offset));
     let torn = torn.transpose()?;
     let Previous {
         segment, end: len, ..
     } = end.previous;
     if let Some(last) = files.get_mut(&segment) {
-        *last = write_anew(disk, &segment_path(dir, segment), &**last, len)?;
+        *last = rewrite(disk, &segment_path(dir, segment), &**last, len)?;
     }
-    vote_file.write_anew()?;
+    vote_file.rewrite()?;
     disk.sync_dir(dir)?;
     Ok(Recovery {
         vote_file,
         vote,
         committed,
-        live,
+        entries,
         files,
         end,
         torn,
     })
 }
 
-/// Makes the directory; its names are synced each time, as the process before may not have come to
-/// it.
-fn make_dir<D: Disk>(disk: &D, dir: &str) -> io::Result<()> {
+/// Creates the directory. Its ancestors are synced every time, because the previous process may
+/// have died before syncing them.
+fn create_dir<D: Disk>(disk: &D, dir: &str) -> io::Result<()> {
     disk.create_dir_all(dir)?;
-    let mut made = dir;
-    while let Some((parent, _)) = made.rsplit_once('/') {
+    let mut path = dir;
+    while let Some((parent, _)) = path.rsplit_once('/') {
         disk.sync_dir(parent)?;
-        made = parent;
+        path = parent;
     }
     disk.sync_dir("")
 }
@@ -152,7 +152,7 @@ fn open_segments<D: Disk>(disk: &D, dir: &str) -> io::Result<BTreeMap<u64, Arc<D
             .name
             .strip_suffix(".wal")
             .and_then(|name| name.parse().ok());
-        // A name in another spelling is not ours.
+        // Ignore files whose names are not in the canonical form.
         let path = number.map(|number| (number, segment_path(dir, number)));
         let path = path.filter(|(_, path)| path.ends_with(&entry.name) && !entry.is_dir);
         if let Some((number, path)) = path {
@@ -162,8 +162,9 @@ fn open_segments<D: Disk>(disk: &D, dir: &str) -> io::Result<BTreeMap<u64, Arc<D
     Ok(segments)
 }
 
-/// The oldest segment still needed, as the newest readable one states: its first group repeats what
-/// was known, later ones may raise it. Segments before it may be gone, or be back after a crash.
+/// Returns the oldest segment still needed, according to the newest readable segment: its first
+/// group repeats the floor, and later groups may raise it. Segments below the floor may be deleted,
+/// or may have reappeared after a crash.
 fn last_floor<F: DiskFile>(segments: &BTreeMap<u64, Arc<F>>) -> Result<u64, WalError> {
     for file in segments.values().rev() {
         let len = file.len()?;
@@ -183,26 +184,26 @@ fn last_floor<F: DiskFile>(segments: &BTreeMap<u64, Arc<F>>) -> Result<u64, WalE
     Ok(1)
 }
 
-/// Takes leave of the torn group at `offset` of the last segment. The segment goes with it if this was its
-/// first, and else is about to be written anew without it.
-fn cut<D: Disk>(
+/// Discards the torn group at `offset` of the last segment. If it was the first group, this deletes
+/// the segment; otherwise the caller rewrites the segment without it.
+fn discard_torn<D: Disk>(
     disk: &D,
     dir: &str,
     files: &mut BTreeMap<u64, Arc<D::File>>,
     segment: u64,
     offset: u64,
-) -> io::Result<Torn> {
+) -> io::Result<TornWrite> {
     let file = segment_path(dir, segment);
     let len = disk.stat(&file)?.map_or(0, |stat| stat.len);
     if offset == 0 {
         files.remove(&segment);
         disk.remove_file(&file)?;
     }
-    Ok(Torn { file, offset, len })
+    Ok(TornWrite { file, offset, len })
 }
 
-/// Puts a new file with the first `len` bytes in the place of this one.
-fn write_anew<D: Disk>(disk: &D, path: &str, file: &D::File, len: u64) -> io::Result<Arc<D::File>> {
+/// Replaces a file with a durable copy of its first `len` bytes.
+fn rewrite<D: Disk>(disk: &D, path: &str, file: &D::File, len: u64) -> io::Result<Arc<D::File>> {
     let mut bytes = vec![0; usize::try_from(len).map_err(io::Error::other)?];
     file.read_exact_at(&mut bytes, 0)?;
     disk.write_durable(path, &bytes, MODE_PUBLIC)?;
@@ -213,32 +214,32 @@ fn write_anew<D: Disk>(disk: &D, path: &str, file: &D::File, len: u64) -> io::Re
 struct Scan<'a> {
     dir: &'a str,
     limits: &'a Limits,
-    /// The newest group that the vote file says was durable.
+    /// The newest group that was durable according to the vote file.
     durable_by_vote: u64,
-    end: End,
-    live: Live,
+    end: LogEnd,
+    entries: EntryIndex,
     committed: Option<Bytes>,
 }
 
-/// A whole group.
+/// A complete, verified group.
 pub(super) struct Group {
     pub(super) header: Header,
     records: Vec<(usize, Record)>,
 }
 
-/// Why there is no group at a place.
+/// The reason why there is no valid group at an offset.
 #[derive(Clone, Copy)]
-pub(super) enum NoGroup {
-    /// What a torn write may leave.
+pub(super) enum GroupError {
+    /// Damage that a torn write could have caused.
     Bad(&'static str),
-    /// Checksums hold, yet it makes no sense: never torn.
+    /// The checksums match but the contents are invalid, which a torn write cannot cause.
     Foreign(&'static str),
-    /// Of a version this program does not know.
+    /// The group has an unsupported version.
     Version(u16),
 }
 
 impl Scan<'_> {
-    /// Where the torn group begins, if there is one.
+    /// Reads all needed segments, and returns the location of the torn group, if there is one.
     fn segments<F: DiskFile>(
         &mut self,
         segments: &BTreeMap<u64, Arc<F>>,
@@ -262,7 +263,7 @@ impl Scan<'_> {
         Ok(None)
     }
 
-    /// Reads one segment; where its torn group begins, if it has one.
+    /// Reads one segment, and returns the offset of its torn group, if there is one.
     fn segment<F: DiskFile>(
         &mut self,
         segment: u64,
@@ -271,11 +272,11 @@ impl Scan<'_> {
     ) -> Result<Option<u64>, WalError> {
         let len = file.len()?;
         let mut offset = 0;
-        // An empty file is the name of a segment whose first group never came.
+        // An empty file is a segment whose first group was never written.
         while offset < len || len == 0 {
             let group = match read_group(file, offset, len)? {
                 Ok(group) => group,
-                Err(NoGroup::Version(version)) => {
+                Err(GroupError::Version(version)) => {
                     let file = segment_path(self.dir, segment);
                     return Err(WalError::UnknownVersion {
                         file,
@@ -283,10 +284,10 @@ impl Scan<'_> {
                         version,
                     });
                 }
-                Err(NoGroup::Foreign(problem)) => {
+                Err(GroupError::Foreign(problem)) => {
                     return Err(self.corrupt(segment, offset, problem));
                 }
-                Err(NoGroup::Bad(problem)) => {
+                Err(GroupError::Bad(problem)) => {
                     if !is_last || self.is_covered(file, offset, len)? {
                         return Err(self.corrupt(segment, offset, problem));
                     }
@@ -294,14 +295,14 @@ impl Scan<'_> {
                     return Ok((!is_unused).then_some(offset));
                 }
             };
-            self.check_place(segment, offset, &group.header)?;
+            self.check_link(segment, offset, &group.header)?;
             self.replay(segment, offset, &group)?;
             offset += group.header.group_len();
         }
         Ok(None)
     }
 
-    /// Whether anything says that the group which should begin at `offset` was durable.
+    /// Returns whether a vote or a later header proves that the group at `offset` was durable.
     fn is_covered<F: DiskFile>(&self, file: &F, offset: u64, len: u64) -> io::Result<bool> {
         let bad = self.end.sequence.saturating_add(1);
         if self.durable_by_vote >= bad {
@@ -320,9 +321,10 @@ impl Scan<'_> {
         Ok(false)
     }
 
-    /// A whole group in the wrong place is not what was last written there.
-    fn check_place(&self, segment: u64, offset: u64, header: &Header) -> Result<(), WalError> {
-        let End {
+    /// Checks that a group follows the previous one. A valid group in the wrong place is stale or
+    /// misdirected data.
+    fn check_link(&self, segment: u64, offset: u64, header: &Header) -> Result<(), WalError> {
+        let LogEnd {
             log_id,
             sequence,
             previous,
@@ -332,16 +334,21 @@ impl Scan<'_> {
         } = self.end;
         let is_oldest = sequence == 0;
         let follows = if is_oldest {
-            // What came before the oldest segment is gone, unless this is the first of all.
+            // The groups before the oldest segment are purged, unless it is the log's first
+            // segment.
             header.sequence == floor && (floor > 1 || header.previous == Previous::default())
         } else {
             header.sequence == sequence + 1 && header.previous == previous
         };
         if log_id.is_some_and(|id| id != header.log_id) {
-            return Err(self.corrupt(segment, offset, "the group is of another log"));
+            return Err(self.corrupt(segment, offset, "the group belongs to another log"));
         }
         if !follows || header.votes < votes {
-            return Err(self.corrupt(segment, offset, "the group does not follow the one before"));
+            return Err(self.corrupt(
+                segment,
+                offset,
+                "the group does not follow the previous one",
+            ));
         }
         Ok(())
     }
@@ -354,21 +361,21 @@ impl Scan<'_> {
                 Record::Committed(hint) => self.committed = Some(hint.clone()),
                 Record::Entry { index, payload } => {
                     self.end.closed = false;
-                    if !self.live.accepts(*index) {
+                    if !self.entries.accepts(*index) {
                         return Err(self.corrupt(segment, offset, "an entry leaves a gap"));
                     }
                     let location = location(segment, offset, *at, payload);
-                    self.live.push(*index, payload.clone());
-                    self.live.written(*index, location);
-                    self.live.evict(self.limits.cache_bytes);
+                    self.entries.push(*index, payload.clone());
+                    self.entries.written(*index, location);
+                    self.entries.evict(self.limits.cache_bytes);
                 }
                 Record::Floor(floor) => {
                     self.end.floor = self.end.floor.max(*floor);
-                    self.live.drop_before(*floor);
+                    self.entries.drop_before(*floor);
                 }
                 Record::Truncate(from) => {
                     self.end.closed = false;
-                    self.live.truncate(*from);
+                    self.entries.truncate(*from);
                 }
             }
         }
@@ -384,15 +391,15 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// Log and vote each know how far the other had come.
+    /// Cross-checks the log and the vote, each of which records the other's progress.
     fn check_vote(&self, vote: Option<&Vote>) -> Result<(), WalError> {
         let (number, sequence) = vote.map_or((0, 0), |vote| (vote.number, vote.sequence));
         let problem = if number < self.end.votes {
             "the newest vote is missing"
         } else if sequence > self.end.sequence {
-            "the log ends before what was durable when the vote was saved"
+            "the log ends before a group that was durable when the vote was saved"
         } else if vote.is_some_and(|vote| Some(vote.log_id) != self.end.log_id) {
-            "the vote is of another log"
+            "the vote belongs to another log"
         } else {
             return Ok(());
         };
@@ -412,36 +419,36 @@ impl Scan<'_> {
     }
 }
 
-/// Reads the group at `offset`; the outer error is the disk's.
+/// Reads the group at `offset`. The outer error is an I/O error.
 pub(super) fn read_group<F: DiskFile>(
     file: &F,
     offset: u64,
     len: u64,
-) -> io::Result<Result<Group, NoGroup>> {
+) -> io::Result<Result<Group, GroupError>> {
     let header = match read_header(file, offset)? {
         Ok(header) => header,
-        Err(HeaderError::Bad) => return Ok(Err(NoGroup::Bad("the header is damaged"))),
-        Err(HeaderError::Version(version)) => return Ok(Err(NoGroup::Version(version))),
+        Err(HeaderError::Bad) => return Ok(Err(GroupError::Bad("the header is damaged"))),
+        Err(HeaderError::Version(version)) => return Ok(Err(GroupError::Version(version))),
     };
     if header.group_len() > len - offset {
-        return Ok(Err(NoGroup::Bad("the group is cut short")));
+        return Ok(Err(GroupError::Bad("the group is truncated")));
     }
     let body_len = usize::try_from(header.body_len).map_err(io::Error::other)?;
     let mut body = vec![0; body_len];
     let header_len = u64::try_from(HEADER_LEN).expect("invariant: 88 fits");
     file.read_exact_at(&mut body, offset + header_len)?;
     if crc32c::crc32c(&body) != header.body_crc {
-        return Ok(Err(NoGroup::Bad("the records are damaged")));
+        return Ok(Err(GroupError::Bad("the records are damaged")));
     }
     let records = frame::records(&Bytes::from(body), header.records);
     Ok(records
         .map(|records| Group { header, records })
-        .ok_or(NoGroup::Foreign(
-            "the records are not those of this version",
+        .ok_or(GroupError::Foreign(
+            "the records are invalid for this format version",
         )))
 }
 
-/// Whether nothing but zeros follows `offset`: room for groups that never came.
+/// Returns whether only zeros follow `offset`, which is unused preallocated space.
 fn is_zeros<F: DiskFile>(file: &F, offset: u64, len: u64) -> io::Result<bool> {
     let mut bytes = vec![0; usize::try_from(len - offset).map_err(io::Error::other)?];
     file.read_exact_at(&mut bytes, offset)?;
@@ -458,7 +465,7 @@ fn read_header<F: DiskFile>(file: &F, offset: u64) -> io::Result<Result<Header, 
     })
 }
 
-/// Where the record at `at` of the body lies, whose group begins at `offset`.
+/// Returns the location of the record at `at` in the body of the group at `offset`.
 fn location(segment: u64, offset: u64, at: usize, payload: &Bytes) -> Location {
     let start = u32::try_from(offset)
         .ok()

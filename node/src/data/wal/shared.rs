@@ -1,4 +1,4 @@
-//! What the handles on a log and its lane share: the entries as readers see them.
+//! The state that a log's handles share with its writer thread.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -11,83 +11,84 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::env::{Disk, DiskFile};
 
 use super::frame::{self, Previous, RECORD_HEADER_LEN, Record};
-use super::index::{Live, Location};
+use super::index::{EntryIndex, Location};
 use super::latency::WriteTimes;
 use super::{Counters, Limits, ended};
 
-/// What handles and lane share.
+/// The state shared between the handles and the writer thread.
 pub(super) struct SharedLog<D: Disk> {
-    /// Held for memory operations only, never across a disk call. Taken before the sender of
-    /// jobs, so that jobs are queued in the order in which they changed it.
+    /// Held only for in-memory operations, never across a disk call. It is locked before the job
+    /// sender, so that jobs are queued in the order in which they changed the state.
     pub(super) state: Mutex<LogContents<D>>,
-    /// Apart from the above, which whoever wakes the lane still holds: it would only wake to wait.
+    /// Has its own lock, because the caller that wakes the writer still holds `state`, and the
+    /// writer would wake only to block.
     hint: Mutex<Option<Bytes>>,
     writes: Mutex<WriteTimes>,
-    /// Bytes that may still be queued.
-    pub(super) room: Arc<Semaphore>,
+    /// The free space in the queue, in bytes.
+    pub(super) space: Arc<Semaphore>,
     pub(super) queue_bytes: usize,
 }
 
 pub(super) struct LogContents<D: Disk> {
-    pub(super) live: Live,
+    pub(super) entries: EntryIndex,
     pub(super) durable: Option<u64>,
-    /// Truncations that readers see and the lane has not written: what it still writes of entries
-    /// after them is gone already.
+    /// Truncations that readers already see but that are not written yet. Entries that the writer
+    /// writes ahead of them may already be removed.
     pub(super) truncations: VecDeque<u64>,
     pub(super) files: BTreeMap<u64, Arc<D::File>>,
-    /// Where the newest durable group ends; zeros before the first.
+    /// The end of the newest durable group; zeros before the first.
     pub(super) end: Previous,
-    pub(super) left: Option<Left>,
-    /// The vote saved last.
+    pub(super) retired: Option<Retired>,
+    /// The last saved vote.
     pub(super) vote: Option<Bytes>,
     pub(super) counters: Counters,
 }
 
-/// Segments that are to be removed.
+/// Segments that are retired and waiting to be purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Left {
-    /// The first that stays.
+pub(super) struct Retired {
+    /// The first segment that is not retired.
     pub(super) segment: u64,
-    /// No entry before it is newer.
+    /// The highest entry index in the retired segments.
     pub(super) upto: u64,
 }
 
 impl<D: Disk> SharedLog<D> {
     pub(super) fn new(
-        live: Live,
+        entries: EntryIndex,
         files: BTreeMap<u64, Arc<D::File>>,
         end: Previous,
         limits: &Limits,
     ) -> Self {
         let state = LogContents {
-            durable: live.last(),
-            live,
+            durable: entries.last(),
+            entries,
             truncations: VecDeque::new(),
             files,
             end,
-            left: None,
+            retired: None,
             vote: None,
             counters: Counters::default(),
         };
         let queue_bytes = limits.queue_bytes.min(Semaphore::MAX_PERMITS);
-        let room = Arc::new(Semaphore::new(queue_bytes));
+        let space = Arc::new(Semaphore::new(queue_bytes));
         Self {
             state: Mutex::new(state),
             hint: Mutex::default(),
             writes: Mutex::default(),
-            room,
+            space,
             queue_bytes,
         }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, LogContents<D>> {
-        // A panic elsewhere leaves the node to end; nothing here is trusted after a restart.
+        // A panic elsewhere ends the node, and none of this state survives the restart.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) async fn room(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
+    pub(super) async fn space(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
         let wanted = u32::try_from(bytes.min(self.queue_bytes)).unwrap_or(u32::MAX);
-        Arc::clone(&self.room)
+        Arc::clone(&self.space)
             .acquire_many_owned(wanted)
             .await
             .map_err(|_| ended())
@@ -113,7 +114,7 @@ impl<D: Disk> SharedLog<D> {
         self.state().counters.syncs += 1;
     }
 
-    /// A group is durable: its changes, in order.
+    /// Records that a group is durable, and applies its changes in order.
     pub(super) fn written(
         &self,
         changes: impl Iterator<Item = Written>,
@@ -129,75 +130,78 @@ impl<D: Disk> SharedLog<D> {
                 Written::Truncate => drop(state.truncations.pop_front()),
             }
         }
-        state.live.evict(cache_bytes);
+        state.entries.evict(cache_bytes);
         state.counters.groups += 1;
         state.counters.syncs += 1;
         state.counters.bytes += bytes;
     }
 
-    /// Forgets the segments before this one; returns which they were.
+    /// Removes the segments before this one from the state, and returns their numbers.
     pub(super) fn drop_before(&self, segment: u64) -> Vec<u64> {
         let mut state = self.state();
-        state.live.drop_before(segment);
-        state.left = state.left.filter(|left| left.segment > segment);
-        let kept = state.files.split_off(&segment);
-        std::mem::replace(&mut state.files, kept)
+        state.entries.drop_before(segment);
+        state.retired = state.retired.filter(|retired| retired.segment > segment);
+        let retained = state.files.split_off(&segment);
+        std::mem::replace(&mut state.files, retained)
             .into_keys()
             .collect()
     }
 
-    /// Where the payloads of a range are, as of one moment, until they reach `bytes_max`.
-    pub(super) fn find(&self, range: Range<u64>, bytes_max: u64) -> Vec<(u64, Found<D>)> {
+    /// Locates the payloads of a range as one consistent snapshot, up to `bytes_max` bytes.
+    pub(super) fn find(&self, range: Range<u64>, bytes_max: u64) -> Vec<(u64, PayloadSource<D>)> {
         let state = self.state();
-        let held = state.live.range();
-        let mut left = bytes_max;
-        let mut found = Vec::new();
-        for index in range.start.max(held.start)..range.end.min(held.end) {
-            let (len, place) = state.find(index);
-            if len > left && !found.is_empty() {
+        let available = state.entries.range();
+        let mut remaining = bytes_max;
+        let mut sources = Vec::new();
+        for index in range.start.max(available.start)..range.end.min(available.end) {
+            let (len, source) = state.find(index);
+            if len > remaining && !sources.is_empty() {
                 break;
             }
-            left = left.saturating_sub(len);
-            found.push((index, place));
+            remaining = remaining.saturating_sub(len);
+            sources.push((index, source));
         }
-        found
+        sources
     }
 }
 
 impl<D: Disk> LogContents<D> {
     fn entry_written(&mut self, index: u64, location: Location) {
         self.counters.entries += 1;
-        // Readers may have seen it truncated, and even replaced, before it was written.
+        // The entry may have been truncated, and even replaced, before it was written.
         if self.truncations.iter().all(|from| index < *from) {
-            self.live.written(index, location);
+            self.entries.written(index, location);
             self.durable = Some(index);
         }
     }
 
-    fn find(&self, index: u64) -> (u64, Found<D>) {
-        if let Some(payload) = self.live.cached(index) {
+    fn find(&self, index: u64) -> (u64, PayloadSource<D>) {
+        if let Some(payload) = self.entries.cached(index) {
             let len = u64::try_from(payload.len()).expect("invariant: a payload is bounded");
-            return (len, Found::InMemory(payload));
+            return (len, PayloadSource::InMemory(payload));
         }
         let at = self
-            .live
+            .entries
             .location(index)
             .expect("invariant: an entry is cached or written");
         let file = self
             .files
             .get(&at.segment)
-            .expect("invariant: a location names a segment");
-        (u64::from(at.len), Found::OnFile(at, Arc::clone(file)))
+            .expect("invariant: a location refers to an open segment");
+        (
+            u64::from(at.len),
+            PayloadSource::OnFile(at, Arc::clone(file)),
+        )
     }
 }
 
-/// Where a payload is.
-pub(super) enum Found<D: Disk> {
+/// The source from which a payload is read.
+pub(super) enum PayloadSource<D: Disk> {
     InMemory(Bytes),
     OnFile(Location, Arc<D::File>),
 }
 
-impl<D: Disk> Found<D> {
+impl<D: Disk> PayloadSource<D> {
     pub(super) fn payload(self, index: u64) -> io::Result<Bytes> {
         let (at, file) = match self {
             Self::InMemory(payload) => return Ok(payload),
@@ -209,11 +213,11 @@ impl<D: Disk> Found<D> {
         match frame::record(&Bytes::from(bytes)) {
             Some((
                 Record::Entry {
-                    index: found,
+                    index: stored_index,
                     payload,
                 },
                 _,
-            )) if found == index => Ok(payload),
+            )) if stored_index == index => Ok(payload),
             _ => Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!("entry `{index}` of the raft log is damaged on disk"),
@@ -222,7 +226,7 @@ impl<D: Disk> Found<D> {
     }
 }
 
-/// One change of a durable group.
+/// One change made by a durable group.
 pub(super) enum Written {
     Entry(u64, Location),
     Truncate,

@@ -1,8 +1,8 @@
-//! Reading a running log again, and leaving the part of it that is damaged.
+//! Scrubs a running log, and retires its damaged segments.
 //!
-//! Nobody else has this node's log, so a damaged group is not repaired: the log goes on in a new
-//! segment, and the segments before it are removed once a snapshot stands for all their entries. Until
-//! then a start refuses the log, as it must: what it acknowledged cannot be read.
+//! No other node has a copy of this log, so a damaged group is not repaired. The log continues in a
+//! new segment, and the earlier segments are purged once a snapshot covers all their entries. Until
+//! then a start must reject the log, because acknowledged entries are unreadable.
 
 use std::io;
 use std::sync::Arc;
@@ -12,30 +12,30 @@ use tokio::sync::oneshot;
 use crate::env::{Disk, DiskFile};
 
 use super::frame::Previous;
-use super::recover::{Group, NoGroup, read_group, segment_path};
+use super::recover::{Group, GroupError, read_group, segment_path};
 use super::writer::Job;
 use super::{Wal, WalError, ended};
 
-/// How far a walk over the durable groups has come; begins with the oldest.
+/// The position of a scrub over the durable groups. It starts at the oldest.
 #[derive(Debug, Default)]
-pub struct Walk {
+pub struct VerifyCursor {
     segment: u64,
     offset: u64,
-    /// Sequence and place of the group before, when it was read.
+    /// The sequence number and location of the previous group, if it was read.
     before: Option<(u64, Previous)>,
 }
 
 impl<D: Disk> Wal<D> {
-    /// Reads the next durable group from its file, holds it against the one before and returns its
-    /// length in bytes; `None` after the newest.
+    /// Reads the next durable group from disk, verifies its link to the previous one, and returns
+    /// its length in bytes; `None` after the newest.
     ///
     /// # Errors
-    /// [`WalError`] for a group that is not what was written; the walk stays before it.
-    pub fn verify_next(&self, walk: &mut Walk) -> Result<Option<usize>, WalError> {
+    /// [`WalError`] if the group is damaged. The cursor then stays before it.
+    pub fn verify_next(&self, cursor: &mut VerifyCursor) -> Result<Option<usize>, WalError> {
         loop {
             let (segment, file, durable) = {
                 let state = self.shared.state();
-                let Some((segment, file)) = state.files.range(walk.segment..).next() else {
+                let Some((segment, file)) = state.files.range(cursor.segment..).next() else {
                     return Ok(None);
                 };
                 (*segment, Arc::clone(file), state.end)
@@ -43,76 +43,81 @@ impl<D: Disk> Wal<D> {
             if segment > durable.segment {
                 return Ok(None);
             }
-            if segment != walk.segment {
-                walk.enter(segment);
+            if segment != cursor.segment {
+                cursor.enter(segment);
             }
             let end = if segment == durable.segment {
                 durable.end
             } else {
                 file.len()?
             };
-            if walk.offset < end {
-                return self.verify_group(walk, &*file, end).map(Some);
+            if cursor.offset < end {
+                return self.verify_group(cursor, &*file, end).map(Some);
             }
             if segment == durable.segment {
                 return Ok(None);
             }
-            walk.segment = segment.saturating_add(1);
-            walk.offset = 0;
+            cursor.segment = segment.saturating_add(1);
+            cursor.offset = 0;
         }
     }
 
-    /// Begins a new segment, so that this one and those before it can go; nothing if it is to go
-    /// already. What may be purged for its sake is [`Wal::left`].
+    /// Starts a new segment, so that `segment` and those before it can be purged. Does nothing if
+    /// it is already retired. [`Wal::retired_index`] returns the index to purge up to.
     ///
     /// # Errors
     /// `BrokenPipe` when the log is closed.
-    pub async fn leave(&self, segment: u64) -> io::Result<()> {
-        let (done, left) = oneshot::channel();
-        self.send(Job::Leave { segment, done })?;
-        left.await.map_err(|_| ended())
+    pub async fn retire_segment(&self, segment: u64) -> io::Result<()> {
+        let (done, retired) = oneshot::channel();
+        self.send(Job::Retire { segment, done })?;
+        retired.await.map_err(|_| ended())
     }
 
-    /// The newest entry of segments that were left and are not removed yet.
-    pub fn left(&self) -> Option<u64> {
-        self.shared.state().left.map(|left| left.upto)
+    /// Returns the newest entry of the segments that are retired but not purged yet.
+    pub fn retired_index(&self) -> Option<u64> {
+        self.shared.state().retired.map(|retired| retired.upto)
     }
 
-    /// Reads both slots of the vote again, and says whether they are what was written; with `mend`
-    /// the vote is saved anew, durably, where they are not.
+    /// Rereads both vote slots, and returns whether they are intact. If they are not and `repair`
+    /// is set, the vote is saved again durably.
     ///
     /// # Errors
     /// `BrokenPipe` when the log is closed.
-    pub async fn verify_vote(&self, mend: bool) -> io::Result<bool> {
-        let (done, whole) = oneshot::channel();
-        self.send(Job::VerifyVote { mend, done })?;
-        whole.await.map_err(|_| ended())
+    pub async fn verify_vote(&self, repair: bool) -> io::Result<bool> {
+        let (done, intact) = oneshot::channel();
+        self.send(Job::VerifyVote { repair, done })?;
+        intact.await.map_err(|_| ended())
     }
 
-    fn verify_group(&self, walk: &mut Walk, file: &D::File, end: u64) -> Result<usize, WalError> {
-        let problem = match read_group(file, walk.offset, end) {
-            Ok(Ok(group)) if walk.follows(&group) => return Ok(walk.pass(&group)),
-            Ok(Ok(_)) => "the group does not follow the one before",
-            Ok(Err(NoGroup::Bad(problem) | NoGroup::Foreign(problem))) => problem,
-            Ok(Err(NoGroup::Version(_))) => "the version is another",
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "the file ends before",
-            Err(_) => "it cannot be read",
+    fn verify_group(
+        &self,
+        cursor: &mut VerifyCursor,
+        file: &D::File,
+        end: u64,
+    ) -> Result<usize, WalError> {
+        let problem = match read_group(file, cursor.offset, end) {
+            Ok(Ok(group)) if cursor.follows(&group) => return Ok(cursor.advance(&group)),
+            Ok(Ok(_)) => "the group does not follow the previous one",
+            Ok(Err(GroupError::Bad(problem) | GroupError::Foreign(problem))) => problem,
+            Ok(Err(GroupError::Version(_))) => "the group has an unsupported version",
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "the file is truncated",
+            Err(_) => "the group cannot be read",
         };
         Err(WalError::Corrupt {
-            file: segment_path(&self.dir, walk.segment),
-            offset: walk.offset,
+            file: segment_path(&self.dir, cursor.segment),
+            offset: cursor.offset,
             problem,
         })
     }
 }
 
-impl Walk {
-    /// The segment that the walk stands in.
+impl VerifyCursor {
+    /// Returns the cursor's current segment.
     pub fn segment(&self) -> u64 {
         self.segment
     }
 
-    /// Goes on with a segment; those between may have been removed.
+    /// Moves to a segment. The segments in between may have been purged.
     fn enter(&mut self, segment: u64) {
         self.before = self
             .before
@@ -130,7 +135,7 @@ impl Walk {
         }
     }
 
-    fn pass(&mut self, group: &Group) -> usize {
+    fn advance(&mut self, group: &Group) -> usize {
         self.offset += group.header.group_len();
         let previous = Previous {
             segment: self.segment,

@@ -1,19 +1,19 @@
-//! The vote: one small file with two slots, written in turn, so that a torn write leaves the vote
-//! before it.
+//! The vote file: two slots that are written alternately, so that a torn write leaves the previous
+//! vote intact.
 //!
 //! ```text
 //! slot     offset  0  magic "candvt"
 //!                  6  version u16 = 1
 //!                  8  id of the log
-//!                 24  number of the vote u64, from 1, no gaps; vote n lies in slot n mod 2
+//!                 24  number of the vote u64, from 1, no gaps; vote n is in slot n mod 2
 //!                 32  sequence of the newest group that was durable u64
 //!                 40  length of the payload u32
 //!                 44  CRC-32C of bytes 0..44 and the payload u32
 //!                 48  payload
 //! ```
 //!
-//! A slot repeats how far the log was durable and a group header repeats the number of the newest
-//! durable vote: damage to the tail of one is told from a torn write by the other.
+//! A slot records how far the log was durable, and a group header records the number of the newest
+//! durable vote. So each file distinguishes damage at the end of the other from a torn write.
 
 use std::sync::Arc;
 
@@ -25,10 +25,10 @@ use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 use super::WalError;
 use super::frame::LogId;
 
-/// Longest vote: what is left of a slot.
+/// The maximum vote length: a slot minus its header.
 pub const VOTE_LEN_MAX: usize = SLOT_LEN - SLOT_HEADER_LEN;
 
-/// Bytes of one slot: one page, so that no disk's sector spans both.
+/// The length of one slot: one page, so that no disk sector spans both slots.
 const SLOT_LEN: usize = 4096;
 const SLOT_HEADER_LEN: usize = 48;
 const MAGIC: [u8; 6] = *b"candvt";
@@ -52,7 +52,7 @@ pub(super) struct VoteFile<D: Disk> {
 }
 
 impl<D: Disk> VoteFile<D> {
-    /// The file in a log's directory; made by the first vote.
+    /// Creates a handle for the vote file in `dir`. The first vote creates the file.
     pub(super) fn new(disk: D, dir: Arc<str>) -> Self {
         Self {
             disk,
@@ -61,7 +61,7 @@ impl<D: Disk> VoteFile<D> {
         }
     }
 
-    /// The newest whole vote; not known to be durable before [`Self::write_anew`].
+    /// Reads the newest intact vote. It may not be durable until [`Self::rewrite`] has run.
     pub(super) fn newest(&self) -> Result<Option<Vote>, WalError> {
         let Some(bytes) = self.disk.read(&self.path())? else {
             return Ok(None);
@@ -76,9 +76,9 @@ impl<D: Disk> VoteFile<D> {
         Ok(newest)
     }
 
-    /// Makes durable what is read, in a new file that takes the place of this one: a sync that failed may
-    /// have left it in memory alone, and written over itself it could be torn.
-    pub(super) fn write_anew(&mut self) -> std::io::Result<()> {
+    /// Replaces the file with a durable copy. A failed fsync may have left its contents only in the
+    /// page cache, and rewriting it in place could tear it.
+    pub(super) fn rewrite(&mut self) -> std::io::Result<()> {
         let path = self.path();
         let Some(bytes) = self.disk.read(&path)? else {
             return Ok(());
@@ -99,9 +99,9 @@ impl<D: Disk> VoteFile<D> {
         Ok(())
     }
 
-    /// Whether the slots hold this vote and the one before it.
+    /// Returns whether the slots hold this vote and the previous one.
     ///
-    /// A slot that cannot be read holds neither.
+    /// An unreadable slot holds neither.
     pub(super) fn holds(&self, number: u64, payload: &[u8]) -> bool {
         let Ok(Some(bytes)) = self.disk.read(&self.path()) else {
             return false;
@@ -159,10 +159,10 @@ impl Vote {
         bytes
     }
 
-    /// A slot's vote, `None` when it holds no whole one.
+    /// Decodes a slot; `None` if it holds no intact vote.
     ///
     /// # Errors
-    /// The version, if this program does not know it.
+    /// The slot's version, if it is unsupported.
     fn decode(bytes: &[u8]) -> Result<Option<Self>, u16> {
         let mut from = Reader::new("vote", bytes);
         if from.array() != Ok(MAGIC) {
@@ -180,8 +180,8 @@ impl Vote {
         let (payload_len, crc) = (from.u32()?, from.u32()?);
         let payload = from.raw(usize::try_from(payload_len).unwrap_or(usize::MAX))?;
         let head = bytes.get(..SLOT_HEADER_LEN - 4).unwrap_or_default();
-        let whole = crc == crc32c::crc32c_append(crc32c::crc32c(head), payload);
-        Ok(whole.then(|| Self {
+        let intact = crc == crc32c::crc32c_append(crc32c::crc32c(head), payload);
+        Ok(intact.then(|| Self {
             log_id,
             number,
             sequence,
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slot_has_the_bytes_its_table_says_and_no_flipped_bit_passes() {
+    fn a_slot_matches_the_documented_layout_and_every_bit_flip_is_detected() {
         let log_id = *b"0123456789abcdef";
         let vote = Vote {
             log_id,

@@ -1,10 +1,11 @@
-//! The lane that writes: takes what waits, writes it as one group, makes it durable, answers.
+//! The writer thread: writes the queued jobs as one group, syncs it, and completes them.
 //!
-//! No timer gathers a group: it is whatever arrived while the last one was being made durable. The
-//! one timer closes an idle log, so that its last entries too are covered by a later header.
+//! Group commit uses no timer: a group is whatever arrived while the previous one was being synced.
+//! The only timer writes an empty group when the log is idle, so that a later header covers the
+//! last entries too.
 //!
-//! Any error here ends the process. After a failed sync nobody knows what is on the disk; a
-//! start reads it again.
+//! Any error here ends the process. After a failed fsync the contents of the disk are unknown until
+//! the next start reads them.
 
 use std::io;
 use std::sync::Arc;
@@ -18,24 +19,25 @@ use crate::env::{Disk, DiskFile, Env, OpenMode};
 
 use super::frame::{self, HEADER_LEN, Header, LogId, Previous, Record};
 use super::index::Location;
-use super::recover::{End, segment_path};
-use super::shared::{Left, SharedLog, Written};
+use super::recover::{LogEnd, segment_path};
+use super::shared::{Retired, SharedLog, Written};
 use super::vote::{Vote, VoteFile};
 use super::{AppendDone, EXIT_DISK, Limits};
 
-/// Zeros written ahead of the log's end. The sync of a group that replaces them writes no metadata,
-/// and takes a quarter to a half less time.
+/// The zeros preallocated after the end of the log. The fsync of a group that overwrites them
+/// writes no metadata, and takes a quarter to a half less time.
 const PREALLOCATE_BYTES: u64 = 128 << 10;
 
-/// A longer group brings no zeros: writing everything twice would cost more than it saves.
+/// Longer groups do not preallocate, because writing everything twice would cost more than it
+/// saves.
 const SMALL_GROUP_BYTES: u64 = PREALLOCATE_BYTES / 16;
 
-/// What the lane is asked for, in the order it was asked.
+/// A request to the writer thread. Jobs run in submission order.
 pub(super) enum Job {
     Append {
         records: Vec<(u64, Bytes)>,
         done: AppendDone,
-        room: OwnedSemaphorePermit,
+        space: OwnedSemaphorePermit,
     },
     Purge {
         upto: u64,
@@ -45,12 +47,12 @@ pub(super) enum Job {
         from: u64,
         done: oneshot::Sender<()>,
     },
-    Leave {
+    Retire {
         segment: u64,
         done: oneshot::Sender<()>,
     },
     VerifyVote {
-        mend: bool,
+        repair: bool,
         done: oneshot::Sender<bool>,
     },
     Vote {
@@ -65,31 +67,31 @@ pub(super) struct Writer<E: Env> {
     pub(super) limits: Limits,
     pub(super) shared: Arc<SharedLog<E::Disk>>,
     pub(super) log_id: LogId,
-    pub(super) end: End,
-    /// The segment written to; `None` before the first group.
+    pub(super) end: LogEnd,
+    /// The current segment; `None` before the first group.
     pub(super) segment: Option<(u64, Arc<<E::Disk as Disk>::File>)>,
-    /// Zeros in that segment after its last group.
+    /// The preallocated bytes after that segment's last group.
     pub(super) preallocated: u64,
     pub(super) vote_file: VoteFile<E::Disk>,
-    /// Number of the newest vote.
+    /// The number of the newest vote.
     pub(super) votes: u64,
     /// The newest vote.
     pub(super) vote: Option<Bytes>,
-    /// The newest hint written, for the first group of the next segment.
+    /// The newest commit hint written, which the first group of the next segment repeats.
     pub(super) committed: Option<Bytes>,
-    /// The next group begins a segment, however long this one is.
-    pub(super) leaving: bool,
+    /// Forces the next group to start a new segment.
+    pub(super) force_roll: bool,
     pub(super) group: Group,
 }
 
-/// A group being gathered.
+/// A group being assembled.
 #[derive(Default)]
 pub(super) struct Group {
     body: Vec<u8>,
     records: u32,
-    /// What it does to the log, in order; places are those in the body.
+    /// The group's changes to the log, in order. Offsets are relative to the body.
     changes: Vec<Change>,
-    answers: Vec<Answer>,
+    completions: Vec<Completion>,
 }
 
 enum Change {
@@ -97,11 +99,11 @@ enum Change {
     Truncate,
 }
 
-/// Whom to tell when a group is durable.
-enum Answer {
+/// An action to run once a group is durable.
+enum Completion {
     Append {
         done: AppendDone,
-        _room: OwnedSemaphorePermit,
+        _space: OwnedSemaphorePermit,
     },
     Purge {
         floor: u64,
@@ -113,7 +115,7 @@ enum Answer {
 }
 
 impl<E: Env> Writer<E> {
-    /// Runs until every handle on the log is gone or it was closed.
+    /// Runs until the log is closed or every handle is dropped.
     pub(super) async fn run(mut self, mut jobs: UnboundedReceiver<Job>) {
         loop {
             let job = if self.is_covered() {
@@ -133,8 +135,9 @@ impl<E: Env> Writer<E> {
         self.or_exit(Self::trim);
     }
 
-    /// Covers what the process before wrote last, before any of it is reported as durable: if a
-    /// failed sync left it to the page cache alone, its loss will show as damage, never as an end.
+    /// Writes a group that covers the previous process's last write, before any of it is reported
+    /// as durable. If a failed fsync left that write only in the page cache, its loss then shows as
+    /// corruption, never as the end of the log.
     pub(super) fn cover(&mut self) -> io::Result<()> {
         if self.is_covered() {
             Ok(())
@@ -170,7 +173,7 @@ impl<E: Env> Writer<E> {
             Job::Append {
                 records,
                 done,
-                room,
+                space,
             } => {
                 for (index, payload) in records {
                     self.group.push(&Record::Entry { index, payload });
@@ -178,9 +181,10 @@ impl<E: Env> Writer<E> {
                         self.flush_gathered()?;
                     }
                 }
-                self.group
-                    .answers
-                    .push(Answer::Append { done, _room: room });
+                self.group.completions.push(Completion::Append {
+                    done,
+                    _space: space,
+                });
             }
             Job::Purge { upto, done } => {
                 self.flush_gathered()?;
@@ -188,24 +192,26 @@ impl<E: Env> Writer<E> {
                 if floor > self.end.floor {
                     self.group.push(&Record::Floor(floor));
                 }
-                self.group.answers.push(Answer::Purge { floor, done });
+                self.group
+                    .completions
+                    .push(Completion::Purge { floor, done });
             }
             Job::Truncate { from, done } => {
                 self.group.push(&Record::Truncate(from));
-                self.group.answers.push(Answer::Truncate { done });
+                self.group.completions.push(Completion::Truncate { done });
             }
-            Job::Leave { segment, done } => {
-                self.leave(segment)?;
+            Job::Retire { segment, done } => {
+                self.retire_segment(segment)?;
                 let _ = done.send(());
             }
-            Job::VerifyVote { mend, done } => {
-                let _ = done.send(self.verify_vote(mend)?);
+            Job::VerifyVote { repair, done } => {
+                let _ = done.send(self.verify_vote(repair)?);
             }
             Job::Vote { payload, done } => {
-                // Never before the appends it was asked after.
+                // A vote must not become durable before the appends that were queued ahead of it.
                 self.flush_gathered()?;
                 self.write_vote(payload)?;
-                // Whoever asked may have gone.
+                // The requester may have gone away.
                 let _ = done.send(());
             }
         }
@@ -231,33 +237,34 @@ impl<E: Env> Writer<E> {
         Ok(())
     }
 
-    /// Goes on in a new segment, unless this one goes already.
-    fn leave(&mut self, segment: u64) -> io::Result<()> {
+    /// Starts a new segment, unless `segment` is already retired.
+    fn retire_segment(&mut self, segment: u64) -> io::Result<()> {
         self.flush_gathered()?;
-        let goes = |left: Left| segment < left.segment;
-        if self.shared.state().left.is_some_and(goes) {
+        let is_retired = |retired: Retired| segment < retired.segment;
+        if self.shared.state().retired.is_some_and(is_retired) {
             return Ok(());
         }
-        self.leaving = true;
+        self.force_roll = true;
         self.flush()?;
-        self.leaving = false;
+        self.force_roll = false;
         let mut state = self.shared.state();
-        state.left = Some(Left {
+        state.retired = Some(Retired {
             segment: self.end.previous.segment,
             upto: state.durable.unwrap_or(0),
         });
         Ok(())
     }
 
-    /// Whether both slots are what was written last; what is not is written again.
-    fn verify_vote(&mut self, mend: bool) -> io::Result<bool> {
+    /// Returns whether both vote slots are intact. If they are not and `repair` is set, rewrites
+    /// both.
+    fn verify_vote(&mut self, repair: bool) -> io::Result<bool> {
         let Some(payload) = self.vote.clone() else {
             return Ok(true);
         };
         if self.vote_file.holds(self.votes, &payload) {
             return Ok(true);
         }
-        if mend {
+        if repair {
             self.flush_gathered()?;
             self.write_vote(payload.clone())?;
             self.write_vote(payload)?;
@@ -265,10 +272,10 @@ impl<E: Env> Writer<E> {
         Ok(false)
     }
 
-    /// The oldest segment that must stay when entries up to `upto` may go.
+    /// Returns the oldest segment that must remain if entries up to `upto` are purged.
     fn floor_for(&self, upto: u64) -> u64 {
         let current = self.segment.as_ref().map_or(1, |(segment, _)| *segment);
-        let needed = self.shared.state().live.oldest_segment_above(upto);
+        let needed = self.shared.state().entries.oldest_segment_above(upto);
         needed.unwrap_or(current).max(self.end.floor)
     }
 
@@ -276,14 +283,15 @@ impl<E: Env> Writer<E> {
         if self.group.records > 0 {
             self.flush()?;
         }
-        // A purge may have had nothing to write.
-        let answers = std::mem::take(&mut self.group.answers);
-        answers
+        // A purge may have had nothing to write, but must still be completed.
+        let completions = std::mem::take(&mut self.group.completions);
+        completions
             .into_iter()
-            .try_for_each(|answer| self.answer(answer))
+            .try_for_each(|completion| self.complete(completion))
     }
 
-    /// Writes what is gathered, or an empty group, and returns when it is durable and known to be.
+    /// Writes the assembled group, which may be empty, and returns once it is durable and
+    /// published.
     fn flush(&mut self) -> io::Result<()> {
         let hint = self.shared.take_hint();
         let group = std::mem::take(&mut self.group);
@@ -312,7 +320,7 @@ impl<E: Env> Writer<E> {
         let ended = self.env.monotonic();
         self.shared.writes().end(ended);
 
-        // Durable. A crash from here on loses nothing but the answers.
+        // The group is durable. A crash from here on loses only the completions.
         let end = start + header.group_len();
         let digest = header.digest();
         self.end.previous = Previous {
@@ -336,27 +344,28 @@ impl<E: Env> Writer<E> {
             self.limits.cache_bytes,
         );
         group
-            .answers
+            .completions
             .into_iter()
-            .try_for_each(|answer| self.answer(answer))
+            .try_for_each(|completion| self.complete(completion))
     }
 
-    /// Writes zeros after the place of a small group that makes the file grow. They are written
-    /// first, so a disk without room for them keeps nothing of the group.
+    /// Preallocates zeros after a small group that would extend the file. The zeros are written
+    /// first, so if the disk has no space for them, no part of the group is written.
     fn preallocate(&mut self, file: &impl DiskFile, start: u64, group_len: u64) -> io::Result<()> {
         let end = start + group_len;
-        let room = self.limits.segment_bytes.saturating_sub(end);
-        if group_len <= self.preallocated || group_len > SMALL_GROUP_BYTES || room == 0 {
+        let space = self.limits.segment_bytes.saturating_sub(end);
+        if group_len <= self.preallocated || group_len > SMALL_GROUP_BYTES || space == 0 {
             self.preallocated = self.preallocated.saturating_sub(group_len);
             return Ok(());
         }
-        self.preallocated = room.min(PREALLOCATE_BYTES);
+        self.preallocated = space.min(PREALLOCATE_BYTES);
         let len = usize::try_from(self.preallocated).map_err(io::Error::other)?;
         file.write_all_at(&vec![0; len], end)
     }
 
-    /// Cuts unused zeros off, durably: in any segment but the last they would be read as damage.
-    /// After a crash before that this is still the last one, and the start cuts them off.
+    /// Durably truncates unused preallocated zeros, which recovery treats as damage in any segment
+    /// but the last. After an earlier crash this is still the last segment, and recovery truncates
+    /// them.
     fn trim(&mut self) -> io::Result<()> {
         if let Some((_, file)) = self.segment.as_ref().filter(|_| self.preallocated > 0) {
             file.set_len(self.end.previous.end)?;
@@ -367,17 +376,17 @@ impl<E: Env> Writer<E> {
         Ok(())
     }
 
-    /// Whether a body of this length begins a new segment.
+    /// Returns whether a body of this length starts a new segment.
     fn rolls(&self, body_len: usize) -> bool {
-        // The hint of a prefix is small and may lead a segment beyond its length.
+        // This ignores the prefix, whose small hint may take a segment over its limit.
         let len = u64::from(fits(HEADER_LEN + body_len));
         self.segment.is_none()
-            || self.leaving
+            || self.force_roll
             || self.end.previous.end + len > self.limits.segment_bytes
     }
 
-    /// The records that stand before the gathered ones: the hint, and in a segment's first group
-    /// what must not be lost with the segments before it.
+    /// Returns the records that precede the assembled ones: a new commit hint and, in a segment's
+    /// first group, the floor and hint that must outlive the earlier segments.
     fn prefix(&mut self, rolls: bool, hint: Option<Bytes>) -> (Vec<u8>, u32) {
         let (mut prefix, mut records) = (Vec::new(), 0);
         if rolls {
@@ -414,23 +423,23 @@ impl<E: Env> Writer<E> {
         Ok(file)
     }
 
-    fn answer(&mut self, answer: Answer) -> io::Result<()> {
-        // Whoever asked may have gone.
-        match answer {
-            Answer::Append { done, .. } => done(Ok(())),
-            Answer::Purge { floor, done } => {
+    fn complete(&mut self, completion: Completion) -> io::Result<()> {
+        // The requester may have gone away.
+        match completion {
+            Completion::Append { done, .. } => done(Ok(())),
+            Completion::Purge { floor, done } => {
                 self.remove_before(floor)?;
                 let _ = done.send(());
             }
-            Answer::Truncate { done } => {
+            Completion::Truncate { done } => {
                 let _ = done.send(());
             }
         }
         Ok(())
     }
 
-    /// Removes segments that a durable floor no longer needs; one that comes back after a crash is
-    /// removed at the next start.
+    /// Deletes the segments below a durable floor. If one reappears after a crash, the next start
+    /// deletes it.
     fn remove_before(&mut self, floor: u64) -> io::Result<()> {
         self.end.floor = self.end.floor.max(floor);
         for segment in self.shared.drop_before(floor) {
@@ -443,7 +452,8 @@ impl<E: Env> Writer<E> {
 }
 
 impl Change {
-    /// Where it went, given where the gathered records begin in the segment.
+    /// Returns the change with its location, given the offset of the assembled records in the
+    /// segment.
     fn written(&self, segment: u64, body_at: u32) -> Written {
         match self {
             Self::Entry { index, at, len } => {

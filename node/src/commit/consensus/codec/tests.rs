@@ -84,8 +84,8 @@ fn append() -> impl Strategy<Value = AppendEntriesRequest<C>> {
     )
 }
 
-/// Decoding gives back what was encoded; every shorter or longer text is refused.
-fn exact<T: PartialEq + std::fmt::Debug>(
+/// Asserts that decoding returns what was encoded, and rejects shorter or longer input.
+fn assert_round_trip<T: PartialEq + std::fmt::Debug>(
     bytes: &Bytes,
     expected: &T,
     decode: impl Fn(Bytes) -> Result<T, CodecError>,
@@ -103,7 +103,7 @@ fn exact<T: PartialEq + std::fmt::Debug>(
     longer.push(0);
     assert!(
         decode(longer.into()).is_err(),
-        "a byte too many was accepted"
+        "a trailing byte was accepted"
     );
     let mut newer = bytes.to_vec();
     newer[0] += 1;
@@ -117,32 +117,32 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn stored_records_come_back_exactly(
+    fn stored_records_round_trip(
         hard in (prop::option::of(vote()), prop::option::of(log_id())),
         id in log_id(),
         stored in (prop::option::of(log_id()), membership()),
         body in prop::collection::vec(any::<u8>(), 0..200),
     ) {
         let hard = HardState { vote: hard.0, purged: hard.1 };
-        exact(&encode_hard_state(&hard), &hard, decode_hard_state);
-        exact(&encode_hint(&id), &id, decode_hint);
+        assert_round_trip(&encode_hard_state(&hard), &hard, decode_hard_state);
+        assert_round_trip(&encode_hint(&id), &id, decode_hint);
 
         let blank = Entry::new(id, EntryPayload::Blank);
-        exact(&encode_entry(&blank), &blank, decode_entry);
+        assert_round_trip(&encode_entry(&blank), &blank, decode_entry);
         let member = Entry::new(id, EntryPayload::Membership(stored.1.clone()));
-        exact(&encode_entry(&member), &member, decode_entry);
-        // A command ends where its record ends, so that any shorter record is a shorter command.
+        assert_round_trip(&encode_entry(&member), &member, decode_entry);
+        // A command extends to the end of its record, so a shorter record is a shorter command.
         let command = Entry::new(id, EntryPayload::Normal(Command(body.into())));
         let bytes = encode_entry(&command);
         assert_eq!(bytes.len(), entry_len(&command));
         assert_eq!(decode_entry(bytes).unwrap(), command);
 
         let stored = StoredMembership::new(stored.0, stored.1);
-        exact(&encode_stored_membership(&stored), &stored, decode_stored_membership);
+        assert_round_trip(&encode_stored_membership(&stored), &stored, decode_stored_membership);
     }
 
     #[test]
-    fn peer_messages_come_back_exactly(
+    fn peer_messages_round_trip(
         append in append(),
         votes in (vote(), vote()),
         ids in (prop::option::of(log_id()), prop::option::of(log_id())),
@@ -150,7 +150,7 @@ proptest! {
         to: u64,
     ) {
         let decode = |bytes| decode_append::<()>(bytes).map(|m| format!("{m:?}"));
-        exact(&encode_append(&append), &format!("{append:?}"), decode);
+        assert_round_trip(&encode_append(&append), &format!("{append:?}"), decode);
         let body = encode_append(&append);
         for (sent, got) in append.entries.iter().zip(decode_append::<()>(body).unwrap().entries) {
             assert_eq!(*sent, got);
@@ -162,21 +162,21 @@ proptest! {
             AppendEntriesResponse::Conflict,
             AppendEntriesResponse::HigherVote(votes.0),
         ] {
-            exact(&encode_appended(&reply), &reply, decode_appended);
+            assert_round_trip(&encode_append_response(&reply), &reply, decode_append_response);
         }
 
-        let mut ballot = VoteRequest::<C>::new(votes.0, ids.0);
-        ballot.leadership_transfer = flag;
-        exact(&encode_ballot(&ballot), &ballot, decode_ballot);
-        let answer = VoteResponse::<C>::new(votes.0, ids.0, flag);
-        exact(&encode_answer(&answer), &answer, decode_answer);
+        let mut request = VoteRequest::<C>::new(votes.0, ids.0);
+        request.leadership_transfer = flag;
+        assert_round_trip(&encode_vote_request(&request), &request, decode_vote_request);
+        let response = VoteResponse::<C>::new(votes.0, ids.0, flag);
+        assert_round_trip(&encode_vote_response(&response), &response, decode_vote_response);
 
         let transfer = TransferLeaderRequest::<C>::new(votes.0, to, ids.0);
-        exact(&encode_transfer(&transfer), &transfer, decode_transfer);
+        assert_round_trip(&encode_transfer(&transfer), &transfer, decode_transfer);
         let changed = TransferLeaderError::VoteChanged { expected: votes.0, actual: votes.1 };
         let behind = TransferLeaderError::LogNotFlushed { expected: ids.0, actual: ids.1 };
         for reply in [Ok(()), Err(changed), Err(behind)] {
-            exact(&encode_transferred::<()>(&reply), &reply, decode_transferred::<()>);
+            assert_round_trip(&encode_transfer_response::<()>(&reply), &reply, decode_transfer_response::<()>);
         }
     }
 
@@ -192,15 +192,15 @@ proptest! {
         let _ = decode_entry(bytes.clone());
         let _ = decode_stored_membership(bytes.clone());
         let _ = decode_append::<()>(bytes.clone());
-        let _ = decode_appended::<()>(bytes.clone());
-        let _ = decode_ballot::<()>(bytes.clone());
-        let _ = decode_answer::<()>(bytes.clone());
+        let _ = decode_append_response::<()>(bytes.clone());
+        let _ = decode_vote_request::<()>(bytes.clone());
+        let _ = decode_vote_response::<()>(bytes.clone());
         let _ = decode_transfer::<()>(bytes.clone());
-        let _ = decode_transferred::<()>(bytes);
+        let _ = decode_transfer_response::<()>(bytes);
     }
 }
 
-/// What other nodes and later versions read: the bytes themselves, written down once.
+/// Pins the bytes that other nodes and later versions read.
 #[test]
 fn entries_have_the_documented_bytes() {
     let id = LogId {
@@ -231,12 +231,12 @@ fn entries_have_the_documented_bytes() {
 }
 
 #[test]
-fn contradictions_and_excesses_are_refused() {
+fn inconsistent_and_oversized_input_is_rejected() {
     let entry = |tail: &str| {
         let head = "0102000000000000000200000000000000030000000000000102";
         decode_entry(hex::decode(format!("{head}{tail}")).unwrap().into()).unwrap_err()
     };
-    // A voter the membership does not describe.
+    // A voter that is not among the nodes.
     let unknown = "01000100000000000000080001\
                    00000000000000070003613a31";
     assert!(matches!(entry(unknown), CodecError::Invalid(_)));
@@ -259,7 +259,7 @@ fn contradictions_and_excesses_are_refused() {
             ..
         }
     ));
-    // Entries that leave out an index.
+    // Entries that skip an index.
     let id = |index| LogId {
         leader_id: LeaderId {
             term: 1,
@@ -282,7 +282,7 @@ fn contradictions_and_excesses_are_refused() {
     let refused = decode_append::<()>(encode_append(&request)).unwrap_err();
     assert_eq!(
         refused,
-        CodecError::Invalid("entries do not follow each other")
+        CodecError::Invalid("entry indexes are not consecutive")
     );
     // A command above the limit.
     let long = vec![0; COMMAND_LEN_MAX + 1];

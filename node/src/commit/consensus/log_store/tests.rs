@@ -1,4 +1,4 @@
-//! openraft's own conformance suite, on our log store.
+//! Runs openraft's conformance suite against the log store.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::env::sim::{SimDisk, SimEnv};
 
 type C = TypeConfig<u64>;
 
-/// Our state machine adapter with the snapshots it does not have: the suite purges, and after a
-/// purge openraft asks for one. Nothing is learnt here about snapshots.
+/// The state machine adapter plus stub snapshots: the suite purges, and openraft then requires a
+/// snapshot. This does not test snapshots.
 struct WithSnapshots {
     inner: RaftMachine<Journal>,
     snapshot: Arc<Mutex<Option<SnapshotMetaOf<C>>>>,
@@ -115,10 +115,10 @@ async fn passes_the_suite_of_openraft() {
 }
 
 async fn four_blanks(term: u64) -> LogStore<SimDisk> {
-    four(term, &EntryPayload::Blank).await
+    four_entries(term, &EntryPayload::Blank).await
 }
 
-async fn four(term: u64, payload: &EntryPayload) -> LogStore<SimDisk> {
+async fn four_entries(term: u64, payload: &EntryPayload) -> LogStore<SimDisk> {
     let env = SimEnv::new(SimDisk::new(), 1);
     let (wal, recovered) = Wal::open(&env, "raft", Limits::default()).unwrap();
     let mut log = LogStore::open(wal, &recovered).await.unwrap();
@@ -142,14 +142,14 @@ fn id(term: u64, index: u64) -> LogId {
 #[tokio::test]
 async fn replication_reads_an_entry_that_is_longer_than_a_batch() {
     let bytes = vec![7; usize::try_from(APPEND_BYTES_MAX).unwrap() + 1];
-    let mut log = four(4, &EntryPayload::Normal(Command(bytes.into()))).await;
+    let mut log = four_entries(4, &EntryPayload::Normal(Command(bytes.into()))).await;
     let read = RaftLogReader::<C>::limited_get_log_entries(&mut log, 1, 4).await;
     let read: Vec<_> = read.unwrap().iter().map(|entry| entry.log_id).collect();
     assert_eq!(read, [id(4, 1)]);
 }
 
 #[tokio::test]
-async fn replication_may_read_what_was_just_cut_off_and_apply_may_not() {
+async fn reading_truncated_entries_fails_for_apply_but_not_for_replication() {
     let mut log = four_blanks(4).await;
     let mut reader = log.clone();
     let mut stream = Box::pin(RaftLogReader::<C>::entries_stream(&mut reader, 0..4).await);
@@ -157,14 +157,14 @@ async fn replication_may_read_what_was_just_cut_off_and_apply_may_not() {
         .await
         .unwrap();
 
-    let cut = RaftLogReader::<C>::limited_get_log_entries(&mut log, 2, 4)
+    let truncated = RaftLogReader::<C>::limited_get_log_entries(&mut log, 2, 4)
         .await
         .unwrap();
-    assert_eq!(cut, []);
-    let kept = RaftLogReader::<C>::limited_get_log_entries(&mut log, 1, 4)
+    assert_eq!(truncated, []);
+    let remaining = RaftLogReader::<C>::limited_get_log_entries(&mut log, 1, 4)
         .await
         .unwrap();
-    assert_eq!(kept.len(), 1);
+    assert_eq!(remaining.len(), 1);
     for expected in [id(4, 0), id(4, 1)] {
         assert_eq!(stream.next().await.unwrap().unwrap().log_id, expected);
     }
@@ -176,10 +176,11 @@ async fn replication_may_read_what_was_just_cut_off_and_apply_may_not() {
 }
 
 #[tokio::test]
-async fn a_commit_index_is_believed_only_for_an_entry_the_log_holds() {
+async fn a_commit_hint_is_trusted_only_if_the_log_contains_its_entry() {
     let mut log = four_blanks(4).await;
-    // Held; replaced under a later leader before the crash; lost with the crash.
-    for (saved, believed) in [
+    // The entry is present; was replaced under a later leader before the crash; was lost in the
+    // crash.
+    for (saved, trusted) in [
         (id(4, 2), Some(id(4, 2))),
         (id(5, 2), None),
         (id(4, 9), None),
@@ -188,6 +189,6 @@ async fn a_commit_index_is_believed_only_for_an_entry_the_log_holds() {
             .await
             .unwrap();
         let read = RaftLogStorage::<C>::read_committed(&mut log).await.unwrap();
-        assert_eq!(read, believed);
+        assert_eq!(read, trusted);
     }
 }

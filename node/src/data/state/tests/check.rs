@@ -1,15 +1,15 @@
-//! The check of a whole store, whose readers share its keys out between them.
+//! Tests the startup check of a store, whose readers divide the keys between them.
 
 use super::*;
-use crate::data::state::cached_store::Kept;
+use crate::data::state::cached_store::CachedStore;
 use crate::data::state::check::read_all;
-use crate::data::state::store::seal_record;
+use crate::data::state::store::add_checksum;
 
-/// Several times what a reader takes before it shares.
+/// Several times the number of records that a reader reads before it shares its range.
 const RECORDS: u32 = 20_000;
 
 #[test]
-fn a_check_reads_every_record_once_wherever_the_keys_lie() {
+fn the_check_reads_every_record_once_for_any_key_distribution() {
     let number = |at: u32| at.to_be_bytes();
     let spread = |at: u32| sha3_256(&number(at)).to_vec();
     let long = |at: u32| [&[0x10; 300][..], &number(at)].concat();
@@ -20,7 +20,7 @@ fn a_check_reads_every_record_once_wherever_the_keys_lie() {
         Some(shape) => shape(at),
         None => shapes[usize::try_from(at % 4).unwrap()](at),
     };
-    // The last time all of them.
+    // The last round mixes all shapes.
     for shape in 0..=shapes.len() {
         let records = (0..RECORDS).map(|at| (of(shape, at), number(at).to_vec()));
         let records: BTreeMap<_, _> = records.collect();
@@ -28,19 +28,19 @@ fn a_check_reads_every_record_once_wherever_the_keys_lie() {
         for (key, record) in &records {
             digest.add(key, record);
         }
-        let sealed = records
+        let stored = records
             .iter()
-            .map(|(key, record)| (key.clone(), seal_record(key, record)));
-        let shelf = Shelf::default();
-        shelf.0.lock().unwrap().records = sealed.collect();
-        let kept = Kept::new(Arc::new(shelf.clone()), &tiny());
-        assert_eq!(read_all(&shelf, &kept), Ok(digest));
+            .map(|(key, record)| (key.clone(), add_checksum(key, record)));
+        let mock = MockStore::default();
+        mock.0.lock().unwrap().records = stored.collect();
+        let cached = CachedStore::new(Arc::new(mock.clone()), &tiny());
+        assert_eq!(read_all(&mock, &cached), Ok(digest));
 
-        // One that is damaged ends it, whoever meets it.
-        let mut shelved = shelf.0.lock().unwrap();
-        let last = shelved.records.values_mut().next_back().unwrap();
+        // One damaged record fails the check, whichever reader finds it.
+        let mut contents = mock.0.lock().unwrap();
+        let last = contents.records.values_mut().next_back().unwrap();
         last[0] ^= 1;
-        drop(shelved);
-        assert!(read_all(&shelf, &kept).unwrap_err().0.contains("damaged"));
+        drop(contents);
+        assert!(read_all(&mock, &cached).unwrap_err().0.contains("damaged"));
     }
 }

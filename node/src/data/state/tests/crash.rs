@@ -1,15 +1,15 @@
-//! Every crash of ledger, marker and store together, over an engine that syncs nothing.
+//! Tests every crash point of ledger, marker and store together, with an engine that never syncs.
 //!
-//! The engines of the product open files of their own, which no simulated disk sees. This one keeps
-//! each record in a file and promises as little as they do (`StateStore::keep`), so a crash leaves of
-//! a keep whatever subset it likes; the folders are switched by the product's own code.
+//! The real engines open their own files, which a simulated disk cannot see. This engine stores
+//! each record in a file and guarantees as little as they do (`StateStore::keep`), so a crash
+//! leaves an arbitrary subset of a flush. The production code still switches the directories.
 
 use super::*;
-use crate::data::state::directory::Folder;
-use crate::data::state::store::{Found, KeepError};
+use crate::data::state::directory::StoreDir;
+use crate::data::state::store::{RawPairs, StateStoreError};
 use crate::env::sim::every_crash::{Pace, every_crash};
 
-struct FileEngine(Folder<SimDisk>, SimDisk);
+struct FileEngine(StoreDir<SimDisk>, SimDisk);
 
 struct FileStore {
     disk: SimDisk,
@@ -20,24 +20,24 @@ const CLAIM: &str = "claim";
 
 impl FileEngine {
     fn boxed(disk: &SimDisk) -> Box<dyn Engine> {
-        Box::new(Self(Folder::on(disk, "files"), disk.clone()))
+        Box::new(Self(StoreDir::on(disk, "files"), disk.clone()))
     }
 }
 
 impl Engine for FileEngine {
-    fn open(&self) -> Result<Arc<dyn StateStore>, KeepError> {
-        let dir = self.0.settle(false).map_err(unreadable)?;
+    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
+        let dir = self.0.prepare(false).map_err(unreadable)?;
         let disk = self.1.clone();
         Ok(Arc::new(FileStore { disk, dir }))
     }
 
-    fn wipe(&self) -> Result<(), KeepError> {
+    fn wipe(&self) -> Result<(), StateStoreError> {
         self.0.wipe()
     }
 }
 
 impl FileStore {
-    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, KeepError> {
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StateStoreError> {
         let path = format!("{}/{name}", self.dir);
         self.disk.read(&path).map_err(unreadable)
     }
@@ -49,7 +49,7 @@ impl FileStore {
         file.write_all_at(bytes, 0)
     }
 
-    fn forget(&self, name: &str) -> std::io::Result<()> {
+    fn remove(&self, name: &str) -> std::io::Result<()> {
         let path = format!("{}/{name}", self.dir);
         match self.disk.stat(&path)? {
             Some(_) => self.disk.remove_file(&path),
@@ -59,34 +59,35 @@ impl FileStore {
 }
 
 impl StateStore for FileStore {
-    fn claim(&self) -> Result<Option<Claim>, KeepError> {
+    fn claim(&self) -> Result<Option<Claim>, StateStoreError> {
         let bytes = self.read(CLAIM)?;
-        let claim = |bytes: Vec<u8>| Claim::from_bytes(&bytes).ok_or(KeepError("torn".into()));
+        let claim =
+            |bytes: Vec<u8>| Claim::from_bytes(&bytes).ok_or(StateStoreError("torn".into()));
         bytes.map(claim).transpose()
     }
 
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeepError> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateStoreError> {
         self.read(&hex::encode(key))
     }
 
-    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<Found, KeepError> {
+    fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<RawPairs, StateStoreError> {
         let names = self.disk.list(&self.dir).map_err(unreadable)?.into_iter();
-        let keys = names.filter_map(|found| hex::decode(found.name).ok());
-        let behind = |key: &Vec<u8>| match from {
+        let keys = names.filter_map(|entry| hex::decode(entry.name).ok());
+        let in_range = |key: &Vec<u8>| match from {
             Bound::Unbounded => true,
             Bound::Included(from) => &key[..] >= from,
             Bound::Excluded(from) => &key[..] > from,
         };
         let record = |key: Vec<u8>| Ok((key.clone(), self.get(&key)?.unwrap_or_default()));
-        keys.filter(behind).take(limit).map(record).collect()
+        keys.filter(in_range).take(limit).map(record).collect()
     }
 
-    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), KeepError> {
+    fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), StateStoreError> {
         let write = || {
             for (key, record) in changes {
                 match record {
                     Some(record) => self.write(&hex::encode(key), record)?,
-                    None => self.forget(&hex::encode(key))?,
+                    None => self.remove(&hex::encode(key))?,
                 }
             }
             self.write(CLAIM, &claim.to_bytes())
@@ -97,22 +98,24 @@ impl StateStore for FileStore {
 
 /// INV-5.
 #[tokio::test]
-async fn a_crash_at_any_step_of_a_keep_costs_at_most_a_fold_and_never_a_record() {
+async fn a_crash_at_any_step_of_a_flush_costs_at_most_a_rebuild_and_loses_no_record() {
     let disk = SimDisk::new();
     disk.record();
     let mut node = Node::open(&disk, FileEngine::boxed(&disk), 0);
-    // By size of the ledger the fold of it; by step which of these was durable.
-    let mut folds = BTreeMap::from([(TreeSize(0), node.digest())]);
+    // The state digest at each ledger size, and the size that was durable at each step.
+    let mut digests = BTreeMap::from([(TreeSize(0), node.digest())]);
     let mut durable = vec![(disk.history_len(), TreeSize(0))];
     for (round, commands) in [1, 1, 2].into_iter().enumerate() {
         node.run(commands);
-        folds.insert(node.ledger.size(), node.digest());
-        let cut = node.mark();
+        digests.insert(node.ledger.size(), node.digest());
+        let batch = node.mark();
         durable.push((disk.history_len(), node.ledger.size()));
-        node.fold.keep(&cut, node.markers.newest().size).unwrap();
+        node.shared
+            .flush(&batch, node.markers.newest().size)
+            .unwrap();
         if round == 1 {
-            // Its store is of no use to the next start, which deletes it.
-            let dir = Folder::on(&disk, "files").settle(false).unwrap();
+            // Invalidate the store, so that the next start deletes it.
+            let dir = StoreDir::on(&disk, "files").prepare(false).unwrap();
             disk.remove_file(&format!("{dir}/{CLAIM}")).unwrap();
             node = Node::open(&disk, FileEngine::boxed(&disk), node.commands);
             assert!(matches!(node.origin, StateOrigin::Rebuilt { .. }));
@@ -131,7 +134,7 @@ async fn a_crash_at_any_step_of_a_keep_costs_at_most_a_fold_and_never_a_record()
         let size = node.ledger.size();
         let floor = durable.iter().rev().find(|(step, _)| *step <= at.step);
         assert!(floor.is_none_or(|(_, floor)| size >= *floor), "{at:?}");
-        assert_eq!(Some(&node.digest()), folds.get(&size), "{at:?}");
+        assert_eq!(Some(&node.digest()), digests.get(&size), "{at:?}");
         match node.origin {
             StateOrigin::Loaded { size } => *loaded.entry(size).or_insert(0) += 1,
             StateOrigin::Rebuilt { .. } => rebuilt += 1,
@@ -140,7 +143,7 @@ async fn a_crash_at_any_step_of_a_keep_costs_at_most_a_fold_and_never_a_record()
     })
     .await;
     let steps = history.len();
-    println!("state: {steps} steps, {states} states, {rebuilt} folded, loaded {loaded:?}");
+    println!("state: {steps} steps, {states} states, {rebuilt} rebuilt, loaded {loaded:?}");
     assert!(loaded.len() >= 3 && rebuilt > states / 10);
     assert!(states > 1_000, "only {states} states");
 }

@@ -1,5 +1,5 @@
-//! The three layers against all records in memory: random changes, cuts, keeps, reads and starts,
-//! with room for next to nothing in every layer.
+//! Tests the three layers against an in-memory model, with random changes, batches, flushes, reads
+//! and restarts, and almost no space in any layer.
 
 use std::collections::VecDeque;
 
@@ -12,41 +12,41 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 
-/// Most of them over the store in memory, which opens no files.
+/// Most seeds use only the in-memory store, which opens no files.
 const SEEDS: u64 = 12;
 const SEEDS_ON_DISK: u64 = 2;
 const STEPS: u32 = 300;
 
 /// INV-5.
 #[test]
-fn every_layer_and_every_store_shows_what_all_records_in_memory_would() {
+fn every_layer_and_store_matches_the_in_memory_model() {
     for seed in 0..SEEDS {
         let on_disk = ENGINES.iter().copied().filter(|_| seed < SEEDS_ON_DISK);
         for kind in [None].into_iter().chain(on_disk.map(Some)) {
             println!("seed {seed} {kind:?}");
-            let folder = tempfile::tempdir().unwrap();
-            let disk = RealDisk::open(folder.path()).unwrap();
-            let mut story = Story::new(seed, &disk, kind);
+            let dir = tempfile::tempdir().unwrap();
+            let disk = RealDisk::open(dir.path()).unwrap();
+            let mut scenario = Scenario::new(seed, &disk, kind);
             for _ in 0..STEPS {
-                story.step();
-                story.compare();
+                scenario.step();
+                scenario.compare();
             }
         }
     }
 }
 
-struct Story {
+struct Scenario {
     rng: Rng,
     disk: RealDisk,
     kind: Option<StateEngine>,
-    fold: Fold,
+    shared: SharedState,
     all: MemoryState,
-    /// Cuts that are not kept yet, with all records at each.
-    cuts: VecDeque<(Cut, MemoryState)>,
-    kept: MemoryState,
+    /// The batches that are not flushed yet, each with the model at that point.
+    batches: VecDeque<(FlushBatch, MemoryState)>,
+    flushed: MemoryState,
 }
 
-impl Story {
+impl Scenario {
     fn new(seed: u64, disk: &RealDisk, kind: Option<StateEngine>) -> Self {
         let engine = Self::engine(disk, kind);
         let state = LiveState::empty(engine.open().unwrap(), tiny());
@@ -54,10 +54,10 @@ impl Story {
             rng: Rng::seed_from_u64(seed),
             disk: disk.clone(),
             kind,
-            fold: Fold::new(state, engine),
+            shared: SharedState::new(state, engine),
             all: MemoryState::new(),
-            cuts: VecDeque::new(),
-            kept: MemoryState::new(),
+            batches: VecDeque::new(),
+            flushed: MemoryState::new(),
         }
     }
 
@@ -72,11 +72,11 @@ impl Story {
         match self.rng.random_range(0..20) {
             0..10 => self.change(),
             10..13 => {
-                let cut = self.fold.cut();
-                self.cuts.push_back((cut, self.all.clone()));
+                let batch = self.shared.take_batch();
+                self.batches.push_back((batch, self.all.clone()));
             }
-            13..17 => self.keep(),
-            // A long time without a marker, and a queue taken from its front.
+            13..17 => self.flush(),
+            // A long stretch without a marker, and a queue consumed from its front.
             17 => (0..6).for_each(|_| self.change()),
             18 => self.take_from_the_front(),
             _ if self.rng.random_bool(0.3) => self.start(),
@@ -91,7 +91,7 @@ impl Story {
                 let key = self.key();
                 let last = Seq(self.rng.random_range(0..4));
                 let n = self.rng.random_range(1..4);
-                // Subjects are never forgotten.
+                // Subjects are never deleted.
                 let gone = !Key::is_subject(&key.to_bytes()) && self.rng.random_bool(0.4);
                 (
                     key,
@@ -103,21 +103,21 @@ impl Story {
     }
 
     fn apply(&mut self, changes: &Changes) {
-        self.fold.apply(changes).unwrap();
+        self.shared.apply(changes).unwrap();
         self.all.apply(changes);
     }
 
-    fn keep(&mut self) {
-        if let Some((cut, all)) = self.cuts.pop_front() {
-            self.fold.keep(&cut, TreeSize(0)).unwrap();
-            self.kept = all;
+    fn flush(&mut self) {
+        if let Some((batch, all)) = self.batches.pop_front() {
+            self.shared.flush(&batch, TreeSize(0)).unwrap();
+            self.flushed = all;
         }
     }
 
     fn take_from_the_front(&mut self) {
         let within = self.prefix();
         for _ in 0..4 {
-            let first = self.fold.read().next(&within, None).unwrap();
+            let first = self.shared.read().next(&within, None).unwrap();
             assert_eq!(first, self.all.next(&within, None).unwrap());
             match first {
                 Some((key, _)) if !Key::is_subject(&key.to_bytes()) => {
@@ -128,12 +128,12 @@ impl Story {
         }
     }
 
-    /// Starts again from what the store holds.
+    /// Restarts from the store's contents.
     fn start(&mut self) {
         let Some(kind) = self.kind else { return };
-        self.cuts.clear();
+        self.batches.clear();
         let gone = LiveState::empty(MemoryEngine.open().unwrap(), tiny());
-        self.fold = Fold::new(gone, Box::new(MemoryEngine));
+        self.shared = SharedState::new(gone, Box::new(MemoryEngine));
         wait_for_lock(&self.disk);
         let engine = engine(&self.disk, kind);
         let store = engine.open().unwrap();
@@ -141,22 +141,22 @@ impl Story {
             Some(claim) => LiveState::load(&store, claim, tiny()).unwrap(),
             None => LiveState::empty(store, tiny()),
         };
-        self.fold = Fold::new(state, engine);
-        self.all = self.kept.clone();
+        self.shared = SharedState::new(state, engine);
+        self.all = self.flushed.clone();
     }
 
     fn compare(&mut self) {
-        assert_eq!(self.fold.read().digest(), self.all.digest());
+        assert_eq!(self.shared.read().digest(), self.all.digest());
         for _ in 0..6 {
             let key = self.key();
-            let found = self.fold.read().get(&key).unwrap();
-            assert_eq!(found, self.all.get(&key).unwrap(), "{key:?}");
+            let actual = self.shared.read().get(&key).unwrap();
+            assert_eq!(actual, self.all.get(&key).unwrap(), "{key:?}");
             let within = self.prefix();
             let key = self.rng.random_bool(0.6).then(|| self.key());
             let after = key.filter(|key| key.to_bytes().starts_with(within.as_bytes()));
-            let found = self.fold.read().next(&within, after.as_ref()).unwrap();
+            let actual = self.shared.read().next(&within, after.as_ref()).unwrap();
             let want = self.all.next(&within, after.as_ref()).unwrap();
-            assert_eq!(found, want, "{within:?} after {after:?}");
+            assert_eq!(actual, want, "{within:?} after {after:?}");
         }
     }
 

@@ -2,9 +2,9 @@
 use super::*;
 use crate::env::sim::SimDisk;
 
-fn kept(crc: u32, sealed: u64, for_good: bool) -> Kept {
+fn meta(crc: u32, sealed: u64, for_good: bool) -> CheckpointMeta {
     let sealed = Micros(sealed);
-    Kept {
+    CheckpointMeta {
         crc,
         sealed,
         for_good,
@@ -24,11 +24,11 @@ fn full(generation: u64) -> Marker {
         }),
         membership: Some(Bytes::from_static(b"voters 1, 2, 3")),
         sealed: TreeSize(69_999),
-        checkpoints: KeptNotes {
+        checkpoints: CheckpointIndex {
             by_size: BTreeMap::from([
-                (1, kept(0, 0, false)),
-                (300, kept(u32::MAX, Micros::MAX.0, true)),
-                (69_999, kept(1 << 31, Micros::MAX.0, false)),
+                (1, meta(0, 0, false)),
+                (300, meta(u32::MAX, Micros::MAX.0, true)),
+                (69_999, meta(1 << 31, Micros::MAX.0, false)),
             ]),
             keyset: [5; 32],
         },
@@ -49,7 +49,7 @@ fn decode(slot: &[u8]) -> Result<Marker, &'static str> {
 }
 
 #[test]
-fn a_slot_reads_back_and_no_changed_bit_or_length_does() {
+fn a_slot_round_trips_and_any_changed_bit_or_length_is_rejected() {
     for marker in [Marker::empty(1), full(2)] {
         let slot = marker.encode();
         assert_eq!(decode(&slot), Ok(marker));
@@ -64,17 +64,17 @@ fn a_slot_reads_back_and_no_changed_bit_or_length_does() {
     }
 }
 
-/// With a right checksum over wrong fields, nothing is read, allocated or panics.
+/// Invalid fields under a valid checksum are rejected, without a large allocation or a panic.
 #[test]
-fn refuses_fields_that_do_not_fit() {
-    let sealed = |body: &[u8], format| framed::encode(MAGIC, format, body);
+fn invalid_fields_are_rejected() {
+    let frame = |body: &[u8], format| framed::encode(MAGIC, format, body);
     let body = full(2).encode();
     let body = &body[16..body.len() - 32];
-    assert_eq!(decode(&sealed(body, FORMAT)), Ok(full(2)));
+    assert_eq!(decode(&frame(body, FORMAT)), Ok(full(2)));
     for len in 0..body.len() {
-        assert!(decode(&sealed(&body[..len], FORMAT)).is_err(), "{len}");
+        assert!(decode(&frame(&body[..len], FORMAT)).is_err(), "{len}");
     }
-    // The counts of an empty marker, grown or with spare bytes.
+    // The counts of an empty marker: too many, overlong, or huge.
     let empty = Marker::empty(2).encode();
     let empty = &empty[16..empty.len() - 35];
     for counts in [
@@ -83,13 +83,13 @@ fn refuses_fields_that_do_not_fit() {
         b"\x00\xff\xff\xff\xff\x7f",
     ] {
         assert!(
-            decode(&sealed(&[empty, counts].concat(), FORMAT)).is_err(),
+            decode(&frame(&[empty, counts].concat(), FORMAT)).is_err(),
             "{counts:?}"
         );
     }
-    // Earlier ones stood over other layouts.
+    // Other format versions describe other layouts.
     for other in [1, 2, 4] {
-        let refused = Marker::decode("marker.0", &sealed(body, other)).unwrap_err();
+        let refused = Marker::decode("marker.0", &frame(body, other)).unwrap_err();
         assert!(
             matches!(refused, StoreError::FormatUnknown { found, .. } if found == other),
             "{refused}"
@@ -98,7 +98,7 @@ fn refuses_fields_that_do_not_fit() {
 }
 
 #[test]
-fn the_greatest_readable_generation_counts_and_without_any_the_node_must_rejoin() {
+fn the_newest_readable_slot_is_used_and_without_one_the_node_must_rejoin() {
     let disk = SimDisk::new();
     assert!(read(&disk).unwrap().is_none());
     write(&disk, &Marker::empty(1)).unwrap();
@@ -115,22 +115,29 @@ fn the_greatest_readable_generation_counts_and_without_any_the_node_must_rejoin(
         disk.write_durable(file, &slot[..slot.len() / 2], 0o644)
             .unwrap();
     };
-    for (spoilt, other, generation) in [("marker.1", "marker.0", 2), ("marker.0", "marker.1", 3)] {
+    for (damaged, other, generation) in [("marker.1", "marker.0", 2), ("marker.0", "marker.1", 3)] {
         let disk = disk.fork();
-        torn(&disk, spoilt);
+        torn(&disk, damaged);
         let slots = read(&disk).unwrap().unwrap();
         assert_eq!(
             (slots.newest.generation, slots.older_applied),
             (generation, None)
         );
-        assert!(slots.lost.unwrap().contains(spoilt));
-        disk.remove_file(spoilt).unwrap();
-        assert!(read(&disk).unwrap().unwrap().lost.unwrap().contains(spoilt));
+        assert!(slots.lost.unwrap().contains(damaged));
+        disk.remove_file(damaged).unwrap();
+        assert!(
+            read(&disk)
+                .unwrap()
+                .unwrap()
+                .lost
+                .unwrap()
+                .contains(damaged)
+        );
         torn(&disk, other);
         let lost = read(&disk).err().unwrap();
         assert!(matches!(lost, StoreError::MarkerLost { .. }), "{lost}");
     }
-    // A slot in the place of the other is none: a restored copy of one file must not count twice.
+    // A slot copied over the other is invalid: a restored copy of one file must not count twice.
     let copy = disk.read("marker.1").unwrap().unwrap();
     disk.write_durable("marker.0", &copy, 0o644).unwrap();
     assert!(
@@ -144,7 +151,7 @@ fn the_greatest_readable_generation_counts_and_without_any_the_node_must_rejoin(
 }
 
 #[test]
-fn entries_without_a_marker_are_not_taken_for_a_new_node() {
+fn entries_without_a_marker_are_not_mistaken_for_a_new_node() {
     let disk = SimDisk::new();
     let mut opened = crate::data::store::Ledger::open(disk.clone()).unwrap();
     opened.ledger.append(&[b"entry"]).unwrap();

@@ -1,4 +1,4 @@
-//! Every crash of one history of appends and markers.
+//! Tests every crash point in a history of appends and markers.
 
 use std::collections::BTreeSet;
 
@@ -6,18 +6,18 @@ use super::*;
 use crate::env::sim::every_crash::{At, Pace, every_crash};
 use crate::env::sim::{Crash, Pending, SECTOR_BYTES, Tear};
 
-/// What the history did, and when which marker had become durable.
-struct Story {
-    /// By generation, from 2: the marker of the first start is the last that counts nothing.
+/// The markers that a history wrote, and when each became durable.
+struct Scenario {
+    /// The markers by generation, from 2, which is the last empty marker of the first start.
     markers: BTreeMap<u64, Marker>,
-    /// Step of the history at which the write of a generation had returned.
+    /// The step of the history at which each generation's write returned.
     durable: Vec<(usize, u64)>,
 }
 
 /// Grows a ledger by a few rounds of appends, checkpoints, values and markers.
-fn grow(disk: &SimDisk, rounds: u64) -> Story {
+fn grow(disk: &SimDisk, rounds: u64) -> Scenario {
     let mut a = open(disk);
-    let mut story = Story {
+    let mut scenario = Scenario {
         markers: BTreeMap::from([(a.marker.generation, a.marker.clone())]),
         durable: vec![(disk.history_len(), a.marker.generation)],
     };
@@ -25,28 +25,30 @@ fn grow(disk: &SimDisk, rounds: u64) -> Story {
         apply(&mut a.ledger, round);
         let draft = draft(&a.ledger, round + 1);
         if round % 2 == 1 {
-            // Apply goes on while the marker is being written, and is done again after a crash.
+            // Apply continues while the marker is being written, and is repeated after a crash.
             a.ledger
                 .append(&entries(size_after(round)..size_after(round) + 2))
                 .unwrap();
         }
         let marker = a.markers.write(draft).unwrap().clone();
-        story.durable.push((disk.history_len(), marker.generation));
-        story.markers.insert(marker.generation, marker);
+        scenario
+            .durable
+            .push((disk.history_len(), marker.generation));
+        scenario.markers.insert(marker.generation, marker);
         if round % 2 == 1 {
             a = open(disk);
         }
     }
-    story
+    scenario
 }
 
-/// Three checkpoints a minute, of which the third stays.
-const AGES: ThinAges = ThinAges {
+/// Thinning ages under which only the last of three checkpoints a minute is retained.
+const AGES: ThinningAges = ThinningAges {
     minute_after_ms: 30_000,
     hour_after_ms: 3_600_000,
 };
 
-/// What one command of the Raft log does; the same on every node and after every restart.
+/// Applies one Raft command, identically on every node and after every restart.
 fn apply(ledger: &mut Ledger<SimDisk>, round: u64) {
     let from = size_after(round.wrapping_sub(1));
     assert_eq!(ledger.size().0, from);
@@ -71,17 +73,17 @@ fn tenant(round: u64) -> &'static str {
     }
 }
 
-/// 3, 7, 8, 12, 16, 17 ...: inside files of 8, at their end, and across it.
+/// Returns 3, 7, 8, 12, 16, 17, ...: sizes inside files of 8 entries, at their end, and across it.
 fn size_after(round: u64) -> u64 {
     let rounds = round.wrapping_add(1);
     rounds / 3 * 8 + [0, 3, 7][usize::try_from(rounds % 3).unwrap()]
 }
 
-/// The ledger stands at one written marker, not below the one that had become durable, and holds
-/// all that this marker counts and nothing else.
-fn check(disk: &SimDisk, story: &Story, at: &At) -> Opened<SimDisk> {
+/// Asserts that the ledger is at a written marker, no older than the last durable one, and contains
+/// exactly what that marker covers.
+fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> OpenedLedger<SimDisk> {
     let opened = Ledger::open_with(disk.clone(), SMALL).unwrap_or_else(|e| panic!("{at:?}: {e}"));
-    let floor = story
+    let floor = scenario
         .durable
         .iter()
         .rev()
@@ -91,7 +93,7 @@ fn check(disk: &SimDisk, story: &Story, at: &At) -> Opened<SimDisk> {
         floor.is_none_or(|(_, floor)| generation >= *floor),
         "{at:?}: {generation}, and {floor:?} was durable"
     );
-    let Some(expected) = story.markers.get(&generation) else {
+    let Some(expected) = scenario.markers.get(&generation) else {
         assert_eq!((generation, opened.marker.size), (1, TreeSize(0)), "{at:?}");
         return opened;
     };
@@ -101,18 +103,18 @@ fn check(disk: &SimDisk, story: &Story, at: &At) -> Opened<SimDisk> {
     let reader = opened.ledger.reader();
     assert_eq!(reader.size(), expected.size);
     read_all(&reader).unwrap_or_else(|error| panic!("{at:?}: {error}"));
-    let kept: Vec<u64> = reader
+    let retained: Vec<u64> = reader
         .checkpoints()
         .into_iter()
         .map(|size| size.0)
         .collect();
-    let named: Vec<u64> = expected.checkpoints.by_size.keys().copied().collect();
-    assert_eq!(kept, named, "{at:?}");
+    let referenced: Vec<u64> = expected.checkpoints.by_size.keys().copied().collect();
+    assert_eq!(retained, referenced, "{at:?}");
     let applied = expected.last_applied.map_or(0, |at| at.index);
     for round in 0..applied + 2 {
         let (hash, bytes) = value(round);
-        let found = reader.value(tenant(round), &hash).unwrap();
-        assert_eq!(found, (round < applied).then_some(bytes), "{at:?}");
+        let actual = reader.value(tenant(round), &hash).unwrap();
+        assert_eq!(actual, (round < applied).then_some(bytes), "{at:?}");
     }
     opened
 }
@@ -120,21 +122,21 @@ fn check(disk: &SimDisk, story: &Story, at: &At) -> Opened<SimDisk> {
 /// INV-1, INV-3.
 #[tokio::test]
 async fn a_crash_at_any_step_recovers_exactly_a_durable_marker_and_grows_to_the_same_bytes() {
-    // 19 entries: three files of entries and of leaves, two of their parents.
+    // 19 entries: three entry files, three files of leaves, and two of their parents.
     const ROUNDS: u64 = 7;
     let disk = SimDisk::new();
     disk.record();
-    let story = grow(&disk, ROUNDS);
+    let scenario = grow(&disk, ROUNDS);
     let history = disk.history().unwrap();
     let reference = dump(&disk, "ledger");
     for rolled in [names::lines(16), names::nodes(0, 16), names::nodes(1, 8)] {
         assert!(reference.contains_key(&rolled), "{rolled}");
     }
-    let kept: Vec<u64> = story.markers.values().last().map_or(Vec::new(), |last| {
-        let kept = last.checkpoints.by_size.keys();
-        kept.copied().collect()
+    let retained: Vec<u64> = scenario.markers.values().last().map_or(Vec::new(), |last| {
+        let retained = last.checkpoints.by_size.keys();
+        retained.copied().collect()
     });
-    assert_eq!(kept, [2, 5, 6].map(size_after));
+    assert_eq!(retained, [2, 5, 6].map(size_after));
     let (mut tried, mut seen) = (0_usize, BTreeSet::new());
     let pace = Pace {
         again: 150,
@@ -143,10 +145,10 @@ async fn a_crash_at_any_step_recovers_exactly_a_durable_marker_and_grows_to_the_
         torn: 1,
     };
     let states = every_crash(&history, pace, async |disk, at| {
-        let generation = check(disk, &story, at).marker.generation;
+        let generation = check(disk, &scenario, at).marker.generation;
         seen.insert(generation);
         tried += 1;
-        // The Raft log is applied again; the odd rounds' last appends are beyond the end.
+        // Replay the Raft log. The last appends of odd rounds are beyond the end.
         if tried.is_multiple_of(10) {
             let disk = disk.fork();
             grow(&disk, ROUNDS);
@@ -163,16 +165,16 @@ async fn a_crash_at_any_step_recovers_exactly_a_durable_marker_and_grows_to_the_
     assert!(states > 2_000, "only {states} states");
 }
 
-/// A write whose power goes may spoil the durable bytes that share its block.
+/// A torn write may damage the durable bytes that share its block.
 #[test]
-fn puts_back_a_block_that_a_cut_off_write_has_spoilt() {
+fn recovery_restores_a_block_damaged_by_a_torn_write() {
     let disk = SimDisk::new();
     let mut a = open(&disk);
     a.ledger.append(&entries(0..5)).unwrap();
     a.markers.write(draft(&a.ledger, 1)).unwrap();
     a.ledger.append(&entries(5..7)).unwrap();
     let pending = disk.pending();
-    let spoilt: BTreeSet<String> = (0..pending.len())
+    let restored_files: BTreeSet<String> = (0..pending.len())
         .filter(
             |at| matches!(pending[*at], Pending::Write { offset, .. } if offset % SECTOR_BYTES > 0),
         )
@@ -182,7 +184,10 @@ fn puts_back_a_block_that_a_cut_off_write_has_spoilt() {
             disk.crash(&Crash::Torn { kept, tear });
             let opened = open(&disk);
             read_all(&opened.ledger.reader()).unwrap();
-            assert!(open(&disk).restored.is_empty(), "it is put back durably");
+            assert!(
+                open(&disk).restored.is_empty(),
+                "the block is restored durably"
+            );
             opened.restored
         })
         .collect();
@@ -194,6 +199,6 @@ fn puts_back_a_block_that_a_cut_off_write_has_spoilt() {
         .into_iter()
         .chain(["ledger/tree/00-000000000000", "ledger/tree/01-000000000000"])
     {
-        assert!(spoilt.contains(file), "{spoilt:?}");
+        assert!(restored_files.contains(file), "{restored_files:?}");
     }
 }

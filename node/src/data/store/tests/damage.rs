@@ -1,16 +1,16 @@
-//! One changed byte, anywhere.
+//! Tests the detection of one corrupted byte at any location.
 
 use super::*;
 use crate::env::{DiskFile, OpenMode};
 
-/// A ledger of 41 entries with checkpoints and values, at rest.
+/// Returns a closed ledger of 41 entries with checkpoints and values.
 fn at_rest() -> SimDisk {
     let disk = SimDisk::new();
     let mut a = open(&disk);
     for size in [10, 30, 41] {
         let from = a.ledger.size().0;
         a.ledger.append(&entries(from..size)).unwrap();
-        keep(&mut a.ledger, size).unwrap();
+        put_checkpoint(&mut a.ledger, size).unwrap();
     }
     for number in 0..6 {
         let (_, bytes) = value(number);
@@ -20,7 +20,7 @@ fn at_rest() -> SimDisk {
     disk
 }
 
-/// Where in a file, as an error should name it.
+/// Returns the location that an error should report for a byte of a file.
 fn place(disk: &SimDisk, file: &str, byte: usize) -> u64 {
     let name = file.rsplit('/').next().unwrap();
     let byte_u64 = u64_of(byte);
@@ -39,33 +39,33 @@ fn place(disk: &SimDisk, file: &str, byte: usize) -> u64 {
     }
 }
 
-/// What a reader of everything is told.
-fn look(disk: &SimDisk) -> Result<Vec<String>, StoreError> {
+/// Opens and reads the whole ledger, and returns the files that recovery restored.
+fn open_and_read(disk: &SimDisk) -> Result<Vec<String>, StoreError> {
     let opened = Ledger::open_with(disk.clone(), SMALL)?;
     read_all(&opened.ledger.reader())?;
     Ok(opened.restored)
 }
 
 #[test]
-fn one_changed_bit_in_the_ledger_is_named_with_file_and_place() {
+fn a_flipped_bit_in_the_ledger_is_reported_with_its_file_and_location() {
     let disk = at_rest();
-    assert!(look(&disk.fork()).unwrap().is_empty());
+    assert!(open_and_read(&disk.fork()).unwrap().is_empty());
     let mut named = 0;
     for (file, bytes) in dump(&disk, "ledger") {
-        // Two dozen places in each file, with other bits.
+        // Two dozen locations in each file, with varying bits.
         let step = (bytes.len() / 24) | 1;
         for byte in (0..bytes.len()).step_by(step) {
             let damaged = disk.fork();
             let bit = u8::try_from(byte % 8).unwrap();
             damaged.flip_bit(&file, byte, bit).unwrap();
             let context = format!("`{file}` byte {byte} bit {bit}");
-            match look(&damaged) {
+            match open_and_read(&damaged) {
                 Ok(restored) => assert_eq!(restored, [&*file], "{context}"),
                 Err(StoreError::Damaged {
-                    file: found, seq, ..
+                    file: actual, seq, ..
                 }) => {
                     let expected = (file.clone(), place(&disk, &file, byte));
-                    assert_eq!((found, seq), expected, "{context}");
+                    assert_eq!((actual, seq), expected, "{context}");
                     named += 1;
                 }
                 Err(other) => panic!("{context}: {other}"),
@@ -76,7 +76,7 @@ fn one_changed_bit_in_the_ledger_is_named_with_file_and_place() {
 }
 
 #[test]
-fn a_tile_with_a_changed_hash_is_never_shown() {
+fn a_tile_with_a_corrupted_hash_is_never_served() {
     let disk = at_rest();
     let rows = |reader: &LedgerReader<SimDisk>| {
         let row = |level: u8| reader.hashes(level, 0, (41 >> level).try_into().unwrap());
@@ -89,16 +89,17 @@ fn a_tile_with_a_changed_hash_is_never_shown() {
     let mut named = 0;
     for (file, bytes) in dump(&disk, "ledger/tree") {
         for byte in (0..bytes.len()).step_by(31) {
-            // While it runs: a start would put back files as short as these.
+            // Corrupt it after opening, because startup would restore files as short as these.
             let damaged = disk.fork();
             let reader = open(&damaged).ledger.reader();
             damaged.flip_bit(&file, byte, 3).unwrap();
-            let found = rows(&reader);
-            for (found, good) in found.into_iter().zip(&good) {
-                match found {
+            let actual = rows(&reader);
+            for (actual, good) in actual.into_iter().zip(&good) {
+                match actual {
                     Ok(row) => assert_eq!(row, *good, "`{file}` byte {byte}"),
                     Err(StoreError::Damaged { file: at, seq, .. }) => {
-                        // The last leaf has no parent that could say whether it or the entry is bad.
+                        // The last leaf has no parent to show whether the leaf or the entry is
+                        // damaged.
                         let known = seq != 40 && at == file;
                         assert!(known || seq == 40, "`{file}` byte {byte}: {at} at {seq}");
                         assert_eq!(seq, place(&disk, &file, byte));
@@ -113,7 +114,7 @@ fn a_tile_with_a_changed_hash_is_never_shown() {
 }
 
 #[test]
-fn a_changed_bit_in_a_pack_costs_no_more_than_the_values_it_hides() {
+fn a_flipped_bit_in_a_pack_loses_only_the_affected_values() {
     let disk = at_rest();
     for (file, bytes) in dump(&disk, "values") {
         for byte in (0..bytes.len()).step_by(3) {
@@ -125,7 +126,7 @@ fn a_changed_bit_in_a_pack_costs_no_more_than_the_values_it_hides() {
             for number in 0..6 {
                 let (hash, bytes) = value(number);
                 match reader.value("acme", &hash) {
-                    Ok(Some(found)) => assert_eq!(found, bytes),
+                    Ok(Some(actual)) => assert_eq!(actual, bytes),
                     Ok(None) if !opened.values_damaged.is_empty() => missing.push(number),
                     Err(StoreError::ValueDamaged { file: named, .. }) if named == file => {
                         missing.push(number);
@@ -133,7 +134,7 @@ fn a_changed_bit_in_a_pack_costs_no_more_than_the_values_it_hides() {
                     other => panic!("`{file}` byte {byte}: {other:?}"),
                 }
             }
-            // What a peer sends is kept, and found again after a restart.
+            // A value that a peer sends is stored, and survives a restart.
             for number in &missing {
                 let (_, bytes) = value(*number);
                 assert!(
@@ -148,15 +149,15 @@ fn a_changed_bit_in_a_pack_costs_no_more_than_the_values_it_hides() {
             let reader = open(&damaged).ledger.reader();
             for number in 0..6 {
                 let (hash, bytes) = value(number);
-                let found = reader.value("acme", &hash).unwrap();
-                assert_eq!(found, Some(bytes), "`{file}` byte {byte}, value {number}");
+                let actual = reader.value("acme", &hash).unwrap();
+                assert_eq!(actual, Some(bytes), "`{file}` byte {byte}, value {number}");
             }
         }
     }
 }
 
 #[test]
-fn a_file_that_is_short_or_gone_stops_the_start_and_changes_nothing() {
+fn a_short_or_missing_file_fails_startup_and_nothing_is_modified() {
     let disk = at_rest();
     for (file, bytes) in dump(&disk, "ledger") {
         for keep in [None, Some(bytes.len() - 1)] {
@@ -169,9 +170,9 @@ fn a_file_that_is_short_or_gone_stops_the_start_and_changes_nothing() {
                 }
             }
             let before = dump(&damaged, "ledger");
-            match look(&damaged) {
+            match open_and_read(&damaged) {
                 Err(StoreError::Damaged { file: named, .. }) => assert_eq!(named, file),
-                other => panic!("`{file}` cut to {keep:?}: {other:?}"),
+                other => panic!("`{file}` truncated to {keep:?}: {other:?}"),
             }
             assert_eq!(dump(&damaged, "ledger"), before);
         }
@@ -179,8 +180,8 @@ fn a_file_that_is_short_or_gone_stops_the_start_and_changes_nothing() {
 }
 
 #[test]
-fn a_ledger_that_contradicts_its_marker_is_known_as_damaged_from_the_start_on() {
-    // Entries, offsets and tree of another history, in themselves without fault.
+fn a_ledger_that_contradicts_its_marker_is_reported_as_damaged_at_startup() {
+    // The entries, offsets and tree of another history, which are consistent with each other.
     let (disk, other) = (at_rest(), SimDisk::new());
     let mut b = open(&other);
     let lines: Vec<Vec<u8>> = (0..41).map(|seq| entry(seq).to_ascii_uppercase()).collect();
@@ -189,13 +190,13 @@ fn a_ledger_that_contradicts_its_marker_is_known_as_damaged_from_the_start_on() 
     for (path, bytes) in dump(&other, "ledger") {
         disk.write_durable(&path, &bytes, 0o644).unwrap();
     }
-    // The marker's tails are put back over the other history, and do not make it this one.
+    // Restoring the marker's tails over the other history does not make it match.
     let reader = open(&disk).ledger.reader();
     assert!(ledger_damage(&reader.damages().borrow()).is_some());
 }
 
 #[test]
-fn the_first_damage_of_each_place_is_registered_and_nothing_else() {
+fn each_damaged_location_is_registered_once_and_other_errors_are_not() {
     let disk = at_rest();
     let clean = open(&disk.fork());
     let reader = clean.ledger.reader();
@@ -213,7 +214,10 @@ fn the_first_damage_of_each_place_is_registered_and_nothing_else() {
     let opened = open(&disk);
     let reader = opened.ledger.reader();
     let mut watched = reader.damages();
-    assert!(watched.borrow_and_update().is_empty(), "nobody has looked");
+    assert!(
+        watched.borrow_and_update().is_empty(),
+        "nothing has been read yet"
+    );
     for _ in 0..2 {
         reader.entry(Seq(3)).unwrap_err();
         for number in 0..6 {
@@ -221,7 +225,7 @@ fn the_first_damage_of_each_place_is_registered_and_nothing_else() {
         }
     }
     assert!(watched.has_changed().unwrap());
-    let found: Vec<_> = watched
+    let actual: Vec<_> = watched
         .borrow()
         .iter()
         .map(|damage| (damage.kind, damage.file.clone(), damage.place))
@@ -230,35 +234,36 @@ fn the_first_damage_of_each_place_is_registered_and_nothing_else() {
         (DamageKind::Ledger, names::lines(0), 3),
         (DamageKind::Value, value_file, 512),
     ];
-    assert_eq!(found, expected);
+    assert_eq!(actual, expected);
     assert_eq!(ledger_damage(&watched.borrow()).unwrap().place, 3);
 }
 
 #[test]
-fn a_marker_waits_while_the_end_of_a_file_is_damaged_and_takes_it_along_once_it_is_healed() {
+fn a_marker_is_postponed_while_a_tail_is_damaged_and_copies_it_once_repaired() {
     let disk = SimDisk::new();
     let mut a = open(&disk);
     a.ledger.append(&entries(0..3)).unwrap();
     a.markers.write(draft(&a.ledger, 1)).unwrap();
     a.ledger.append(&entries(3..5)).unwrap();
     let ends = names::offsets(0);
-    // What the offsets say of the last line is not believed.
+    // The stored offset of the last line is not trusted.
     disk.flip_bit(&ends, 4 * 8, 0).unwrap();
     a.markers.write(draft(&a.ledger, 2)).unwrap();
-    // A file that ends early is no reason to end, and is known from now on.
+    // A truncated file does not stop the writer, and is reported as damage.
     let lines = disk.open(&names::lines(0), OpenMode::ReadWrite).unwrap();
-    let whole = disk.read(&names::lines(0)).unwrap().unwrap();
+    let intact = disk.read(&names::lines(0)).unwrap().unwrap();
     lines.set_len(10).unwrap();
     let refused = a.markers.write(draft(&a.ledger, 3)).unwrap_err();
     assert!(matches!(&refused, StoreError::Damaged { file, .. } if *file == names::lines(0)));
     assert!(!a.markers.has_stopped());
     assert_eq!(a.ledger.reader().damages().borrow().len(), 1);
-    lines.write_all_at(&whole, 0).unwrap();
+    lines.write_all_at(&intact, 0).unwrap();
     lines.sync_data().unwrap();
     a.markers.write(draft(&a.ledger, 3)).unwrap();
-    // Healed after the marker that has the damage in it: without another a start would put it back.
+    // Repair it after a marker has copied the damage. Unless the marker is rewritten, a start would
+    // restore the damage.
     disk.flip_bit(&ends, 4 * 8, 0).unwrap();
-    a.markers.again().unwrap();
+    a.markers.rewrite().unwrap();
     drop(a);
     disk.kill();
     assert_eq!(open(&disk).restored, [""; 0]);

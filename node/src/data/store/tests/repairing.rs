@@ -1,47 +1,47 @@
-//! Every crash while damage is repaired, beside a ledger that grows.
+//! Tests every crash point during a repair, while the ledger keeps growing.
 
 use super::*;
 use crate::env::sim::every_crash::{At, Pace, every_crash};
 use crate::env::{DiskFile, OpenMode};
 
-/// Entries under the marker when the damage is found.
+/// The number of entries that the marker covers when the damage is found.
 const SIZE: u64 = 45;
-/// Entries that a peer sends at once: some of each file, and not a divisor of what one holds.
+/// The number of entries that a peer sends at once: part of a file, and not a divisor of its size.
 const PAGE: usize = 3;
-/// Checkpoints kept of [`SIZE`] entries.
-const KEPT: [u64; 3] = [10, 30, SIZE];
+/// The retained checkpoints of the first [`SIZE`] entries.
+const CHECKPOINTS: [u64; 3] = [10, 30, SIZE];
 const VALUES: u64 = 6;
 
-/// What was whole before, what the damage made of it, and what of it was repaired by which step.
-struct Story {
-    whole: BTreeMap<String, Vec<u8>>,
+/// The intact files, the damaged files, and the progress of the repair at each step.
+struct Scenario {
+    intact: BTreeMap<String, Vec<u8>>,
     damaged: BTreeMap<String, Vec<u8>>,
-    /// Growing files: their last block stands in the marker, damaged as it is, until that is written anew.
+    /// The growing files. The marker holds their damaged last block until it is rewritten.
     tails: Vec<String>,
-    /// By step, how many bytes of each file are right from its beginning on.
-    right: Vec<(usize, BTreeMap<String, usize>)>,
-    /// What stood in `quarantine/` at these steps.
-    aside: Vec<(usize, BTreeMap<String, Vec<u8>>)>,
-    /// Steps from which on a value, and both slots of the marker, are whole again.
+    /// For each step, the length of each file's correct prefix.
+    correct: Vec<(usize, BTreeMap<String, usize>)>,
+    /// The contents of `quarantine/` at these steps.
+    quarantine: Vec<(usize, BTreeMap<String, Vec<u8>>)>,
+    /// The steps from which the value, and both marker slots, are intact again.
     value: usize,
     marker: usize,
 }
 
-impl Story {
-    /// Everything was durable when the repairer said that it was done.
+impl Scenario {
+    /// Records the progress. Everything that the repairer has reported as done is durable.
     fn note(&mut self, disk: &SimDisk) {
-        let (step, found) = (disk.history_len(), dump(disk, "ledger"));
-        let right = self.whole.iter().map(|(file, whole)| {
-            let found = found.get(file).map_or(&[][..], Vec::as_slice);
-            let same = whole.iter().zip(found).take_while(|(a, b)| a == b);
+        let (step, actual) = (disk.history_len(), dump(disk, "ledger"));
+        let correct = self.intact.iter().map(|(file, intact)| {
+            let actual = actual.get(file).map_or(&[][..], Vec::as_slice);
+            let same = intact.iter().zip(actual).take_while(|(a, b)| a == b);
             (file.clone(), same.count())
         });
-        self.right.push((step, right.collect()));
-        self.aside.push((step, quarantined(disk)));
+        self.correct.push((step, correct.collect()));
+        self.quarantine.push((step, quarantined(disk)));
     }
 }
 
-/// A byte in each kind of file, whole ones and such as grow, that a start does not look at.
+/// Returns a byte that startup does not check in each kind of file, both full and growing.
 fn light() -> Vec<(String, usize)> {
     vec![
         (names::lines(16), 700),
@@ -56,7 +56,7 @@ fn light() -> Vec<(String, usize)> {
     ]
 }
 
-/// What keeps a node from starting: the first entry and the last, the way up from them.
+/// Returns bytes whose damage prevents startup: the first and last entries, and their paths.
 fn grave() -> Vec<(String, usize)> {
     vec![
         (names::lines(0), 3),
@@ -65,34 +65,37 @@ fn grave() -> Vec<(String, usize)> {
     ]
 }
 
-/// A ledger with these bytes damaged and one file gone, under a running node.
-fn damaged(places: &[(String, usize)], gone: Option<String>) -> (SimDisk, Opened<SimDisk>, Story) {
+/// Returns an open ledger with these bytes damaged and one file deleted.
+fn damaged(
+    locations: &[(String, usize)],
+    gone: Option<String>,
+) -> (SimDisk, OpenedLedger<SimDisk>, Scenario) {
     let disk = SimDisk::new();
     let mut a = open(&disk);
-    for size in KEPT {
+    for size in CHECKPOINTS {
         let from = a.ledger.size().0;
         a.ledger.append(&entries(from..size)).unwrap();
-        keep(&mut a.ledger, size).unwrap();
+        put_checkpoint(&mut a.ledger, size).unwrap();
     }
     for number in 0..VALUES {
         let (_, bytes) = value(number);
         a.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap();
     }
     a.markers.write(draft(&a.ledger, 1)).unwrap();
-    let whole = dump(&disk, "ledger");
-    for (file, byte) in places {
+    let intact = dump(&disk, "ledger");
+    for (file, byte) in locations {
         disk.flip_bit(file, *byte, 2).unwrap();
     }
     if let Some(gone) = gone {
         disk.remove_file(&gone).unwrap();
         disk.sync_dir(names::ENTRIES).unwrap();
     }
-    // A marker that was written when the last block was bad has it as it was.
+    // A marker that is written while the last block is damaged copies the damage.
     a.markers.write(draft(&a.ledger, 1)).unwrap();
     disk.flip_bit("marker.0", 60, 1).unwrap();
-    let story = Story {
+    let scenario = Scenario {
         damaged: dump(&disk, "ledger"),
-        whole,
+        intact,
         tails: a
             .markers
             .newest()
@@ -100,12 +103,12 @@ fn damaged(places: &[(String, usize)], gone: Option<String>) -> (SimDisk, Opened
             .iter()
             .map(|tail| tail.file.clone())
             .collect(),
-        right: Vec::new(),
-        aside: Vec::new(),
+        correct: Vec::new(),
+        quarantine: Vec::new(),
         value: usize::MAX,
         marker: usize::MAX,
     };
-    (disk, a, story)
+    (disk, a, scenario)
 }
 
 fn quarantined(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
@@ -113,41 +116,45 @@ fn quarantined(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
     made.map_or(BTreeMap::new(), |_| dump(disk, "quarantine"))
 }
 
-/// One pass of the verifier, by entries that a peer has shown to be the ledger's.
-fn heal(disk: &SimDisk, opened: &mut Opened<SimDisk>, mut story: Option<&mut Story>) {
+/// Runs one verifier pass, with entries that a peer has proved to be in the ledger.
+fn repair_all(
+    disk: &SimDisk,
+    opened: &mut OpenedLedger<SimDisk>,
+    mut scenario: Option<&mut Scenario>,
+) {
     let repairer = opened.ledger.repairer();
     for size in opened.ledger.reader().checkpoints() {
         if opened.ledger.reader().checkpoint(size).is_err() {
             assert!(repairer.repair_note(size, &note(size.0)).unwrap());
         }
     }
-    if let Some(story) = story.as_deref_mut() {
-        story.note(disk);
+    if let Some(scenario) = scenario.as_deref_mut() {
+        scenario.note(disk);
     }
-    let mut walk = Walk::default();
-    let mut grows = story.is_some();
-    while walk.size().0 < SIZE {
-        let until = repairer.file_end(walk.size()).0.min(SIZE);
-        let until = until.min(walk.size().0 + u64_of(PAGE));
-        let page = entries(walk.size().0..until);
-        let stretch = repairer.stretch(&walk, &page);
-        repairer.repair(&stretch).unwrap();
-        if let Some(story) = story.as_deref_mut() {
-            story.note(disk);
+    let mut cursor = ScanCursor::default();
+    let mut grows = scenario.is_some();
+    while cursor.size().0 < SIZE {
+        let until = repairer.file_end(cursor.size()).0.min(SIZE);
+        let until = until.min(cursor.size().0 + u64_of(PAGE));
+        let page = entries(cursor.size().0..until);
+        let chunk = repairer.chunk(&cursor, &page);
+        repairer.repair(&chunk).unwrap();
+        if let Some(scenario) = scenario.as_deref_mut() {
+            scenario.note(disk);
         }
-        walk = stretch.to;
-        if grows && walk.size().0 > 20 {
-            // Apply goes on, and so do the markers.
+        cursor = chunk.to;
+        if grows && cursor.size().0 > 20 {
+            // Apply and markers continue meanwhile.
             opened.ledger.append(&entries(SIZE..SIZE + 2)).unwrap();
             opened.markers.write(draft(&opened.ledger, 2)).unwrap();
             opened.ledger.append(&entries(SIZE + 2..SIZE + 4)).unwrap();
             grows = false;
         }
     }
-    opened.markers.again().unwrap();
+    opened.markers.rewrite().unwrap();
     repairer.check_marker().unwrap();
-    if let Some(story) = story.as_deref_mut() {
-        story.marker = disk.history_len();
+    if let Some(scenario) = scenario.as_deref_mut() {
+        scenario.marker = disk.history_len();
     }
     for number in 0..VALUES {
         let (hash, bytes) = value(number);
@@ -157,45 +164,53 @@ fn heal(disk: &SimDisk, opened: &mut Opened<SimDisk>, mut story: Option<&mut Sto
     }
     let index = opened.marker.last_applied.map_or(0, |at| at.index).max(2);
     opened.markers.write(draft(&opened.ledger, index)).unwrap();
-    if let Some(story) = story {
-        story.value = disk.history_len();
+    if let Some(scenario) = scenario {
+        scenario.value = disk.history_len();
     }
 }
 
-/// Whether a start goes on; everything is either as it was before the damage or as the damage left it,
-/// and nothing repaired is damaged again.
-fn check(disk: &SimDisk, story: &Story, at: &At) -> bool {
+/// Returns whether startup succeeds. Asserts that every byte is either intact or as the damage left
+/// it, and that nothing repaired is damaged again.
+fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> bool {
     let opened = Ledger::open_with(disk.clone(), SMALL);
-    let found = dump(disk, "ledger");
-    for (file, whole) in &story.whole {
+    let actual = dump(disk, "ledger");
+    for (file, intact) in &scenario.intact {
         let empty = Vec::new();
-        let damaged = story.damaged.get(file);
-        let found = match (found.get(file), damaged) {
-            (Some(found), _) => found,
+        let damaged = scenario.damaged.get(file);
+        let actual = match (actual.get(file), damaged) {
+            (Some(actual), _) => actual,
             (None, None) => &empty,
-            (None, Some(_)) => panic!("{at:?}: `{file}` is gone"),
+            (None, Some(_)) => panic!("{at:?}: `{file}` is missing"),
         };
-        if found == whole {
+        if actual == intact {
             continue;
         }
         let damaged = damaged.unwrap_or(&empty);
-        let right = story.right.iter().rev().find(|(step, _)| *step <= at.step);
-        let right = right.map_or(0, |(_, right)| right[file]);
-        let in_tail = at.step < story.marker && story.tails.contains(file);
-        for (byte, whole) in whole.iter().enumerate() {
-            let (found, damaged) = (found.get(byte), damaged.get(byte));
-            let repaired = byte < right && !in_tail;
-            let fine = found == Some(whole) || !repaired && found == damaged;
+        let correct = scenario
+            .correct
+            .iter()
+            .rev()
+            .find(|(step, _)| *step <= at.step);
+        let correct = correct.map_or(0, |(_, correct)| correct[file]);
+        let in_tail = at.step < scenario.marker && scenario.tails.contains(file);
+        for (byte, intact) in intact.iter().enumerate() {
+            let (actual, damaged) = (actual.get(byte), damaged.get(byte));
+            let repaired = byte < correct && !in_tail;
+            let fine = actual == Some(intact) || !repaired && actual == damaged;
             assert!(
                 fine,
-                "{at:?}: `{file}`, byte {byte}: {found:?}, of {right} right"
+                "{at:?}: `{file}`, byte {byte}: {actual:?}, of {correct} right"
             );
         }
     }
-    let aside = story.aside.iter().rev().find(|(step, _)| *step <= at.step);
-    let found = quarantined(disk);
-    for (file, bytes) in aside.into_iter().flat_map(|(_, files)| files) {
-        assert_eq!(found.get(file), Some(bytes), "{at:?}: `{file}`");
+    let quarantine = scenario
+        .quarantine
+        .iter()
+        .rev()
+        .find(|(step, _)| *step <= at.step);
+    let actual = quarantined(disk);
+    for (file, bytes) in quarantine.into_iter().flat_map(|(_, files)| files) {
+        assert_eq!(actual.get(file), Some(bytes), "{at:?}: `{file}`");
     }
     match opened {
         Ok(opened) => {
@@ -203,35 +218,37 @@ fn check(disk: &SimDisk, story: &Story, at: &At) -> bool {
             let lost = (0..VALUES).filter(|number| {
                 let (hash, bytes) = value(*number);
                 match reader.value("acme", &hash) {
-                    Ok(Some(found)) => found != bytes,
+                    Ok(Some(actual)) => actual != bytes,
                     _ => true,
                 }
             });
             let lost = lost.count();
-            assert!(at.step < story.value || lost == 0, "{at:?}: {lost} values");
-            assert!(at.step < story.marker || opened.slot_lost.is_none());
+            assert!(
+                at.step < scenario.value || lost == 0,
+                "{at:?}: {lost} values"
+            );
+            assert!(at.step < scenario.marker || opened.slot_lost.is_none());
             true
         }
-        Err(StoreError::Damaged { .. }) if at.step < story.marker => false,
+        Err(StoreError::Damaged { .. }) if at.step < scenario.marker => false,
         Err(other) => panic!("{at:?}: {other}"),
     }
 }
 
 #[tokio::test]
-async fn a_crash_at_any_step_of_a_repair_leaves_whole_what_was_whole_and_the_rest_damaged_or_healed()
- {
+async fn a_crash_at_any_step_of_a_repair_never_damages_intact_bytes() {
     let mut all = 0;
-    for (what, places, gone) in [
+    for (what, locations, gone) in [
         ("light", light(), None),
         ("grave", grave(), Some(names::lines(24))),
     ] {
-        let (disk, mut opened, mut story) = damaged(&places, gone);
+        let (disk, mut opened, mut scenario) = damaged(&locations, gone);
         disk.record();
-        heal(&disk, &mut opened, Some(&mut story));
+        repair_all(&disk, &mut opened, Some(&mut scenario));
         let history = disk.history().unwrap();
-        for (file, bytes) in &story.whole {
-            let found = disk.read(file).unwrap().unwrap();
-            assert!(found.starts_with(bytes), "`{file}` is not healed");
+        for (file, bytes) in &scenario.intact {
+            let actual = disk.read(file).unwrap().unwrap();
+            assert!(actual.starts_with(bytes), "`{file}` is not repaired");
         }
         let pace = Pace {
             again: 200,
@@ -241,15 +258,15 @@ async fn a_crash_at_any_step_of_a_repair_leaves_whole_what_was_whole_and_the_res
         };
         let (mut starts, mut tried) = (0_usize, 0_usize);
         let states = every_crash(&history, pace, async |disk, at| {
-            let started = check(disk, &story, at);
+            let started = check(disk, &scenario, at);
             starts += usize::from(started);
             tried += 1;
             if started && tried.is_multiple_of(15) {
                 let disk = disk.fork();
-                heal(&disk, &mut open(&disk), None);
-                let healed = dump(&disk, "ledger");
-                for (file, bytes) in &story.whole {
-                    assert!(healed[file].starts_with(bytes), "{at:?}: `{file}`");
+                repair_all(&disk, &mut open(&disk), None);
+                let repaired = dump(&disk, "ledger");
+                for (file, bytes) in &scenario.intact {
+                    assert!(repaired[file].starts_with(bytes), "{at:?}: `{file}`");
                 }
             }
             started
@@ -260,7 +277,7 @@ async fn a_crash_at_any_step_of_a_repair_leaves_whole_what_was_whole_and_the_res
         match what {
             "light" => assert_eq!(
                 starts, states,
-                "what a start does not look at keeps none back"
+                "damage that startup does not check must not prevent it"
             ),
             _ => assert!((1..states).contains(&starts), "{starts} of {states}"),
         }
@@ -270,18 +287,18 @@ async fn a_crash_at_any_step_of_a_repair_leaves_whole_what_was_whole_and_the_res
 }
 
 #[test]
-fn what_is_written_down_of_a_repair_is_never_believed_when_it_is_damaged() {
-    let (disk, opened, story) = damaged(&grave(), None);
+fn a_damaged_redo_record_is_never_replayed() {
+    let (disk, opened, scenario) = damaged(&grave(), None);
     disk.record();
     let repairer = opened.ledger.repairer();
     let page = entries(0..3);
     repairer
-        .repair(&repairer.stretch(&Walk::default(), &page))
+        .repair(&repairer.chunk(&ScanCursor::default(), &page))
         .unwrap();
     let history = disk.history().unwrap();
     let steps = 0..history.len();
-    let mut under_way = steps.map(|step| history.disk_after(step));
-    let disk = under_way
+    let mut disks = steps.map(|step| history.disk_after(step));
+    let disk = disks
         .find(|disk| disk.stat("repair").unwrap().is_some())
         .unwrap();
     disk.kill();
@@ -290,16 +307,16 @@ fn what_is_written_down_of_a_repair_is_never_believed_when_it_is_damaged() {
         let damaged = disk.fork();
         damaged.flip_bit("repair", byte, 5).unwrap();
         let _ = Ledger::open_with(damaged.clone(), SMALL);
-        let found = damaged.read(&names::lines(0)).unwrap();
+        let actual = damaged.read(&names::lines(0)).unwrap();
         assert_eq!(
-            found.as_ref(),
-            story.damaged.get(&names::lines(0)),
+            actual.as_ref(),
+            scenario.damaged.get(&names::lines(0)),
             "byte {byte}"
         );
         let left = damaged.open("repair", OpenMode::Read);
         assert!(left.is_err(), "{:?}", left.map(|file| file.len()));
     }
     let _ = Ledger::open_with(disk.clone(), SMALL);
-    let found = disk.read(&names::lines(0)).unwrap();
-    assert_eq!(found.as_ref(), story.whole.get(&names::lines(0)));
+    let actual = disk.read(&names::lines(0)).unwrap();
+    assert_eq!(actual.as_ref(), scenario.intact.get(&names::lines(0)));
 }

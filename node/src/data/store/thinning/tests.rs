@@ -3,44 +3,44 @@ use proptest::prelude::*;
 
 use super::*;
 
-const AGES: ThinAges = ThinAges {
+const AGES: ThinningAges = ThinningAges {
     minute_after_ms: 3_600_000,
     hour_after_ms: 7 * 24 * 3_600_000,
 };
 
-/// Every checkpoint ever taken, and what a node keeps of them.
+/// Every checkpoint ever taken, and those that a node retains.
 #[derive(Default)]
 struct Log {
     taken: Vec<(u64, Micros, bool)>,
-    kept: BTreeMap<u64, Kept>,
+    retained: BTreeMap<u64, CheckpointMeta>,
 }
 
 impl Log {
     fn take(&mut self, sealed: Micros, new_keys: bool) {
-        if new_keys && let Some(mut newest) = self.kept.last_entry() {
+        if new_keys && let Some(mut newest) = self.retained.last_entry() {
             newest.get_mut().for_good = true;
             self.taken.last_mut().unwrap().2 = true;
         }
         let size = u64::try_from(self.taken.len()).unwrap() + 1;
         self.taken.push((size, sealed, false));
-        let kept = Kept {
+        let meta = CheckpointMeta {
             crc: 0,
             sealed,
             for_good: false,
         };
-        self.kept.insert(size, kept);
+        self.retained.insert(size, meta);
     }
 
-    fn thin(&mut self, thinner: &mut Thinner, ages: ThinAges) -> usize {
-        let found = thinner.superfluous(&self.kept, ages);
-        for size in &found {
-            self.kept.remove(size);
+    fn thin(&mut self, thinner: &mut Thinner, ages: ThinningAges) -> usize {
+        let dropped = thinner.superfluous(&self.retained, ages);
+        for size in &dropped {
+            self.retained.remove(size);
         }
-        found.len()
+        dropped.len()
     }
 
-    /// What the rule leaves of everything ever taken, said the other way round.
-    fn due(&self, ages: ThinAges) -> Vec<u64> {
+    /// Computes the retained checkpoints independently, from everything ever taken.
+    fn expected(&self, ages: ThinningAges) -> Vec<u64> {
         let now = self.taken.last().unwrap().1;
         let stays = |at: usize| {
             let (_, sealed, for_good) = self.taken[at];
@@ -62,13 +62,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn keeps_the_young_the_last_of_each_slot_and_what_ties_new_keys_to_old(
+    fn retains_recent_checkpoints_the_last_of_each_slot_and_key_rotations(
         gaps in prop::collection::vec((0_u8..100, 0_u64..60_000_000), 1..400),
         short in any::<bool>(),
     ) {
-        // Short ages make both passes meet, also the wrong way round.
+        // Short ages make the two passes overlap, and in the reverse order.
         let ages = if short {
-            ThinAges { minute_after_ms: 2 * 3_600_000, hour_after_ms: 3_600_000 }
+            ThinningAges { minute_after_ms: 2 * 3_600_000, hour_after_ms: 3_600_000 }
         } else {
             AGES
         };
@@ -82,21 +82,21 @@ proptest! {
                 _ => gap / 600,
             });
             log.take(now, kind == 99);
-            // What a node thinks that has just started over this list.
-            let anew = Thinner::default().superfluous(&log.kept, ages);
-            let found = thinner.superfluous(&log.kept, ages);
-            prop_assert_eq!(&anew, &found);
-            for size in &found {
-                log.kept.remove(size);
+            // The result on a node that has just restarted with this list.
+            let after_restart = Thinner::default().superfluous(&log.retained, ages);
+            let dropped = thinner.superfluous(&log.retained, ages);
+            prop_assert_eq!(&after_restart, &dropped);
+            for size in &dropped {
+                log.retained.remove(size);
             }
-            let kept: Vec<u64> = log.kept.keys().copied().collect();
-            prop_assert_eq!(kept, log.due(ages));
+            let retained: Vec<u64> = log.retained.keys().copied().collect();
+            prop_assert_eq!(retained, log.expected(ages));
         }
     }
 }
 
 #[test]
-fn what_a_long_silence_made_superfluous_goes_in_bounded_steps_the_same_after_a_restart() {
+fn a_backlog_is_thinned_in_bounded_steps_even_across_restarts() {
     let mut log = Log::default();
     let begin = 1_700_000_000_000_000;
     (0..36_000).for_each(|number| log.take(Micros(begin + number * 100_000), false));
@@ -116,21 +116,24 @@ fn what_a_long_silence_made_superfluous_goes_in_bounded_steps_the_same_after_a_r
         steps += 1;
     }
     assert_eq!(steps, 36);
-    let kept: Vec<u64> = log.kept.keys().copied().collect();
-    assert_eq!(kept, log.due(AGES));
-    let month_old = kept.iter().filter(|size| **size <= 36_000).count();
-    assert_eq!(month_old, 2, "the last of each hour of two");
+    let retained: Vec<u64> = log.retained.keys().copied().collect();
+    assert_eq!(retained, log.expected(AGES));
+    let month_old = retained.iter().filter(|size| **size <= 36_000).count();
+    assert_eq!(month_old, 2, "the last of each of two hours");
 }
 
 #[test]
-fn a_checkpoint_costs_no_look_at_those_that_are_not_of_age() {
+fn thinning_does_not_scan_recent_checkpoints() {
     let mut log = Log::default();
     let mut thinner = Thinner::default();
     for number in 0..40_000 {
         log.take(Micros(1_700_000_000_000_000 + number * 100_000), false);
         log.thin(&mut thinner, AGES);
     }
-    // 400 seconds are older than an hour: the cursor stands at the first that is not.
+    // 400 seconds of checkpoints are older than an hour, and the cursor is at the first newer one.
     assert_eq!(thinner.minutes, 4_000);
-    assert_eq!(log.kept.keys().copied().collect::<Vec<_>>(), log.due(AGES));
+    assert_eq!(
+        log.retained.keys().copied().collect::<Vec<_>>(),
+        log.expected(AGES)
+    );
 }

@@ -1,12 +1,12 @@
-//! Damage to what was acknowledged is never taken for the torn end of the log.
+//! Tests that damage to acknowledged data is never mistaken for a torn write.
 
 use super::frame::{HEADER_LEN, Header};
 use super::*;
 use crate::env::sim::{Crash, Tear};
 use crate::env::{DiskFile, MODE_PUBLIC, OpenMode};
 
-/// A log of several segments, closed in order; the last group covers all before it, and so does the
-/// newest vote, if there are any.
+/// Returns a cleanly closed log of several segments. The last group covers all earlier ones, and so
+/// does the newest vote, if there is one.
 async fn closed_log(with_votes: bool) -> SimDisk {
     let (disk, wal) = fresh();
     if with_votes {
@@ -34,7 +34,7 @@ fn files(disk: &SimDisk) -> Vec<(String, Vec<u8>)> {
         .collect()
 }
 
-/// Every group of a segment: where it starts and where its records end.
+/// Returns the range of each group in a segment, from its start to the end of its records.
 fn groups(segment: &[u8]) -> Vec<Range<usize>> {
     let mut groups = Vec::new();
     let mut at = 0;
@@ -46,7 +46,7 @@ fn groups(segment: &[u8]) -> Vec<Range<usize>> {
     groups
 }
 
-/// The log must be refused, and nothing about it changed.
+/// Asserts that the log is rejected and left unmodified.
 fn assert_refused(disk: &SimDisk, what: &str) {
     let before = files(disk);
     match open(disk) {
@@ -57,7 +57,7 @@ fn assert_refused(disk: &SimDisk, what: &str) {
     assert_eq!(files(disk), before, "{what}");
 }
 
-async fn assert_opens_whole(disk: &SimDisk, what: &str) {
+async fn assert_opens_intact(disk: &SimDisk, what: &str) {
     let (wal, recovered) = open(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
     let mut expected = entries(1..3, 1, 100);
     expected.extend(entries(3..6, 1, 900));
@@ -99,7 +99,7 @@ async fn change_each_byte(disk: &SimDisk) -> usize {
             let what = format!("{path} byte {at}");
             let is_closing = path == last_path && closing.contains(&at);
             if is_closing && !version.contains(&at) {
-                assert_opens_whole(&damaged, &what).await;
+                assert_opens_intact(&damaged, &what).await;
             } else {
                 assert_refused(&damaged, &what);
             }
@@ -110,7 +110,7 @@ async fn change_each_byte(disk: &SimDisk) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_running_log_finds_each_changed_byte_and_goes_on_behind_it() {
+async fn a_scrub_detects_every_changed_byte_and_the_log_continues_in_a_new_segment() {
     let (disk, wal) = fresh();
     wal.save_vote(Bytes::from_static(b"old")).await.unwrap();
     append(&wal, entries(1..3, 1, 100)).await;
@@ -128,7 +128,7 @@ async fn a_running_log_finds_each_changed_byte_and_goes_on_behind_it() {
                 let bit = u8::try_from(at % 8).unwrap();
                 disk.flip_bit(path, at, bit).unwrap();
                 let Err(WalError::Corrupt { file, offset, .. }) = verified(&wal) else {
-                    panic!("{path} byte {at} was not found");
+                    panic!("{path} byte {at} was not detected");
                 };
                 let start = u64::try_from(group.start).unwrap();
                 assert_eq!((file, offset), (path.clone(), start));
@@ -139,21 +139,21 @@ async fn a_running_log_finds_each_changed_byte_and_goes_on_behind_it() {
     }
     assert!(changed > 3_000, "{changed}");
 
-    // The segment written to is left with the others, and goes when its entries may.
+    // The current segment is retired with the others, and is deleted when its entries are purged.
     let (newest, bytes) = segments.last().unwrap();
     let last_group = groups(bytes).last().unwrap().start;
     disk.flip_bit(newest, last_group, 1).unwrap();
     let number: u64 = newest["raft/".len()..newest.len() - 4].parse().unwrap();
-    wal.leave(number).await.unwrap();
-    wal.leave(number).await.unwrap();
-    assert_eq!(wal.left(), Some(7));
+    wal.retire_segment(number).await.unwrap();
+    wal.retire_segment(number).await.unwrap();
+    assert_eq!(wal.retired_index(), Some(7));
     append(&wal, entries(8..10, 3, 100)).await;
     assert!(verified(&wal).is_err());
     wal.purge(7).await.unwrap();
-    assert_eq!(wal.left(), None);
+    assert_eq!(wal.retired_index(), None);
     assert!(verified(&wal).unwrap() > 0);
 
-    // Both slots of the vote are written anew.
+    // Both vote slots are rewritten.
     for slot in [20, 4096 + 20] {
         assert!(wal.verify_vote(true).await.unwrap());
         disk.flip_bit("raft/vote", slot, 0).unwrap();
@@ -168,11 +168,11 @@ async fn a_running_log_finds_each_changed_byte_and_goes_on_behind_it() {
     wal.close().await;
 }
 
-/// Bytes of all groups, each of which is what was written.
+/// Verifies all groups, and returns their total length.
 fn verified(wal: &SimWal) -> Result<usize, WalError> {
-    let mut walk = Walk::default();
+    let mut cursor = VerifyCursor::default();
     let mut bytes = 0;
-    while let Some(group) = wal.verify_next(&mut walk)? {
+    while let Some(group) = wal.verify_next(&mut cursor)? {
         bytes += group;
     }
     Ok(bytes)
@@ -181,7 +181,7 @@ fn verified(wal: &SimWal) -> Result<usize, WalError> {
 #[tokio::test(start_paused = true)]
 async fn a_changed_vote_is_corruption_when_it_is_the_newest() {
     let disk = closed_log(true).await;
-    // Vote 1 lies in the second slot, vote 2, the newest, in the first.
+    // Vote 1 is in the second slot, and vote 2, the newest, is in the first.
     for at in 0..51 {
         let damaged = disk.fork();
         damaged.flip_bit("raft/vote", at, 0).unwrap();
@@ -190,12 +190,12 @@ async fn a_changed_vote_is_corruption_when_it_is_the_newest() {
         damaged.flip_bit("raft/vote", 4096 + at, 0).unwrap();
         match at {
             6 | 7 => assert_refused(&damaged, "version of the older vote"),
-            _ => assert_opens_whole(&damaged, &format!("older vote, byte {at}")).await,
+            _ => assert_opens_intact(&damaged, &format!("older vote, byte {at}")).await,
         }
     }
     let damaged = disk.fork();
     damaged.remove_file("raft/vote").unwrap();
-    assert_refused(&damaged, "vote file gone");
+    assert_refused(&damaged, "vote file missing");
 }
 
 #[tokio::test(start_paused = true)]
@@ -205,7 +205,7 @@ async fn a_missing_or_shortened_segment_is_corruption() {
         let mut paths: Vec<String> = files(&disk).into_iter().map(|(path, _)| path).collect();
         paths.retain(|path| path != "raft/vote");
         for path in &paths {
-            // Alone, the end of the newest segment has nothing after it to tell of it.
+            // Without a vote, nothing records how far the newest segment extended.
             if with_votes || Some(path) != paths.last() {
                 assert_lost(&disk, path);
             }
@@ -216,7 +216,7 @@ async fn a_missing_or_shortened_segment_is_corruption() {
 fn assert_lost(disk: &SimDisk, path: &str) {
     let damaged = disk.fork();
     damaged.remove_file(path).unwrap();
-    assert_refused(&damaged, &format!("{path} gone"));
+    assert_refused(&damaged, &format!("{path} missing"));
     let damaged = disk.fork();
     let file = damaged.open(path, OpenMode::ReadWrite).unwrap();
     let len = file.len().unwrap();
@@ -247,7 +247,8 @@ async fn segments_of_two_histories_of_one_log_do_not_mix() {
     let (disk, wal) = fresh();
     append(&wal, entries(1..3, 1, 100)).await;
     wal.close().await;
-    // A copied folder: both go on with the same entries, but for one byte of the first.
+    // Copy the directory. Both logs continue with the same entries, except for the first one's
+    // term.
     let copy = disk.fork();
     for (disk, term) in [(&disk, 2), (&copy, 3)] {
         let (wal, _) = open(disk).unwrap();
@@ -281,7 +282,7 @@ async fn a_vote_covers_the_log_before_it() {
 async fn a_payload_that_looks_like_a_later_group_covers_nothing() {
     let (disk, wal) = fresh();
     append(&wal, entries(1..2, 1, 10)).await;
-    // What a client could know of a header; it cannot know the id of the log.
+    // A header as a client could forge it, without knowing the log's id.
     let forged = Header {
         log_id: [0; 16],
         sequence: 99,
@@ -291,7 +292,8 @@ async fn a_payload_that_looks_like_a_later_group_covers_nothing() {
         votes: 0,
         previous: frame::Previous::default(),
     };
-    // A body begins at byte 88 of its group and a payload 17 later: the header lies at byte 512.
+    // A body begins at byte 88 of its group and a payload 17 bytes later, so the header is at byte
+    // 512.
     let forged = [[0; 407].as_slice(), &forged.encode()].concat();
     wal.append(vec![(2, forged.into())], Box::new(|_| ()))
         .await
@@ -315,7 +317,7 @@ async fn a_torn_group_leaves_nothing_behind_a_shorter_one() {
     append(&wal, entries(1..2, 1, 10)).await;
     disk.record();
     append(&wal, entries(2..3, 1, 2000)).await;
-    // As it was between write and sync; the first sector is lost, the rest arrives.
+    // Crash between write and sync: the first sector is lost, and the rest reaches the disk.
     let disk = disk.history().unwrap().disk_after(1);
     disk.crash(&Crash::Torn {
         kept: 0,
@@ -329,7 +331,7 @@ async fn a_torn_group_leaves_nothing_behind_a_shorter_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_error_is_neither_an_end_nor_damage() {
+async fn a_read_error_is_neither_a_torn_write_nor_corruption() {
     let disk = closed_log(true).await;
     let before = files(&disk);
     disk.damage_read("raft/0000000000000001.wal", 700).unwrap();

@@ -1,5 +1,5 @@
-//! One story, and a crash at every step of it: whole, in every subset, torn at and inside every
-//! sector, and again inside the recovery from it.
+//! Runs one scenario and crashes at every step: with all or any subset of the pending writes, with
+//! writes torn at and inside every sector, and again during recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,31 +8,32 @@ use crate::env::sim::{Crash, Pending, SECTOR_BYTES, Tear};
 
 #[tokio::test(start_paused = true)]
 async fn every_crash_leaves_what_was_acknowledged_and_invents_nothing() {
-    let story = Story::tell().await;
-    let history = story.disk.history().unwrap();
+    let scenario = Scenario::run().await;
+    let history = scenario.disk.history().unwrap();
     let mut states = 0_usize;
     for step in 0..=history.len() {
         let disk = history.disk_after(step);
         for crash in crashes(&disk.pending()) {
             let crashed = disk.fork();
             crashed.crash(&crash);
-            let found = Found::by_opening(&crashed.fork(), step, &crash).await;
-            story.check(step, &crash, &found);
+            let actual = Contents::by_opening(&crashed.fork(), step, &crash).await;
+            scenario.check(step, &crash, &actual);
             states += 1;
             if states.is_multiple_of(5) || crash == Crash::DropAll {
-                states += crash_inside_recovery(&crashed, step, &crash, &found).await;
+                states += crash_inside_recovery(&crashed, step, &crash, &actual).await;
             }
         }
-        // The process dies alone; what its successor reports must outlive the machine too.
+        // Only the process dies. The state that its successor reports must also survive a power
+        // loss.
         let killed = disk.fork();
         killed.kill();
         let crash = Crash::DropAll;
-        let found = Found::by_opening(&killed, step, &crash).await;
-        story.check(step, &crash, &found);
+        let actual = Contents::by_opening(&killed, step, &crash).await;
+        scenario.check(step, &crash, &actual);
         killed.crash(&crash);
         assert_eq!(
-            Found::by_opening(&killed, step, &crash).await,
-            found,
+            Contents::by_opening(&killed, step, &crash).await,
+            actual,
             "step {step}, killed"
         );
         states += 2;
@@ -41,11 +42,17 @@ async fn every_crash_leaves_what_was_acknowledged_and_invents_nothing() {
     assert!(states >= 500, "only {states} states");
 }
 
-/// Opens the log, and again after a crash at each step of that; all must find the same.
-async fn crash_inside_recovery(disk: &SimDisk, step: usize, crash: &Crash, once: &Found) -> usize {
+/// Opens the log, and reopens it after a crash at each step of that recovery. All must find the
+/// same.
+async fn crash_inside_recovery(
+    disk: &SimDisk,
+    step: usize,
+    crash: &Crash,
+    once: &Contents,
+) -> usize {
     let recovering = disk.fork();
     recovering.record();
-    Found::by_opening(&recovering, step, crash).await;
+    Contents::by_opening(&recovering, step, crash).await;
     let history = recovering.history().unwrap();
     let mut states = 0;
     for inner in 0..=history.len() {
@@ -54,7 +61,7 @@ async fn crash_inside_recovery(disk: &SimDisk, step: usize, crash: &Crash, once:
             kept: pending.saturating_sub(1),
             tear: Tear::Head(300),
         };
-        // What is written over is at risk, sector by sector.
+        // Any sector that is overwritten may be garbled.
         let garbled = Crash::Torn {
             kept: pending.saturating_sub(1),
             tear: Tear::Garbage(40),
@@ -68,7 +75,7 @@ async fn crash_inside_recovery(disk: &SimDisk, step: usize, crash: &Crash, once:
         ] {
             let disk = history.disk_after(inner);
             disk.crash(&again);
-            let twice = Found::by_opening(&disk, step, &again).await;
+            let twice = Contents::by_opening(&disk, step, &again).await;
             assert_eq!(
                 twice, *once,
                 "step {step}, {crash:?}, then step {inner}, {again:?}"
@@ -79,7 +86,7 @@ async fn crash_inside_recovery(disk: &SimDisk, step: usize, crash: &Crash, once:
     states
 }
 
-/// All that may be left of these operations, as far as it can be told apart.
+/// Returns the distinguishable outcomes of a crash with these pending operations.
 fn crashes(pending: &[Pending]) -> Vec<Crash> {
     let count = pending.len();
     let mut crashes = vec![Crash::DropAll];
@@ -121,14 +128,14 @@ fn tears(len: usize) -> Vec<Tear> {
     tears
 }
 
-/// What a log held when it was opened.
+/// The contents of a log when it was opened.
 #[derive(Debug, PartialEq)]
-struct Found {
+struct Contents {
     vote: Option<Bytes>,
     log: BTreeMap<u64, Bytes>,
 }
 
-impl Found {
+impl Contents {
     async fn by_opening(disk: &SimDisk, step: usize, crash: &Crash) -> Self {
         let opened = open(disk);
         let (wal, recovered) = opened.unwrap_or_else(|error| panic!("{step}, {crash:?}: {error}"));
@@ -149,32 +156,32 @@ impl Found {
     }
 }
 
-/// What was asked of a log, and at which step of its disk each request was made and acknowledged.
-struct Story {
+/// The requests made to a log, with the disk step at which each was made and acknowledged.
+struct Scenario {
     disk: SimDisk,
-    /// The log after each single change, from the empty one.
+    /// The log after each single change, starting with the empty log.
     logs: Vec<Moment<BTreeMap<u64, Bytes>>>,
     votes: Vec<Moment<Option<Bytes>>>,
-    /// For each vote, how many changes of the log were asked for before it.
+    /// For each vote, the number of log changes requested before it.
     logs_before_vote: Vec<usize>,
-    /// Highest index that was purged, and the step when this was asked for.
+    /// The highest purged index, and the step at which the purge was requested.
     purged: Option<(u64, usize)>,
 }
 
-/// A state, the step when it was asked for, and the step when it was acknowledged by itself.
+/// A state, with the steps at which it was requested and directly acknowledged.
 struct Moment<T> {
     state: T,
-    asked: usize,
+    requested: usize,
     acked: Arc<AtomicUsize>,
 }
 
 const NEVER: usize = usize::MAX;
 
 impl<T> Moment<T> {
-    fn new(state: T, asked: usize, acked_at: usize) -> Self {
+    fn new(state: T, requested: usize, acked_at: usize) -> Self {
         Self {
             state,
-            asked,
+            requested,
             acked: Arc::new(AtomicUsize::new(acked_at)),
         }
     }
@@ -184,12 +191,12 @@ impl<T> Moment<T> {
     }
 }
 
-impl Story {
-    async fn tell() -> Self {
+impl Scenario {
+    async fn run() -> Self {
         let disk = SimDisk::new();
         disk.record();
         let (wal, _) = open(&disk).unwrap();
-        let mut story = Self {
+        let mut scenario = Self {
             disk,
             logs: vec![Moment::new(BTreeMap::new(), 0, 0)],
             votes: vec![Moment::new(None, 0, 0)],
@@ -197,42 +204,42 @@ impl Story {
             purged: None,
         };
         let pause = || tokio::time::sleep(Duration::from_millis(1));
-        story.vote(&wal, b"vote 1").await;
-        story.append(&wal, entries(1..2, 1, 20)).await;
+        scenario.vote(&wal, b"vote 1").await;
+        scenario.append(&wal, entries(1..2, 1, 20)).await;
         pause().await;
-        // Three appends and a vote waiting for one lane.
-        story.append(&wal, entries(2..5, 1, 30)).await;
-        story.append(&wal, entries(5..7, 1, 600)).await;
-        story.append(&wal, entries(7..8, 1, 0)).await;
-        story.vote(&wal, b"vote 2").await;
+        // Three appends and a vote are queued together.
+        scenario.append(&wal, entries(2..5, 1, 30)).await;
+        scenario.append(&wal, entries(5..7, 1, 600)).await;
+        scenario.append(&wal, entries(7..8, 1, 0)).await;
+        scenario.vote(&wal, b"vote 2").await;
         wal.save_committed(Bytes::from_static(b"hint")).unwrap();
-        story.append(&wal, entries(8..9, 1, 2500)).await;
+        scenario.append(&wal, entries(8..9, 1, 2500)).await;
         pause().await;
         // Truncated while it is still queued, and replaced.
-        story.append(&wal, entries(9..11, 1, 50)).await;
-        story.truncate(&wal, Some(4)).await;
-        story.append(&wal, entries(5..8, 2, 40)).await;
-        story.vote(&wal, b"vote 3").await;
+        scenario.append(&wal, entries(9..11, 1, 50)).await;
+        scenario.truncate(&wal, Some(4)).await;
+        scenario.append(&wal, entries(5..8, 2, 40)).await;
+        scenario.vote(&wal, b"vote 3").await;
         // Split over several groups and segments.
-        story.append(&wal, entries(8..16, 2, 900)).await;
+        scenario.append(&wal, entries(8..16, 2, 900)).await;
         pause().await;
         tokio::time::sleep(SMALL.idle * 2).await;
-        story.purge(&wal, 11).await;
-        story.append(&wal, entries(16..17, 2, 100)).await;
-        story.vote(&wal, b"vote 4").await;
-        story.truncate(&wal, None).await;
-        story.append(&wal, entries(50..52, 3, 700)).await;
-        story.append(&wal, entries(52..53, 3, 10)).await;
-        story.vote(&wal, b"vote 5").await;
+        scenario.purge(&wal, 11).await;
+        scenario.append(&wal, entries(16..17, 2, 100)).await;
+        scenario.vote(&wal, b"vote 4").await;
+        scenario.truncate(&wal, None).await;
+        scenario.append(&wal, entries(50..52, 3, 700)).await;
+        scenario.append(&wal, entries(52..53, 3, 10)).await;
+        scenario.vote(&wal, b"vote 5").await;
         wal.close().await;
         assert!(
-            story
+            scenario
                 .logs
                 .last()
                 .unwrap()
-                .acked_by(story.disk.history_len())
+                .acked_by(scenario.disk.history_len())
         );
-        story
+        scenario
     }
 
     async fn append(&mut self, wal: &SimWal, records: Vec<(u64, Bytes)>) {
@@ -285,13 +292,13 @@ impl Story {
         wal.purge(upto).await.unwrap();
     }
 
-    /// What was found after a crash at `step` must be the log at some moment between the last one
-    /// acknowledged and the last one asked for, and the vote likewise.
-    fn check(&self, step: usize, crash: &Crash, found: &Found) {
+    /// Asserts that the log after a crash at `step` equals one between the last acknowledged and
+    /// the last requested state, and the vote likewise.
+    fn check(&self, step: usize, crash: &Crash, actual: &Contents) {
         let vote = self
             .votes
             .iter()
-            .rposition(|vote| vote.state == found.vote)
+            .rposition(|vote| vote.state == actual.vote)
             .unwrap();
         let vote_acked = self
             .votes
@@ -303,11 +310,11 @@ impl Story {
             "step {step}, {crash:?}: vote {vote} after {vote_acked}"
         );
         assert!(
-            self.votes[vote].asked <= step,
+            self.votes[vote].requested <= step,
             "step {step}, {crash:?}: vote {vote} is invented"
         );
 
-        // A vote that is there was not saved before the entries asked for before it.
+        // A vote is never durable before the entries that were requested ahead of it.
         let acked = self
             .logs
             .iter()
@@ -316,28 +323,30 @@ impl Story {
         let oldest = acked.max(self.logs_before_vote[vote] - 1);
         let purged = self
             .purged
-            .filter(|(_, asked)| *asked <= step)
+            .filter(|(_, requested)| *requested <= step)
             .map(|(upto, _)| upto);
-        let mut possible = self.logs[oldest..].iter().filter(|log| log.asked <= step);
-        let is_found = possible.any(|log| is_same(&log.state, &found.log, purged));
+        let mut possible = self.logs[oldest..]
+            .iter()
+            .filter(|log| log.requested <= step);
+        let matches = possible.any(|log| is_same(&log.state, &actual.log, purged));
         assert!(
-            is_found,
+            matches,
             "step {step}, {crash:?}: {:?}, acked {oldest}",
-            found.log.keys()
+            actual.log.keys()
         );
     }
 }
 
-/// Whether the log found is the one expected, entries up to `purged` being optional.
+/// Returns whether the recovered log is the expected one. Entries up to `purged` are optional.
 fn is_same(
     expected: &BTreeMap<u64, Bytes>,
-    found: &BTreeMap<u64, Bytes>,
+    actual: &BTreeMap<u64, Bytes>,
     purged: Option<u64>,
 ) -> bool {
     let needed = purged.map_or(0, |upto| upto + 1);
-    let is_whole = expected.range(needed..).eq(found.range(needed..));
-    is_whole
-        && found
+    let is_complete = expected.range(needed..).eq(actual.range(needed..));
+    is_complete
+        && actual
             .iter()
             .all(|(index, payload)| expected.get(index) == Some(payload))
 }

@@ -1,10 +1,10 @@
-//! A disk that fails while the log runs.
+//! Tests disk failures under a running log.
 
 use super::*;
 use crate::env::sim::{Crash, Exit};
 
-/// Appends one entry after the other until the lane ends; how many were called back.
-async fn append_until_the_end(wal: &SimWal) -> u64 {
+/// Appends entries until the writer thread ends, and returns how many were acknowledged.
+async fn append_until_failure(wal: &SimWal) -> u64 {
     for index in 1..100 {
         let (done, durable) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));
@@ -17,7 +17,7 @@ async fn append_until_the_end(wal: &SimWal) -> u64 {
             return index;
         }
     }
-    panic!("the fault did not come");
+    panic!("the fault was never triggered");
 }
 
 #[tokio::test(start_paused = true)]
@@ -27,7 +27,7 @@ async fn a_failed_sync_ends_the_process_and_acknowledges_nothing() {
         let env = SimEnv::new(disk.clone(), 1);
         let (wal, _) = Wal::open(&env, "raft", SMALL).unwrap();
         disk.fail_sync_after(successes);
-        let acked = append_until_the_end(&wal).await;
+        let acked = append_until_failure(&wal).await;
         assert!(
             matches!(
                 env.exited(),
@@ -57,38 +57,39 @@ async fn a_failed_sync_ends_the_process_and_acknowledges_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_failed_sync_left_to_the_page_cache_is_on_disk_after_the_next_start() {
+async fn data_left_in_the_page_cache_by_a_failed_sync_is_durable_after_the_next_start() {
     for successes in 0..25 {
         let disk = SimDisk::new();
         let (wal, _) = open(&disk).unwrap();
         disk.fail_sync_after(successes);
-        append_until_the_end(&wal).await;
+        append_until_failure(&wal).await;
         disk.kill();
-        // The next process sees all of it, and cannot know that the disk forgot.
+        // The next process reads everything from the page cache, and cannot know that the disk
+        // lacks it.
         let (wal, recovered) = open(&disk).unwrap();
         let reported = all(&wal);
-        let goes_on = successes % 2 == 0;
-        if goes_on {
+        let appends_more = successes % 2 == 0;
+        if appends_more {
             let next = recovered.last.map_or(1, |last| last + 1);
             append(&wal, entries(next..next + 1, 1, 900)).await;
         }
-        let held = all(&wal);
-        assert!(held.starts_with(&reported));
-        // Or at once, before its lane has run.
+        let expected = all(&wal);
+        assert!(expected.starts_with(&reported));
+        // Crash, possibly before the writer thread has run.
         disk.crash(&Crash::DropAll);
         let (wal, again) = open(&disk).unwrap_or_else(|error| panic!("after {successes}: {error}"));
-        assert_eq!((all(&wal), again.vote), (held, recovered.vote));
+        assert_eq!((all(&wal), again.vote), (expected, recovered.vote));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_ends_the_process_and_a_start_with_room_goes_on() {
+async fn a_full_disk_ends_the_process_and_a_start_with_free_space_recovers() {
     for space in (0..8_000).step_by(700) {
         let disk = SimDisk::new();
         let env = SimEnv::new(disk.clone(), 1);
         let (wal, _) = Wal::open(&env, "raft", SMALL).unwrap();
         disk.limit_space(Some(space));
-        let acked = append_until_the_end(&wal).await;
+        let acked = append_until_failure(&wal).await;
         assert_eq!(env.exited().unwrap().code, EXIT_DISK);
         disk.kill();
         let (wal, _) = open(&disk).unwrap();
@@ -108,7 +109,7 @@ async fn no_callback_before_the_sync_returns() {
     let (done, mut durable) = oneshot::channel();
     let done = Box::new(move |result| drop(done.send(result)));
     wal.append(entries(1..2, 1, 10), done).await.unwrap();
-    // The directory's sync is held first, then the segment's; each is seen to wait.
+    // The directory's sync is held first, then the segment's. The append waits for each.
     while disk.pending().is_empty() {
         tokio::task::yield_now().await;
     }

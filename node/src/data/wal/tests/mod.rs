@@ -13,7 +13,7 @@ use super::*;
 use crate::env::real::RealEnv;
 use crate::env::sim::{SimDisk, SimEnv};
 
-/// Small enough that a short story rolls segments, splits groups and reads from files.
+/// Limits so small that a short test rolls segments, splits groups and reads from files.
 const SMALL: Limits = Limits {
     segment_bytes: 4096,
     group_bytes: 1500,
@@ -35,7 +35,7 @@ fn fresh() -> (SimDisk, SimWal) {
     (disk, wal)
 }
 
-/// So many bytes that tell index and term apart, for each pair different ones.
+/// Returns `len` bytes that are distinct for each index and term.
 fn payload(index: u64, term: u8, len: usize) -> Bytes {
     let pattern = index.to_be_bytes().into_iter().chain([term]);
     pattern.cycle().take(len).collect::<Vec<u8>>().into()
@@ -107,7 +107,7 @@ async fn an_idle_log_covers_its_last_group_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn preallocated_zeros_are_no_torn_group_and_are_cut_off_when_a_segment_ends() {
+async fn preallocated_zeros_are_not_a_torn_write_and_are_truncated_when_a_segment_ends() {
     let len = |disk: &SimDisk, segment| {
         let path = recover::segment_path("raft", segment);
         disk.stat(&path).unwrap().unwrap().len
@@ -123,7 +123,7 @@ async fn preallocated_zeros_are_no_torn_group_and_are_cut_off_when_a_segment_end
     let (_, recovered) = open(&killed).unwrap();
     assert_eq!((recovered.last, recovered.torn), (Some(2), None));
 
-    wal.leave(1).await.unwrap();
+    wal.retire_segment(1).await.unwrap();
     assert_eq!(len(&disk, 1), 2 * frame::SECTOR_LEN);
     wal.close().await;
     assert_eq!(len(&disk, 3), frame::SECTOR_LEN);
@@ -151,7 +151,7 @@ async fn truncated_entries_never_count_as_durable_again() {
     wal.append(entries(10..12, 1, 10), Box::new(|_| ()))
         .await
         .unwrap();
-    // The lane has not run: the append is queued when it is truncated and replaced.
+    // The writer has not run, so the append is still queued when it is truncated and replaced.
     let truncating = wal.truncate_after(Some(7));
     tokio::pin!(truncating);
     assert!(truncating.as_mut().now_or_never().is_none());
@@ -206,12 +206,12 @@ async fn an_append_waits_while_the_queue_is_full() {
     assert_eq!(wal.last_index(), Some(8));
     second.await.unwrap();
     assert_eq!(wal.last_index(), Some(9));
-    // One longer than the whole queue waits until it is alone.
+    // An append larger than the whole queue waits until the queue is empty.
     append(&wal, entries(10..11, 1, 2 * SMALL.queue_bytes)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_appended_is_refused_whole() {
+async fn an_invalid_append_is_rejected_completely() {
     let (_, wal) = fresh();
     append(&wal, entries(5..7, 1, 10)).await;
     let gap_inside = vec![(7, Bytes::new()), (9, Bytes::new())];
@@ -244,9 +244,9 @@ async fn what_cannot_be_appended_is_refused_whole() {
 }
 
 #[tokio::test]
-async fn a_real_folder_holds_the_log_across_restarts() {
-    let folder = tempfile::tempdir().unwrap();
-    let env = RealEnv::open(folder.path()).unwrap();
+async fn a_log_in_a_real_directory_survives_restarts() {
+    let dir = tempfile::tempdir().unwrap();
+    let env = RealEnv::open(dir.path()).unwrap();
     let (wal, _) = Wal::open(&env, "raft", SMALL).unwrap();
     append(&wal, entries(1..20, 1, 300)).await;
     wal.save_vote(Bytes::from_static(b"first")).await.unwrap();

@@ -1,4 +1,4 @@
-//! Random stories against a model, with crashes between them.
+//! Tests random operations against a model, with crashes between them.
 
 use std::collections::BTreeMap;
 
@@ -11,32 +11,32 @@ use crate::env::sim::Crash;
 const SEEDS: u64 = 60;
 
 #[tokio::test(start_paused = true)]
-async fn random_stories_with_crashes_lose_nothing_acknowledged() {
+async fn random_operations_with_crashes_lose_nothing_acknowledged() {
     let mut crashes = 0;
     let mut lost_unacknowledged = 0;
     for seed in 0..SEEDS {
         println!("seed {seed}");
-        let mut story = Story::new(seed);
+        let mut scenario = Scenario::new(seed);
         for _ in 0..8 {
-            story.run().await;
-            lost_unacknowledged += story.crash().await;
+            scenario.run().await;
+            lost_unacknowledged += scenario.crash().await;
             crashes += 1;
         }
     }
-    println!("{crashes} crashes lost {lost_unacknowledged} entries nobody was told of");
+    println!("{crashes} crashes lost {lost_unacknowledged} unacknowledged entries");
     assert!(
         lost_unacknowledged > 0,
         "no crash ever hit anything unsynced"
     );
 }
 
-struct Story {
+struct Scenario {
     rng: Xoshiro256PlusPlus,
     disk: SimDisk,
     wal: SimWal,
-    /// The log as asked for.
+    /// The log with all requested changes.
     log: BTreeMap<u64, Bytes>,
-    /// How many changes were acknowledged: each is the log it made.
+    /// The log after each change. `acked` indexes the last acknowledged one.
     changes: Vec<BTreeMap<u64, Bytes>>,
     acked: Arc<AtomicUsize>,
     vote: Option<Bytes>,
@@ -44,7 +44,7 @@ struct Story {
     term: u8,
 }
 
-impl Story {
+impl Scenario {
     fn new(seed: u64) -> Self {
         let (disk, wal) = fresh();
         let rng = Xoshiro256PlusPlus::seed_from_u64(seed);
@@ -74,14 +74,14 @@ impl Story {
                 4..=8 => tokio::task::yield_now().await,
                 _ => self.append().await,
             }
-            let asked: Vec<(u64, Bytes)> = self.log.clone().into_iter().collect();
+            let requested: Vec<(u64, Bytes)> = self.log.clone().into_iter().collect();
             let first = self.wal.first_index().unwrap_or(u64::MAX);
-            assert!(first == u64::MAX || first <= self.purged + 1 || asked[0].0 == first);
-            let kept: Vec<_> = asked
+            assert!(first == u64::MAX || first <= self.purged + 1 || requested[0].0 == first);
+            let retained: Vec<_> = requested
                 .into_iter()
                 .filter(|(index, _)| *index >= first)
                 .collect();
-            assert_eq!(all(&self.wal), kept);
+            assert_eq!(all(&self.wal), retained);
         }
     }
 
@@ -138,29 +138,29 @@ impl Story {
         self.wal.purge(self.purged).await.unwrap();
     }
 
-    /// Crashes and opens again; how many changes were lost that nobody was told of.
+    /// Crashes and reopens the log, and returns how many unacknowledged changes were lost.
     async fn crash(&mut self) -> usize {
-        let lane = self.wal.lane.lock().unwrap().take().unwrap();
-        lane.abort();
-        lane.join().await;
+        let thread = self.wal.thread.lock().unwrap().take().unwrap();
+        thread.abort();
+        thread.join().await;
         self.disk.crash(&Crash::Seeded(self.rng.random()));
         let (wal, recovered) = open(&self.disk).unwrap();
         self.wal = wal;
         assert_eq!(recovered.vote, self.vote);
 
-        let found: BTreeMap<u64, Bytes> = all(&self.wal).into_iter().collect();
+        let actual: BTreeMap<u64, Bytes> = all(&self.wal).into_iter().collect();
         let acked = self.acked.load(Ordering::SeqCst);
-        let is_found = |log: &BTreeMap<u64, Bytes>| {
+        let matches = |log: &BTreeMap<u64, Bytes>| {
             let needed = self.purged + 1;
-            log.range(needed..).eq(found.range(needed..))
-                && found
+            log.range(needed..).eq(actual.range(needed..))
+                && actual
                     .iter()
                     .all(|(index, payload)| log.get(index) == Some(payload))
         };
-        let matching = self.changes[acked..].iter().rposition(is_found);
-        let found_at = acked + matching.unwrap_or_else(|| panic!("{:?}", found.keys()));
+        let matching = self.changes[acked..].iter().rposition(matches);
+        let found_at = acked + matching.unwrap_or_else(|| panic!("{:?}", actual.keys()));
         let lost = self.changes.len() - 1 - found_at;
-        self.log = found;
+        self.log = actual;
         self.changes = vec![self.log.clone()];
         self.acked.store(0, Ordering::SeqCst);
         lost
