@@ -58,8 +58,7 @@ impl Replay<'_> {
             checkpoint.size
         );
         let finding = Finding::tampered("entries-missing", seq, problem);
-        self.findings
-            .push(finding.with_mismatch(checkpoint.size, size));
+        self.findings.push(finding.diff(checkpoint.size, size));
     }
 
     /// Finishes the audit. A known root that was never reached is reported as a rollback.
@@ -120,7 +119,7 @@ impl Replay<'_> {
         );
         let finding = Finding::tampered("rolled-back", Seq(sealed.0), problem);
         let expected = format!("a checkpoint of size {} or more", known.size);
-        self.findings.push(finding.with_mismatch(expected, sealed));
+        self.findings.push(finding.diff(expected, sealed));
     }
 
     /// Checks that the newest checkpoint is as recent as the auditor requires.
@@ -134,7 +133,7 @@ impl Replay<'_> {
             let (fault, place) = (Fault::PolicyNotMet, "the newest checkpoint");
             let finding = Finding::new(fault, "time-ahead", place, problem);
             let expected = format!("sealed at {until} or earlier");
-            self.findings.push(finding.with_mismatch(expected, sealed));
+            self.findings.push(finding.diff(expected, sealed));
         }
         let (Some(since), Some(sealed)) = (self.sealed_since, newest) else {
             return;
@@ -145,7 +144,7 @@ impl Replay<'_> {
             let (fault, place) = (Fault::PolicyNotMet, "the newest checkpoint");
             let finding = Finding::new(fault, "too-old", place, problem);
             let expected = format!("sealed at {since} or later");
-            self.findings.push(finding.with_mismatch(expected, sealed));
+            self.findings.push(finding.diff(expected, sealed));
         }
     }
 

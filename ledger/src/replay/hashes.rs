@@ -44,7 +44,7 @@ impl Replay<'_> {
                 Seq(signed.size.0.saturating_sub(1)),
             );
             let finding = Finding::tampered(code, seq, problem);
-            let finding = finding.with_mismatch(signed.root, root);
+            let finding = finding.diff(signed.root, root);
             self.findings.push(finding);
         }
         let problem = "entries were not read, so neither the hash chain nor the rules were checked";

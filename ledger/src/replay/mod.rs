@@ -360,7 +360,7 @@ impl<'p> Replay<'p> {
                 "entry {seq} is missing or out of order: a different entry is at this position"
             );
             let finding = Finding::tampered("entry-out-of-order", seq, problem);
-            return Err(Box::new(finding.with_mismatch(seq, found)));
+            return Err(Box::new(finding.diff(seq, found)));
         }
         if prev != self.head {
             return Err(Box::new(chain_broken(&read.entry(), self.head)));
@@ -426,7 +426,7 @@ impl<'p> Replay<'p> {
                     .map(|keys| hex::encode(keys.id()));
                 let expected = ids.collect::<Vec<_>>().join(" or ");
                 self.findings
-                    .push(finding.with_mismatch(expected, hex::encode(keys.id())));
+                    .push(finding.diff(expected, hex::encode(keys.id())));
             }
             Err(error) => {
                 let (fault, code) = (Fault::Tampered, "entry-malformed");
@@ -451,7 +451,7 @@ impl<'p> Replay<'p> {
             let (fault, code) = (Fault::OtherQuestion, "other-origin");
             let finding = Finding::new(fault, code, known.source.clone(), problem);
             let [expected, found] = [origin, &known.origin].map(quoted);
-            self.findings.push(finding.with_mismatch(expected, found));
+            self.findings.push(finding.diff(expected, found));
         }
         self.known.retain(|known| known.origin == origin);
         self.known.make_contiguous().sort_by_key(|known| known.size);
@@ -485,7 +485,7 @@ impl<'p> Replay<'p> {
             let code = "checkpoint-without-seal";
             let finding = Finding::new(Fault::Tampered, code, place, problem);
             self.findings
-                .push(finding.with_mismatch(format_args!("a seal at {size}"), checkpoint.size));
+                .push(finding.diff(format_args!("a seal at {size}"), checkpoint.size));
             return false;
         };
         let root = self.tree.root();
@@ -509,7 +509,7 @@ impl<'p> Replay<'p> {
                 let problem = format!("the `{line}` line of {place} does not match the entries");
                 let code = "checkpoint-contradicts-ledger";
                 let finding = Finding::tampered(code, seal.seq, problem);
-                self.findings.push(finding.with_mismatch(expected, found));
+                self.findings.push(finding.diff(expected, found));
                 matches_ledger = false;
             }
         }
@@ -609,7 +609,7 @@ impl<'p> Replay<'p> {
                 );
                 let code = "history-rewritten";
                 let finding = Finding::tampered(code, Seq(size.0 - 1), problem);
-                self.findings.push(finding.with_mismatch(known.root, root));
+                self.findings.push(finding.diff(known.root, root));
             }
         }
     }

@@ -37,5 +37,5 @@ fn renamed_types_and_functions_keep_their_former_names() {
     let text: shown::Shown<'_> = shown::shown("a\n");
     assert_eq!(text, escape::escaped("a\n"));
     let finding = verify::Finding::new(verify::Fault::Tampered, "code", "place", "problem");
-    assert_eq!(finding.clone().but(1, 2), finding.with_mismatch(1, 2));
+    assert_eq!(finding.clone().but(1, 2), finding.diff(1, 2));
 }

@@ -345,7 +345,7 @@ fn evidence_that_omits_events_is_never_called_complete() {
     assert_eq!(verdicts(&report), [Verdict::NotProved]);
     assert_eq!(
         report.claims[0].judgement.reasons,
-        ["events are missing from the file: 3"]
+        ["the file lacks events: 3"]
     );
     assert_eq!(
         verdicts(&shown(&holed, Claim::SubjectComplete)),
@@ -627,7 +627,7 @@ fn a_range_of_the_log_is_proved_link_by_link() {
     let report = verify(&holed, &sample.policy());
     assert_eq!(
         report.claims[0].judgement.reasons,
-        ["entries are missing from the file: 4"]
+        ["the file lacks entries: 4"]
     );
     assert_eq!(report.outcome, Outcome::CouldNotCheck);
     let about_subject = sample

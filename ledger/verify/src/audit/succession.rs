@@ -39,8 +39,7 @@ pub enum SuccessionError {
     NotAChange(Seq),
     /// The same or a later change was already applied.
     #[error(
-        "the membership change in entry `{seq}` is out of order: entry `{last}` was already \
-         applied"
+        "the membership change in entry `{seq}` is out of order: entry `{last}` was already applied"
     )]
     Order {
         /// The position of this change.
@@ -72,8 +71,7 @@ pub enum SuccessionError {
     },
     /// The member conflicts with the rest of the policy, or exceeds one of its limits.
     #[error(
-        "cannot add node `{0}` to the policy: it conflicts with an existing line or exceeds a \
-         limit"
+        "cannot add node `{0}` to the policy: it conflicts with an existing line or exceeds a limit"
     )]
     NoRoom(NodeId),
 }

@@ -164,8 +164,7 @@ pub enum EntryError {
     },
     /// A newer version may have written the entry, so it could not be checked.
     #[error(
-        "could not check: this version does not recognize {found:?} as a key or value of \
-         `{key}`"
+        "could not check: this version does not recognize {found:?} as a key or value of `{key}`"
     )]
     NotUnderstood {
         /// The key's path.

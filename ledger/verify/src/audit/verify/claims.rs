@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::entries::{CheckedEntry, EntryVerdict, is_about_the_log};
 use super::notes::CheckedNote;
 use super::{
-    ClaimReport, Fault, Finding, Judgement, NOT_AUDITED, Tests, Verdict, is_about_entries, quoted,
+    ClaimReport, Fault, Finding, Judgement, NOT_AUDITED, Tests, Verdict, is_inclusion, quoted,
 };
 use crate::audit::evidence::{Claim, Evidence};
 use crate::entry::Body;
@@ -71,10 +71,7 @@ impl<'a> Judge<'a> {
             Claim::Value { seq } => self.judge_value(*seq),
         };
         let judgement = judged.err().unwrap_or_else(|| {
-            Judgement::new(
-                Verdict::Proved,
-                format!("under {}", self.describe_checkpoint(claim)),
-            )
+            Judgement::new(Verdict::Proved, format!("under {}", self.basis(claim)))
         });
         ClaimReport {
             claim: claim.clone(),
@@ -154,9 +151,7 @@ impl<'a> Judge<'a> {
         let wanted = to.0 - from.0;
         if u64::try_from(present.len()).ok() != wanted.checked_add(1) {
             let gaps = gaps(from.0, to.0, present.iter().map(|seq| seq.0));
-            return Err(not_proved(format!(
-                "entries are missing from the file: {gaps}"
-            )));
+            return Err(not_proved(format!("the file lacks entries: {gaps}")));
         }
         for seq in present {
             let checked = self.proved_entry(seq)?;
@@ -172,9 +167,7 @@ impl<'a> Judge<'a> {
         let present: Vec<_> = events.range(from_n..=to_n).collect();
         if u64::try_from(present.len()).ok() != wanted.checked_add(1) {
             let gaps = gaps(from_n, to_n, present.iter().map(|(n, _)| **n));
-            return Err(not_proved(format!(
-                "events are missing from the file: {gaps}"
-            )));
+            return Err(not_proved(format!("the file lacks events: {gaps}")));
         }
         for (_, checked) in present {
             self.proved_entry(checked.seq())?;
@@ -200,10 +193,7 @@ impl<'a> Judge<'a> {
         }
         let len = u64::try_from(value.bytes.len()).unwrap_or(u64::MAX);
         if len != write.output_len {
-            let problem = format!(
-                "entry {seq} states {} bytes, but the value has {len}",
-                write.output_len
-            );
+            let problem = format!("entry {seq} states {} bytes, not {len}", write.output_len);
             return Err(Judgement::new(Verdict::Refuted, problem));
         }
         Ok(())
@@ -228,9 +218,7 @@ impl<'a> Judge<'a> {
                 let problem = format!("entry {} is about this subject", checked.seq());
                 Judgement::new(Verdict::Refuted, problem)
             }
-            None => {
-                not_proved("checkpoints of this version cannot prove that a subject does not exist")
-            }
+            None => not_proved("checkpoints of this version cannot prove a subject's absence"),
         }
     }
 
@@ -294,10 +282,7 @@ impl<'a> Judge<'a> {
                 .map_or("a claim is refuted".to_owned(), ToString::to_string);
             return Judgement::new(Verdict::Refuted, first);
         }
-        let mut about_entries = claims
-            .iter()
-            .filter(|c| is_about_entries(&c.claim))
-            .peekable();
+        let mut about_entries = claims.iter().filter(|c| is_inclusion(&c.claim)).peekable();
         if about_entries.peek().is_none() {
             return not_proved("no claim refers to entries in the file");
         }
@@ -332,9 +317,7 @@ impl<'a> Judge<'a> {
             reasons.push("one compromised machine could have made this".to_owned());
         }
         for family in self.notes.iter().flat_map(|note| &note.report.distrusted) {
-            let reason = format!(
-                "`{family}` is distrusted: the verdict relies on the other signature algorithms"
-            );
+            let reason = format!("`{family}` is distrusted: the verdict relies on the others");
             if !reasons.contains(&reason) {
                 reasons.push(reason);
             }
@@ -346,9 +329,8 @@ impl<'a> Judge<'a> {
     }
 
     fn complete(claims: &[ClaimReport]) -> Judgement {
-        let refuted = |c: &&ClaimReport| {
-            !is_about_entries(&c.claim) && c.judgement.verdict == Verdict::Refuted
-        };
+        let refuted =
+            |c: &&ClaimReport| !is_inclusion(&c.claim) && c.judgement.verdict == Verdict::Refuted;
         match claims.iter().find(refuted) {
             Some(claim) => claim.judgement.clone(),
             None => not_proved(NEWER_EVENTS),
@@ -379,7 +361,7 @@ impl<'a> Judge<'a> {
         Some(self.entry_at(seq)?.entry.as_ref()?.op().to_string())
     }
 
-    fn describe_checkpoint(&self, claim: &Claim) -> String {
+    fn basis(&self, claim: &Claim) -> String {
         let size = match claim {
             Claim::Entry { seq } | Claim::Value { seq } => {
                 self.entry_at(*seq).and_then(|checked| checked.size)

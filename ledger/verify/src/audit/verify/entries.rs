@@ -68,10 +68,9 @@ pub(super) fn check_values(
             let place = format!("values[{at}]");
             let finding = Finding::new(Fault::Tampered, "value-changed", place, problem);
             let [expected, found] = [value.output_hash, found].map(TaggedDigest::sha3);
-            findings.push(finding.with_mismatch(expected, found));
+            findings.push(finding.diff(expected, found));
         } else if all_read && !named.contains(&found) {
-            let problem =
-                "no entry in the file refers to this value, so its source cannot be verified";
+            let problem = "no entry in the file refers to this value, so its source is unknown";
             let (code, place) = ("value-not-named", format!("values[{at}]"));
             let finding = Finding::new(Fault::NotUnderstood, code, place, problem);
             findings.push(finding);
@@ -183,7 +182,7 @@ fn content_problems(
     let at = |code, problem: &str| Finding::tampered(code, source.index, problem);
     if entry.seq != source.index {
         let problem = "the entry's `seq` does not match its position in the tree";
-        return Some(at("entry-seq", problem).with_mismatch(source.index, entry.seq));
+        return Some(at("entry-seq", problem).diff(source.index, entry.seq));
     }
     if !belongs(entry, evidence) {
         let problem = "the entry belongs to a different tenant or subject than the evidence";
@@ -199,7 +198,7 @@ fn content_problems(
                 quoted(&entry.tenant)
             ),
         );
-        return Some(at("entry-foreign", problem).with_mismatch(expected, found));
+        return Some(at("entry-foreign", problem).diff(expected, found));
     }
     fingerprint_problem(entry).or_else(|| attestation_problem(entry, note.signed_origin()?))
 }
@@ -228,7 +227,7 @@ pub(crate) fn fingerprint_problem(entry: &Entry) -> Option<Finding> {
     }
     let problem = "the fingerprint of the write's fields does not match its subject";
     let finding = Finding::tampered("entry-fingerprint", entry.seq, problem);
-    Some(finding.with_mismatch(computed, quoted(&entry.subject.to_string())))
+    Some(finding.diff(computed, quoted(&entry.subject.to_string())))
 }
 
 /// Checks that the checkpoint's lines after the root match the seal. If one differs, this
@@ -244,21 +243,19 @@ pub(crate) fn seal_problem(entry: &Entry, line: &[u8], note: &CheckedNote) -> Op
     };
     let Body::Seal(seal) = &entry.body else {
         let what = "its last entry must be a ledger.seal";
-        return Some(contradiction(what).with_mismatch("ledger.seal", entry.op()));
+        return Some(contradiction(what).diff("ledger.seal", entry.op()));
     };
     let chain = ChainHash::of(line);
     if chain != checkpoint.chain {
-        return Some(
-            contradiction("its `chain` line differs").with_mismatch(chain, checkpoint.chain),
-        );
+        return Some(contradiction("its `chain` line differs").diff(chain, checkpoint.chain));
     }
     if seal.keyset != checkpoint.keyset {
         let [expected, found] = [seal.keyset, checkpoint.keyset].map(TaggedDigest::sha3);
-        return Some(contradiction("its `keyset` line differs").with_mismatch(expected, found));
+        return Some(contradiction("its `keyset` line differs").diff(expected, found));
     }
     if entry.time != checkpoint.sealed {
         return Some(
-            contradiction("its `sealed` line differs").with_mismatch(entry.time, checkpoint.sealed),
+            contradiction("its `sealed` line differs").diff(entry.time, checkpoint.sealed),
         );
     }
     None

@@ -38,7 +38,7 @@ pub(super) fn check_order(entries: &[CheckedEntry<'_>], findings: &mut Vec<Findi
 pub(crate) struct LifecycleCheck {
     last: Option<(Seq, u64)>,
     newest: NewestResult,
-    writes: BTreeMap<Seq, WrittenResult>,
+    writes: BTreeMap<Seq, WriteInfo>,
 }
 
 impl LifecycleCheck {
@@ -65,55 +65,50 @@ impl LifecycleCheck {
         if let Body::ReadHit(hit) = &entry.body {
             findings.extend(self.hit_problem(entry, hit));
         }
-        if let Some(written) = written(entry) {
-            self.writes.insert(entry.seq, written);
+        if let Some(info) = write_info(entry) {
+            self.writes.insert(entry.seq, info);
         }
         self.newest = core::mem::take(&mut self.newest).after(entry);
     }
 
     fn hit_problem(&self, entry: &Entry, hit: &ReadHit) -> Option<Finding> {
         let broken = |problem: &str| broken("disclosure-forbidden", entry.seq, problem);
-        let written = match &self.newest {
+        let info = match &self.newest {
             NewestResult::NeverSet => {
-                return Some(broken(
-                    "a result was disclosed although none had been written",
-                ));
+                return Some(broken("a result was disclosed before any was written"));
             }
-            NewestResult::OutOfService(written, why) if written.write_seq == hit.write_seq => {
+            NewestResult::OutOfService(info, why) if info.write_seq == hit.write_seq => {
                 let problem = format!("a result was disclosed although it is {why}");
-                return Some(broken(&problem).with_mismatch("an active result", why));
+                return Some(broken(&problem).diff("an active result", why));
             }
-            NewestResult::OutOfService(written, _) | NewestResult::InService(written) => *written,
+            NewestResult::OutOfService(info, _) | NewestResult::InService(info) => *info,
             // Earlier events are missing, so compare the hit with the write that it refers to, if
             // that write is present.
             NewestResult::Unknown => match self.writes.get(&hit.write_seq) {
-                Some(written) => *written,
+                Some(info) => *info,
                 _ if hit.write_seq < entry.seq => return None,
                 _ => return Some(broken("a result was disclosed before it was written")),
             },
         };
-        if written.write_seq != hit.write_seq {
+        if info.write_seq != hit.write_seq {
             let problem = "the disclosure does not refer to the latest write";
-            return Some(broken(problem).with_mismatch(written.write_seq, hit.write_seq));
+            return Some(broken(problem).diff(info.write_seq, hit.write_seq));
         }
-        if written.version != hit.version {
+        if info.version != hit.version {
             return Some(
                 broken("the disclosed version does not match the write")
-                    .with_mismatch(written.version, hit.version),
+                    .diff(info.version, hit.version),
             );
         }
-        if written.output_hash != hit.output_hash {
-            let [expected, found] = [written.output_hash, hit.output_hash].map(TaggedDigest::sha3);
+        if info.output_hash != hit.output_hash {
+            let [expected, found] = [info.output_hash, hit.output_hash].map(TaggedDigest::sha3);
             return Some(
-                broken("the disclosed output does not match the write")
-                    .with_mismatch(expected, found),
+                broken("the disclosed output does not match the write").diff(expected, found),
             );
         }
-        if entry.time >= written.deadline {
-            let expected = format!("before {}", written.deadline);
-            return Some(
-                broken("an expired result was disclosed").with_mismatch(expected, entry.time),
-            );
+        if entry.time >= info.deadline {
+            let expected = format!("before {}", info.deadline);
+            return Some(broken("an expired result was disclosed").diff(expected, entry.time));
         }
         None
     }
@@ -149,7 +144,7 @@ pub fn chain_broken(entry: &Entry, head: ChainHash) -> Finding {
             Finding::tampered("chain-broken", before, problem)
         }
     };
-    finding.with_mismatch(entry.prev, head)
+    finding.diff(entry.prev, head)
 }
 
 /// Checks that time does not go backwards and that adjacent entries are chained.
@@ -157,13 +152,13 @@ fn chain_problem((before, line): &(&Entry, &str), after: &Entry) -> Option<Findi
     if after.time < before.time {
         let problem = format!("time goes backwards from entry {}", before.seq);
         let finding = broken("time-goes-back", after.seq, &problem);
-        return Some(finding.with_mismatch(format_args!("{} or later", before.time), after.time));
+        return Some(finding.diff(format_args!("{} or later", before.time), after.time));
     }
     let neighbours = before.seq.size_including().map(|size| size.0) == Some(after.seq.0);
     let head = ChainHash::of(line.as_bytes());
     if neighbours && after.prev != head {
         let problem = "`prev` is not the hash of the previous entry";
-        return Some(broken("chain-broken", after.seq, problem).with_mismatch(head, after.prev));
+        return Some(broken("chain-broken", after.seq, problem).diff(head, after.prev));
     }
     None
 }
@@ -193,20 +188,19 @@ fn link_problem((seq, n): (Seq, u64), after: &Entry) -> Option<Finding> {
         let problem = format!("entry {seq} of the same subject has ordinal {n}");
         let expected = format!("ordinal above {n}");
         let finding = broken("lifecycle-broken", after.seq, &problem);
-        return Some(finding.with_mismatch(expected, format_args!("ordinal {}", after.n)));
+        return Some(finding.diff(expected, format_args!("ordinal {}", after.n)));
     }
     let is_next = after.n == n.saturating_add(1);
     let links_to_before = after.subject_prev == Some(seq);
     let links_beyond = after.subject_prev.is_none_or(|prev| prev < seq);
     if is_next && !links_to_before {
         let problem = "the event's `subject_prev` is not the subject's previous event";
-        return Some(broken("lifecycle-broken", after.seq, problem).with_mismatch(seq, found));
+        return Some(broken("lifecycle-broken", after.seq, problem).diff(seq, found));
     }
     if !is_next && (links_to_before || links_beyond) {
         let expected = format!("an entry after {seq}");
-        let problem =
-            "the event's ordinal implies an event in between, but its `subject_prev` does not";
-        return Some(broken("lifecycle-broken", after.seq, problem).with_mismatch(expected, found));
+        let problem = "the ordinal implies an event in between, but `subject_prev` does not";
+        return Some(broken("lifecycle-broken", after.seq, problem).diff(expected, found));
     }
     None
 }
@@ -220,13 +214,13 @@ enum NewestResult {
     /// No result was ever set.
     NeverSet,
     /// The result may be disclosed.
-    InService(WrittenResult),
+    InService(WriteInfo),
     /// The result must not be disclosed, for the given reason.
-    OutOfService(WrittenResult, &'static str),
+    OutOfService(WriteInfo, &'static str),
 }
 
 #[derive(Clone, Copy)]
-struct WrittenResult {
+struct WriteInfo {
     write_seq: Seq,
     version: u64,
     output_hash: [u8; 32],
@@ -236,32 +230,28 @@ struct WrittenResult {
 impl NewestResult {
     fn after(self, entry: &Entry) -> Self {
         match (&entry.body, self) {
-            (Body::Write(_), _) => written(entry).map_or(Self::Unknown, Self::InService),
-            (Body::Revoke(revocation), Self::InService(written))
-                if revocation.version == written.version =>
+            (Body::Write(_), _) => write_info(entry).map_or(Self::Unknown, Self::InService),
+            (Body::Revoke(revocation), Self::InService(info))
+                if revocation.version == info.version =>
             {
-                Self::OutOfService(written, "revoked")
+                Self::OutOfService(info, "revoked")
             }
-            (Body::Reinstate(revocation), Self::OutOfService(written, "revoked"))
-                if revocation.version == written.version =>
+            (Body::Reinstate(revocation), Self::OutOfService(info, "revoked"))
+                if revocation.version == info.version =>
             {
-                Self::InService(written)
+                Self::InService(info)
             }
             // This concerns an older version, whose write came earlier.
             (Body::Revoke(_) | Body::Reinstate(_), _) => Self::Unknown,
-            (Body::Erase(erase), Self::InService(written))
-                if erase.digest == written.output_hash =>
-            {
-                Self::OutOfService(written, "erased")
+            (Body::Erase(erase), Self::InService(info)) if erase.digest == info.output_hash => {
+                Self::OutOfService(info, "erased")
             }
-            (Body::Expire(_), Self::InService(written)) => Self::OutOfService(written, "expired"),
-            (Body::Supersede(_), Self::InService(written)) => {
-                Self::OutOfService(written, "superseded")
-            }
-            (Body::ReadMiss(miss), Self::InService(written)) => match miss.reason {
-                MissReason::Erased => Self::OutOfService(written, "erased"),
-                MissReason::Expired => Self::OutOfService(written, "expired"),
-                MissReason::Superseded(_) => Self::OutOfService(written, "superseded"),
+            (Body::Expire(_), Self::InService(info)) => Self::OutOfService(info, "expired"),
+            (Body::Supersede(_), Self::InService(info)) => Self::OutOfService(info, "superseded"),
+            (Body::ReadMiss(miss), Self::InService(info)) => match miss.reason {
+                MissReason::Erased => Self::OutOfService(info, "erased"),
+                MissReason::Expired => Self::OutOfService(info, "expired"),
+                MissReason::Superseded(_) => Self::OutOfService(info, "superseded"),
                 _ => Self::Unknown,
             },
             (_, newest) => newest,
@@ -269,7 +259,7 @@ impl NewestResult {
     }
 }
 
-fn written(entry: &Entry) -> Option<WrittenResult> {
+fn write_info(entry: &Entry) -> Option<WriteInfo> {
     let Body::Write(write) = &entry.body else {
         return None;
     };
@@ -279,7 +269,7 @@ fn written(entry: &Entry) -> Option<WrittenResult> {
         ttl_ms,
         ..
     } = **write;
-    Some(WrittenResult {
+    Some(WriteInfo {
         write_seq: entry.seq,
         version,
         output_hash,

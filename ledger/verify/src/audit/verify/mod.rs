@@ -150,14 +150,12 @@ pub(crate) fn mismatches<const N: usize>(
     what: &str,
     parts: [(&str, &'static str, &Option<String>, &String); N],
 ) -> Vec<Finding> {
-    let problems = parts
-        .into_iter()
-        .filter_map(|(name, code, requested, found)| {
-            let requested = requested.as_ref().filter(|requested| *requested != found)?;
-            let problem = format!("this is {what} a different {name} than requested");
-            let finding = Finding::new(Fault::OtherQuestion, code, name, problem);
-            Some(finding.with_mismatch(quoted(requested), quoted(found)))
-        });
+    let problems = parts.into_iter().filter_map(|(name, code, wanted, found)| {
+        let wanted = wanted.as_ref().filter(|wanted| *wanted != found)?;
+        let problem = format!("this is {what} a different {name} than requested");
+        let finding = Finding::new(Fault::OtherQuestion, code, name, problem);
+        Some(finding.diff(quoted(wanted), quoted(found)))
+    });
     problems.collect()
 }
 
@@ -175,6 +173,6 @@ pub fn quoted(text: &str) -> String {
 }
 
 /// Returns whether a claim is about the entries in the file, as opposed to the absence of others.
-fn is_about_entries(claim: &Claim) -> bool {
+fn is_inclusion(claim: &Claim) -> bool {
     !matches!(claim, Claim::SubjectAbsent | Claim::SubjectComplete)
 }

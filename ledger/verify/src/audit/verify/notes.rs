@@ -226,7 +226,7 @@ fn check_origin(evidence: &Evidence, notes: &[CheckedNote], findings: &mut Vec<F
             let place = note.report.place.clone();
             let finding = Finding::new(Fault::Tampered, "note-foreign", place, problem);
             let [expected, found] = [&evidence.origin, &checkpoint.origin].map(|o| quoted(o));
-            findings.push(finding.with_mismatch(expected, found));
+            findings.push(finding.diff(expected, found));
         }
     }
 }
@@ -240,7 +240,7 @@ fn check_size(evidence: &Evidence, notes: &[CheckedNote], findings: &mut Vec<Fin
     if let Some(newest) = newest.filter(|newest| *newest != evidence.size) {
         let problem = "the evidence's size does not match its newest checkpoint";
         let finding = Finding::new(Fault::Tampered, "size-contradicted", "size", problem);
-        findings.push(finding.with_mismatch(newest, evidence.size));
+        findings.push(finding.diff(newest, evidence.size));
     }
 }
 

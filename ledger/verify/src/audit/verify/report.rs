@@ -189,7 +189,7 @@ impl Finding {
 
     /// Adds the expected and actual values.
     #[must_use]
-    pub fn with_mismatch(self, expected: impl fmt::Display, found: impl fmt::Display) -> Self {
+    pub fn diff(self, expected: impl fmt::Display, found: impl fmt::Display) -> Self {
         Self {
             expected: Some(expected.to_string()),
             found: Some(found.to_string()),
@@ -197,11 +197,11 @@ impl Finding {
         }
     }
 
-    /// The former name of [`Finding::with_mismatch`].
+    /// The former name of [`Finding::diff`].
     #[doc(hidden)]
     #[must_use]
     pub fn but(self, expected: impl fmt::Display, found: impl fmt::Display) -> Self {
-        self.with_mismatch(expected, found)
+        self.diff(expected, found)
     }
 }
 

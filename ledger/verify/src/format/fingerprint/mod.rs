@@ -45,8 +45,7 @@ pub struct Fingerprint(pub [u8; 32]);
 /// An error from parsing a fingerprint; holds the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is not a fingerprint: expected [fingerprint:][sha3-256:] and 64 lower-case hex \
-     digits"
+    "{0:?} is not a fingerprint: expected [fingerprint:][sha3-256:] and 64 lower-case hex digits"
 )]
 pub struct FingerprintError(pub String);
 

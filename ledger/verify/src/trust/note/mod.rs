@@ -81,8 +81,7 @@ pub enum NoteParseError {
     },
     /// A byte-order mark before the text, as some editors write.
     #[error(
-        "the note begins with a byte-order mark: an editor changed it, so use the original \
-         file"
+        "the note begins with a byte-order mark: an editor changed it, so use the original file"
     )]
     Marked,
     /// No blank line, no text before it, or no signature line after it.

@@ -1,9 +1,7 @@
 //! The final step of an export check: missing entries, the consistency proof and the three
 //! verdicts.
 
-use super::{
-    Bound, ExpectedExport, ExportCheck, ExportReport, GENESIS_FILE, verify_genesis_receipt,
-};
+use super::{Bound, ExpectedExport, ExportCheck, ExportReport, GENESIS_FILE, genesis_entry};
 use crate::audit::export::{CHECKPOINT_FILE, Export};
 use crate::audit::verify::{
     Fault, Finding, Judgement, NOT_AUDITED, Outcome, Tests, Verdict, mismatches, quoted,
@@ -23,10 +21,7 @@ impl ExportCheck<'_> {
         }
         self.check_genesis();
         if committed && self.shown == 0 {
-            let (code, problem) = (
-                "entries-not-shown",
-                "the export contains only hashes, no entries",
-            );
+            let (code, problem) = ("entries-not-shown", "the export contains only hashes");
             let (fault, place) = (Fault::NotUnderstood, "the export");
             let finding = Finding::new(fault, code, place, problem);
             self.findings.push(finding);
@@ -72,9 +67,7 @@ impl ExportCheck<'_> {
         }
         let (Export { from, to, .. }, size) = (&self.export, frontier.size());
         if !size.covers(*to) {
-            let problem = format!(
-                "the range ends at entry {to}, but the entries from this one on are missing"
-            );
+            let problem = format!("the entries from here to the range's end at {to} are missing");
             let finding = Finding::tampered("entries-missing", Seq(size.0), problem);
             self.findings.push(finding);
             return false;
@@ -101,7 +94,7 @@ impl ExportCheck<'_> {
             self.findings.push(finding);
             return;
         };
-        let body = verify_genesis_receipt(receipt, &self.note, checkpoint).map(|entry| entry.body);
+        let body = genesis_entry(receipt, &self.note, checkpoint).map(|entry| entry.body);
         let problem = match body {
             Err(problem) => quoted(&problem),
             Ok(Body::Genesis(genesis)) if genesis.origin == self.export.origin => {
@@ -161,8 +154,8 @@ impl ExportCheck<'_> {
             let (code, place) = ("range-not-covered", format!("entries {from} to {to}"));
             let finding = Finding::new(Fault::OtherQuestion, code, place, problem);
             self.findings.push(match bound {
-                Bound::Seq(seq) => finding.with_mismatch(format_args!("entry {seq}"), found),
-                Bound::Time(time) => finding.with_mismatch(time, found),
+                Bound::Seq(seq) => finding.diff(format_args!("entry {seq}"), found),
+                Bound::Time(time) => finding.diff(time, found),
             });
         }
     }
@@ -251,9 +244,7 @@ impl ExportCheck<'_> {
                 .to_owned(),
         ];
         if self.compared {
-            caveats.push(
-                "a root pinned in your policy is within this range and was compared".to_owned(),
-            );
+            caveats.push("a root in this range was compared with your policy's pin".to_owned());
         }
         caveats.extend(self.caveats.iter().cloned());
         caveats

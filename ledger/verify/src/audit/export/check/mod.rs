@@ -195,7 +195,7 @@ impl<'p> ExportCheck<'p> {
             let problem = "the file does not match its digest in export.json";
             let finding = Finding::new(Fault::Tampered, "file-changed", name, problem);
             let [expected, found] = [*expected, found].map(TaggedDigest::sha3);
-            self.findings.push(finding.with_mismatch(expected, found));
+            self.findings.push(finding.diff(expected, found));
         }
         match name {
             super::CHECKPOINT_FILE => self.check_checkpoint(name, bytes),
@@ -259,11 +259,10 @@ impl<'p> ExportCheck<'p> {
             ];
             for (what, expected, found) in facts {
                 if expected != found {
-                    let problem =
-                        format!("the {what} in export.json does not match the checkpoint");
+                    let problem = format!("export.json and the checkpoint differ in {what}");
                     let (code, place) = ("export-contradicts-checkpoint", "export.json");
                     let finding = Finding::new(Fault::Tampered, code, place, problem);
-                    self.findings.push(finding.with_mismatch(expected, found));
+                    self.findings.push(finding.diff(expected, found));
                 }
             }
         }
@@ -286,7 +285,7 @@ impl<'p> ExportCheck<'p> {
         if entry.seq != seq {
             let problem = "a different entry is at this position";
             let finding = Finding::tampered("entry-out-of-order", seq, problem);
-            return self.stop(finding.with_mismatch(seq, entry.seq));
+            return self.stop(finding.diff(seq, entry.seq));
         }
         self.check_tenant(entry);
         self.check_against_previous(entry);
@@ -314,7 +313,7 @@ impl<'p> ExportCheck<'p> {
         let problem = "the entry belongs to a different tenant than the export";
         let finding = Finding::tampered("entry-foreign", entry.seq, problem);
         let [expected, found] = [tenant, &entry.tenant].map(|name| quoted(name));
-        self.findings.push(finding.with_mismatch(expected, found));
+        self.findings.push(finding.diff(expected, found));
     }
 
     fn check_against_previous(&mut self, entry: &Entry) {
@@ -325,7 +324,7 @@ impl<'p> ExportCheck<'p> {
             let problem = "rule broken by the cluster: time goes backwards";
             let finding = Finding::tampered("time-goes-back", entry.seq, problem);
             self.broken_rules
-                .push(finding.with_mismatch(format_args!("{time} or later"), entry.time));
+                .push(finding.diff(format_args!("{time} or later"), entry.time));
         }
     }
 
@@ -370,11 +369,10 @@ impl<'p> ExportCheck<'p> {
             self.compared = true;
             let root = frontier.root();
             if pin.root != root {
-                let problem =
-                    format!("the root at size {size} does not match the root pinned in the policy");
+                let problem = format!("the root at size {size} differs from the policy's pin");
                 let code = "history-rewritten";
                 let finding = Finding::tampered(code, last, problem);
-                self.findings.push(finding.with_mismatch(pin.root, root));
+                self.findings.push(finding.diff(pin.root, root));
             }
         }
     }
@@ -386,11 +384,7 @@ impl<'p> ExportCheck<'p> {
 }
 
 /// Verifies that a receipt proves entry 0 under the export's own checkpoint, and returns the entry.
-fn verify_genesis_receipt(
-    receipt: &[u8],
-    note: &[u8],
-    checkpoint: &CheckedNote,
-) -> Result<Entry, String> {
+fn genesis_entry(receipt: &[u8], note: &[u8], checkpoint: &CheckedNote) -> Result<Entry, String> {
     let receipt = Receipt::parse(receipt).map_err(|error| error.to_string())?;
     if receipt.note().encode().as_bytes() != note {
         return Err("the receipt uses a different checkpoint than the export".to_owned());
@@ -405,10 +399,7 @@ fn verify_genesis_receipt(
     let entry = Entry::parse(&receipt.entry).map_err(|error| error.to_string())?;
     // A dishonest log could have committed a second genesis entry at a later position.
     if (proof.index, entry.seq) != (Seq(0), Seq(0)) {
-        return Err(format!(
-            "the receipt is for entry {}, not for the first entry",
-            proof.index
-        ));
+        return Err(format!("the receipt is for entry {}, not 0", proof.index));
     }
     Ok(entry)
 }
