@@ -1,10 +1,10 @@
-//! Parts of requests that are sent without the SDK.
+//! Helpers for building requests without the SDK.
 
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_proto::cache_v1::ExactFields;
 use candor_proto::cache_v1::set_item::Fields;
 
-/// The fields of a set as they travel; `None` unless their pattern is `exact`.
+/// Converts fingerprint fields to their wire form. Returns `None` unless the pattern is `exact`.
 pub fn exact_fields(fields: FingerprintFields) -> Option<Fields> {
     let FingerprintFields::Exact(fields) = fields else {
         return None;

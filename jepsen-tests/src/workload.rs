@@ -1,4 +1,4 @@
-//! Load from clients that remember what was acknowledged to them.
+//! A workload whose clients remember which requests were acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use anyhow::{Context as _, bail, ensure};
 use candor_client::{Client, Error, Fields, FingerprintFields, GetOptions, Lookup, SetOptions};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::ids::RequestId;
-use candor_local::load::{self, Turn, Work};
+use candor_local::load::{self, RoundContext, Workload};
 
-/// Results outlive every test.
+/// A TTL that outlasts every test.
 pub const TTL: Duration = Duration::from_hours(1);
 
-/// The conditions of a computation that a test knows by a name. Its output, in a load, is the name.
+/// Returns the fingerprint fields for a test's named result. In a load, its output is the name.
 pub fn fields(name: &str) -> FingerprintFields {
     FingerprintFields {
         model_name: "model".to_owned(),
@@ -25,32 +25,32 @@ pub fn fields(name: &str) -> FingerprintFields {
     }
 }
 
-/// Looks up computations by their names, in one call where they fit; answers in their order.
+/// Looks up results by name, in one call if they fit, and returns them in order.
 ///
 /// # Errors
-/// The first that was not answered.
+/// Returns the first failed lookup's error.
 pub async fn get_all(client: &Client, names: &[String]) -> Result<Vec<Lookup>, Error> {
     let all: Vec<_> = names.iter().map(|name| fields(name)).collect();
     get_each(client, &all).await?.into_iter().collect()
 }
 
-/// Looks up computations in one call; an answer, or why there is none, for each in their order.
+/// Looks up results in one call, and returns each one's outcome in order.
 ///
 /// # Errors
-/// When the whole call was not answered.
+/// Fails if the call as a whole fails.
 pub async fn get_each(
     client: &Client,
     all: &[FingerprintFields],
 ) -> Result<Vec<Result<Lookup, Error>>, Error> {
-    let mut asked: Vec<&(dyn Fields + Sync)> = Vec::new();
-    for one in all {
-        asked.push(one);
+    let mut requests: Vec<&(dyn Fields + Sync)> = Vec::new();
+    for item in all {
+        requests.push(item);
     }
-    client.get_batch(&asked, GetOptions::default()).await
+    client.get_batch(&requests, GetOptions::default()).await
 }
 
-/// The seed of a test's random choices, from `$CANDOR_SEED` or new; printed, so that a failure can be
-/// run again.
+/// Returns the seed for a test, from `$CANDOR_SEED` or random. Prints it so that a failure can be
+/// reproduced.
 pub fn seed() -> u64 {
     let given = std::env::var("CANDOR_SEED").ok();
     let seed = given.and_then(|text| text.parse().ok());
@@ -59,74 +59,74 @@ pub fn seed() -> u64 {
     seed
 }
 
-/// A request that was answered.
+/// An acknowledged request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledged {
-    /// Its id, as the client that verified the answer says.
+    /// Its ID, from the verified response.
     pub id: RequestId,
-    /// What it was.
-    pub what: Asked,
-    /// The computation, for [`fields`].
+    /// Its kind.
+    pub kind: RequestKind,
+    /// The result's name, for [`fields`].
     pub name: String,
 }
 
 /// Kinds of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Asked {
+pub enum RequestKind {
     /// A lookup.
     Get,
-    /// A new result, until it was sealed.
+    /// A set of a new result, acknowledged once sealed.
     Set,
-    /// A lookup of what nobody has set.
+    /// A lookup of a result that was never set.
     Miss,
 }
 
-/// What a worker does in each round.
+/// The work of one round.
 #[derive(Clone, Debug, Default)]
 pub enum Task {
-    /// Set a new computation, whose output is its name, and get it.
+    /// Set a new result, whose output is its name, and get it.
     #[default]
     Named,
-    /// The same with one output for all: the Raft log grows by it, the values do not.
+    /// The same with one shared output, which grows the Raft log but not the value store.
     Output(Arc<[u8]>),
-    /// Look up so many computations at once that nobody sets.
+    /// Look up this many results that are never set, in one batch.
     Misses(u64),
 }
 
-/// Workers under way, each with computations of its own.
-pub type Load = load::Load<Computations>;
+/// Running workers, each with its own results.
+pub type Load = load::Load<NamedResults>;
 
-/// New computations in every round.
+/// The workload that uses new results in every round.
 #[derive(Debug)]
-pub struct Computations {
-    /// Sets them apart from those of every other load.
+pub struct NamedResults {
+    /// A prefix that distinguishes this load's results from all others.
     name: String,
     task: Task,
 }
 
-/// Starts so many workers on each client, which set computations and get them. The name sets the load
-/// apart from every other.
+/// Starts `workers_each` workers per client that set results and get them. `name` must be unique
+/// among loads.
 pub fn start(name: &str, clients: &[Client], workers_each: usize) -> Load {
     start_with(name, clients, workers_each, Task::Named)
 }
 
-/// The same with another task.
+/// Like [`start`], with another task.
 pub fn start_with(name: &str, clients: &[Client], workers_each: usize, task: Task) -> Load {
     let name = name.to_owned();
     let workers = clients.len() * workers_each;
-    Load::start(clients, workers, Computations { name, task })
+    Load::start(clients, workers, NamedResults { name, task })
 }
 
-impl Work for Computations {
+impl Workload for NamedResults {
     type Answer = Acknowledged;
 
-    async fn round(&self, turn: Turn<'_, Acknowledged>) -> anyhow::Result<()> {
+    async fn round(&self, turn: RoundContext<'_, Acknowledged>) -> anyhow::Result<()> {
         let client = turn.client;
         let name = format!("{}/{}/{}", self.name, turn.worker, turn.round);
-        let mut acknowledge = |id: Option<RequestId>, what| {
-            let id = id.context("an answer without a request id")?;
+        let mut acknowledge = |id: Option<RequestId>, kind| {
+            let id = id.context("a response has no request ID")?;
             let name = name.clone();
-            turn.answers.push(Acknowledged { id, what, name });
+            turn.answers.push(Acknowledged { id, kind, name });
             anyhow::Ok(())
         };
         let output = match &self.task {
@@ -134,11 +134,11 @@ impl Work for Computations {
             Task::Output(output) => output,
             Task::Misses(count) => {
                 let names: Vec<String> = (0..*count).map(|at| format!("{name}/{at}")).collect();
-                for answer in get_all(client, &names).await? {
-                    let Lookup::Miss(missed) = answer else {
-                        bail!("what nobody has set is found")
+                for response in get_all(client, &names).await? {
+                    let Lookup::Miss(missed) = response else {
+                        bail!("unexpected hit for a result that was never set")
                     };
-                    acknowledge(missed.entry.request_id, Asked::Miss)?;
+                    acknowledge(missed.entry.request_id, RequestKind::Miss)?;
                 }
                 return Ok(());
             }
@@ -146,13 +146,13 @@ impl Work for Computations {
         let fields = fields(&name);
         let options = SetOptions::default();
         let attested = client.set(&fields, output, TTL, options).await?;
-        acknowledge(attested.recorded.entry.request_id, Asked::Set)?;
+        acknowledge(attested.recorded.entry.request_id, RequestKind::Set)?;
         match client.get(&fields, GetOptions::default()).await? {
             Lookup::Hit(verified) => {
-                ensure!(verified.value()[..] == *output, "another value");
-                acknowledge(Some(verified.about().request_id), Asked::Get)
+                ensure!(verified.value()[..] == *output, "wrong value");
+                acknowledge(Some(verified.about().request_id), RequestKind::Get)
             }
-            Lookup::Miss(missed) => bail!("an acknowledged set is not found: {missed:?}"),
+            Lookup::Miss(missed) => bail!("an acknowledged set is missing: {missed:?}"),
         }
     }
 }

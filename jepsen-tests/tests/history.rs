@@ -1,4 +1,5 @@
-//! The past of one computation, asked of a real node after everything has happened to it.
+//! Queries a real node for one result's past states, after it has gone through its entire
+//! lifecycle.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::time::Duration;
@@ -6,14 +7,14 @@ use std::time::Duration;
 use candor_client::{
     ChangeOptions, Client, Error, FingerprintFields, GetOptions, Moment, PastTrail,
 };
-use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_jepsen::workload::{TTL, fields};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Entry, Model, Op, State, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
-/// A result is read within this time after it was set, on however busy a machine.
+/// A TTL within which a result can be read back, even on a busy machine.
 const SHORT_MS: u64 = 3_000;
 
 async fn as_of(client: &Client, subject: &Subject, moment: Moment) -> PastTrail {
@@ -36,7 +37,7 @@ fn model(version: &str) -> Model {
 
 /// Waits until the ledger is sealed beyond this time.
 async fn sealed_after(client: &Client, time: Micros) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while client.checkpoint(None).await.unwrap().sealed() <= time {
         assert!(
             tokio::time::Instant::now() < deadline,
@@ -50,9 +51,9 @@ async fn sealed_after(client: &Client, time: Micros) {
     }
 }
 
-/// A life: missed, set, read, overdue, set anew, revoked, reinstated, its model gone. Returns its last
-/// event, which is sealed, and the ledger beyond it.
-async fn live(client: &Client, about: &FingerprintFields) -> Entry {
+/// Takes a result through miss, set, hit, expiry, set, revocation, reinstatement and model
+/// supersession. Returns the last event once the ledger is sealed beyond it.
+async fn run_lifecycle(client: &Client, about: &FingerprintFields) -> Entry {
     let (fingerprint, options) = (client.fingerprint(about).unwrap(), ChangeOptions::default());
     let subject = Subject::Fingerprint(fingerprint);
     client.get(about, GetOptions::default()).await.unwrap();
@@ -87,7 +88,7 @@ async fn live(client: &Client, about: &FingerprintFields) -> Entry {
     last.entry
 }
 
-/// A future is not told, nor the time of another tenant's entry.
+/// Checks that the future and the time of another tenant's entry are rejected.
 async fn refuses_what_it_cannot_know(cluster: &Cluster, subject: &Subject, past: &Entry) {
     let client = cluster.client("service-a").unwrap();
     let future = Moment::At(Micros(past.time.0 + 3_600_000_000));
@@ -107,17 +108,17 @@ async fn refuses_what_it_cannot_know(cluster: &Cluster, subject: &Subject, past:
 }
 
 #[tokio::test]
-async fn the_past_of_a_result_is_told_for_every_moment_and_proved_by_what_came_after() {
+async fn every_past_state_of_a_result_is_reported_and_proved_by_later_events() {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen")).nodes(1);
-    let cluster = setup.found().await.unwrap();
+    let cluster = setup.bootstrap().await.unwrap();
     let client = cluster.client("service-a").unwrap();
     let about = fields("asked");
     let fingerprint = client.fingerprint(&about).unwrap();
     let subject = Subject::Fingerprint(fingerprint);
 
-    let last = live(&client, &about).await;
+    let last = run_lifecycle(&client, &about).await;
 
-    // After each of its events, what that event left behind.
+    // Check the state after each of its events.
     let trail = client.auditlog(&subject.to_string()).await.unwrap();
     let events: Vec<&Entry> = trail.entries.iter().map(|event| &event.entry).collect();
     let expected = |event: &Entry, active: State| match event.op() {
@@ -145,8 +146,8 @@ async fn the_past_of_a_result_is_told_for_every_moment_and_proved_by_what_came_a
     }
     assert_eq!(events.last().unwrap().op(), Op::CacheReadMiss);
 
-    // Before the first event it was absent, and the first event proves it. Overdue is overdue, with
-    // or without an entry that says so; a model's end reaches its results at once.
+    // Before the first event the result was absent, which that event proves. It expires on time,
+    // with or without an entry, and a model's supersession applies to it immediately.
     let before = as_of(&client, &subject, Moment::After(Seq(0))).await;
     assert_eq!(
         (state(&before), before.next),

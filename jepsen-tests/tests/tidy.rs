@@ -1,6 +1,7 @@
-//! House rules that no compiler holds: dependency direction, the seams, sizes, the registers.
+//! Project rules that the compiler does not enforce: dependency direction, I/O boundaries, file
+//! sizes, and the lists of invariants and error codes.
 //!
-//! Plain text over `git ls-files`, so that a rule and its offender are both one line.
+//! The checks are plain text searches over `git ls-files`, so each failure points to one line.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +11,7 @@ use std::process::Command;
 #[path = "tidy/modules.rs"]
 mod modules;
 
-/// What each crate of ours may use of ours, in normal dependencies.
+/// The workspace crates that each workspace crate may have as normal dependencies.
 const DIRECTION: [(&str, &[&str]); 15] = [
     ("candor-proto", &[]),
     ("candor-verify", &[]),
@@ -76,11 +77,11 @@ const DIRECTION: [(&str, &[&str]); 15] = [
         ],
     ),
 ];
-/// Crates that the trusted core is built from, itself and macros included.
+/// The maximum number of crates in the trusted core, including itself and macros.
 const CORE_CRATES_MAX: usize = 50;
 const FILE_LINES_MAX: usize = 1_000;
 const BLOB_BYTES_MAX: u64 = 512 * 1024;
-/// Named only where the seam lies.
+/// I/O and runtime APIs that the node may only use in `node/src/env/`.
 const NODE_SEAM: [&str; 12] = [
     "std::fs",
     "tokio::fs",
@@ -115,7 +116,7 @@ fn dependencies_point_one_way() {
         let name = package["name"].as_str().unwrap();
         let may = allowed
             .get(name)
-            .unwrap_or_else(|| panic!("`{name}` has no place in DIRECTION"));
+            .unwrap_or_else(|| panic!("`{name}` is missing from DIRECTION"));
         for dependency in package["dependencies"].as_array().unwrap() {
             let on = dependency["name"].as_str().unwrap();
             let normal = dependency["kind"].is_null();
@@ -173,13 +174,13 @@ fn bugs_can_still_be_planted() {
     let list = list
         .args(["mutants", "--list"])
         .output()
-        .expect("it starts");
-    let problem = String::from_utf8_lossy(&list.stderr);
-    assert!(list.status.success(), "{problem}");
+        .expect("cannot run `candor-jepsen`");
+    let stderr = String::from_utf8_lossy(&list.stderr);
+    assert!(list.status.success(), "{stderr}");
 }
 
 #[test]
-fn seams_are_named_only_where_they_lie() {
+fn io_is_confined_to_the_environment_layer() {
     let mut seen = 0;
     for (path, text) in sources("rs") {
         let in_node = path.starts_with("node/src/") && !path.starts_with("node/src/env/");
@@ -194,14 +195,15 @@ fn seams_are_named_only_where_they_lie() {
             for ban in bans {
                 assert!(
                     !line.contains(ban),
-                    "{path}:{number}: `{ban}` belongs behind the seam"
+                    "{path}:{number}: `{ban}` is not allowed here: do I/O through `env`, \
+                         outside the ledger crates"
                 );
             }
             let outside_consensus = !path.starts_with("node/src/commit/consensus/");
             let ours = path.starts_with("node/src/") || path.starts_with("client/");
             assert!(
                 !(ours && outside_consensus && line.contains("openraft::")),
-                "{path}:{number}: openraft is named only in node/src/commit/consensus"
+                "{path}:{number}: openraft may only be used in node/src/commit/consensus"
             );
         }
     }
@@ -209,7 +211,7 @@ fn seams_are_named_only_where_they_lie() {
 }
 
 #[test]
-fn sources_are_whole_and_of_readable_size() {
+fn sources_are_finished_and_of_readable_size() {
     for (path, text) in sources("rs") {
         let lines = text.lines().count();
         assert!(
@@ -246,7 +248,7 @@ fn sources_are_whole_and_of_readable_size() {
 }
 
 #[test]
-fn every_invariant_stands_in_the_register_the_code_and_a_test() {
+fn every_invariant_is_documented_and_referenced_by_code_and_a_test() {
     let register = read("node/ARCHITECTURE.md");
     let listed = invariants(&register);
     assert_eq!(
@@ -266,14 +268,8 @@ fn every_invariant_stands_in_the_register_the_code_and_a_test() {
         in_tests.extend(invariants(inline));
     }
     for number in listed {
-        assert!(
-            in_code.contains(&number),
-            "INV-{number} is named by no code"
-        );
-        assert!(
-            in_tests.contains(&number),
-            "INV-{number} is named by no test"
-        );
+        assert!(in_code.contains(&number), "no code refers to INV-{number}");
+        assert!(in_tests.contains(&number), "no test refers to INV-{number}");
     }
 }
 
@@ -356,7 +352,7 @@ fn product(path: &str) -> bool {
     path.contains("/src/") && !path.contains("tests") && !path.starts_with("jepsen-tests/")
 }
 
-/// Lines before the file's inline tests, without comments.
+/// Returns the lines before the file's inline tests, without comments.
 fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.split("#[cfg(test)]")
         .next()
@@ -385,7 +381,7 @@ fn sources(extension: &str) -> Vec<(String, String)> {
         .filter(|path| {
             Path::new(path)
                 .extension()
-                .is_some_and(|found| found == extension)
+                .is_some_and(|actual| actual == extension)
         })
         .map(|path| (path.clone(), read(&path)))
         .collect()

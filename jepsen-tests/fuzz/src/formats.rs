@@ -20,7 +20,7 @@ static POLICY: LazyLock<Policy> =
 static GENUINE: LazyLock<Evidence> =
     LazyLock::new(|| Evidence::parse(include_bytes!("../seeds/evidence/lifecycle")).unwrap());
 
-/// Accepted JSON means the same to `serde_json`, and has one canonical form.
+/// Checks that accepted JSON means the same to `serde_json`, and has one canonical form.
 pub fn canonical_json(bytes: &[u8]) -> bool {
     let Ok(value) = canonical::parse(bytes) else {
         assert!(canonical::parse_canonical(bytes).is_err());
@@ -34,7 +34,7 @@ pub fn canonical_json(bytes: &[u8]) -> bool {
     true
 }
 
-/// An entry has one spelling, and the fast paths read what the plain parser reads.
+/// Checks that an entry has one encoding, and that the fast paths agree with the plain parser.
 pub fn entry(bytes: &[u8]) -> bool {
     let plain = Entry::parse(bytes).ok();
     let fast = ReadEntry::each(&[bytes]).pop().unwrap();
@@ -44,7 +44,7 @@ pub fn entry(bytes: &[u8]) -> bool {
         .is_some()
 }
 
-/// Evidence survives a round trip, and is never proved with an entry that the log did not sign.
+/// Checks that evidence round-trips, and never verifies with an entry that the log did not sign.
 pub fn evidence(bytes: &[u8]) -> bool {
     let Ok(evidence) = Evidence::parse(bytes) else {
         return false;
@@ -52,13 +52,13 @@ pub fn evidence(bytes: &[u8]) -> bool {
     let again = Evidence::parse(evidence.render().as_bytes());
     assert_eq!(again.as_ref(), Ok(&evidence));
     if verify_evidence(&evidence, &POLICY, &Question::default()).outcome == Outcome::Proved {
-        let is_genuine = |shown| GENUINE.entries.contains(shown);
+        let is_genuine = |entry| GENUINE.entries.contains(entry);
         assert!(evidence.entries.iter().all(is_genuine));
     }
     true
 }
 
-/// Notes, checkpoints and receipts have one spelling each.
+/// Checks that notes, checkpoints and receipts have one encoding each.
 pub fn note(bytes: &[u8]) -> bool {
     if let Ok(receipt) = Receipt::parse(bytes) {
         assert_eq!(receipt.encode(), bytes);
@@ -76,7 +76,7 @@ pub fn note(bytes: &[u8]) -> bool {
     true
 }
 
-/// A policy survives a round trip.
+/// Checks that a policy round-trips.
 pub fn policy(bytes: &[u8]) -> bool {
     let text = candor_ledger::text::read(bytes).unwrap_or_default();
     let Ok(policy) = Policy::parse(&text) else {

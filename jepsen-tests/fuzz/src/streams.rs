@@ -7,7 +7,7 @@ use crate::events::{self, Events};
 use crate::frame::{self, HEADER_LEN, Header, RECORD_HEADER_LEN};
 use crate::table::{self, Table};
 
-/// Every row of a file becomes a record or an error, as in `candor record import`.
+/// Checks that every row of a file becomes a record or an error, as in `candor record import`.
 pub fn import(bytes: &[u8]) -> bool {
     let text = table::decode(bytes.to_vec()).unwrap_or_default();
     let Ok(table) = Table::read(&text, names_subject) else {
@@ -23,7 +23,7 @@ pub fn import(bytes: &[u8]) -> bool {
     records.count() > 0
 }
 
-/// Splitting loses no byte, and finds the same events however the stream is cut into chunks.
+/// Checks that splitting loses no bytes, and finds the same events for any chunking of the stream.
 pub fn server_sent_events(bytes: &[u8]) -> bool {
     let split = |chunk_len: usize| {
         let mut stream = Events::default();
@@ -31,16 +31,16 @@ pub fn server_sent_events(bytes: &[u8]) -> bool {
         let events: Vec<Bytes> = events.collect();
         (events, stream.rest())
     };
-    let whole = split(bytes.len().max(1));
-    assert_eq!([whole.0.concat(), whole.1.to_vec()].concat(), bytes);
+    let unchunked = split(bytes.len().max(1));
+    assert_eq!([unchunked.0.concat(), unchunked.1.to_vec()].concat(), bytes);
     for chunk_len in [1, 2, 3, 7] {
-        assert_eq!(split(chunk_len), whole);
+        assert_eq!(split(chunk_len), unchunked);
     }
     let has_field = |event: &&Bytes| events::has_id(event) | events::data(event).is_some();
-    whole.0.iter().filter(has_field).count() > 0
+    unchunked.0.iter().filter(has_field).count() > 0
 }
 
-/// A header or record of the write-ahead log is written back as it was read.
+/// Checks that the write-ahead log's headers and records round-trip.
 pub fn wal_frame(bytes: &[u8]) -> bool {
     // A fuzzer cannot guess checksums, so the input is also tried with correct ones.
     check_group(&with_checksums(bytes));

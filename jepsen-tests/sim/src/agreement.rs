@@ -1,94 +1,94 @@
-//! The one ledger: whatever a serving node holds at a place is what every node holds there, at every moment.
+//! Continuously checks that all serving nodes have the same entry at each position of the ledger.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use candor_jepsen::recording::lines_of;
+use candor_jepsen::recording::complete_lines;
 use candor_ledger::digest::sha3_256;
 use candor_node::env::sim::SimDisk;
 use candor_node::env::{Disk as _, DiskFile as _, OpenMode};
 
 use crate::damage::below;
 
-/// Where nodes keep entries.
+/// The directory of a node's entry files.
 const FOLDER: &str = "ledger/entries";
 
-/// All entries that any node has shown, and how far each was looked at.
+/// The hashes of all entries observed on any node, and the read position for each node.
 #[derive(Default)]
-pub(crate) struct Canon {
+pub(crate) struct LedgerAgreement {
     entries: Vec<[u8; 32]>,
-    seen: BTreeMap<u64, Place>,
+    cursors: BTreeMap<u64, Cursor>,
 }
 
-/// How far a node's files were looked at.
+/// The read position in one node's files.
 #[derive(Clone, Debug, Default)]
-struct Place {
+struct Cursor {
     file: String,
     offset: u64,
     seq: usize,
 }
 
-impl Canon {
-    /// Entries that any node has shown.
+impl LedgerAgreement {
+    /// Returns the number of entries observed on any node.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// A node's files may be cut, by its end or its start.
+    /// Resets a node's read position, because a crash or restart may truncate its files.
     pub(crate) fn forget(&mut self, node: u64) {
-        self.seen.remove(&node);
+        self.cursors.remove(&node);
     }
 
-    /// Looks at what a serving node has written since.
+    /// Checks the entries that a serving node has written since the last call.
     ///
     /// # Errors
-    /// When it holds another entry than one that was seen at the same place.
-    pub(crate) fn look(&mut self, node: u64, disk: &SimDisk) -> anyhow::Result<()> {
-        let mut place = self.seen.remove(&node).unwrap_or_default();
+    /// Fails if an entry differs from one observed at the same position.
+    pub(crate) fn check(&mut self, node: u64, disk: &SimDisk) -> anyhow::Result<()> {
+        let mut cursor = self.cursors.remove(&node).unwrap_or_default();
         for name in files(disk)? {
-            if name < place.file {
+            if name < cursor.file {
                 continue;
             }
-            if name != place.file {
-                place.file.clone_from(&name);
-                place.offset = 0;
+            if name != cursor.file {
+                cursor.file.clone_from(&name);
+                cursor.offset = 0;
             }
             let file = disk.open(&name, OpenMode::Read)?;
             let len = file.len()?;
-            if len < place.offset {
-                // Cut by an installation: looked at anew the next time.
+            if len < cursor.offset {
+                // A snapshot installation truncated the file. Start over next time.
                 return Ok(());
             }
-            let mut bytes = vec![0; usize::try_from(len - place.offset)?];
-            file.read_exact_at(&mut bytes, place.offset)?;
-            for line in lines_of(&bytes) {
+            let mut bytes = vec![0; usize::try_from(len - cursor.offset)?];
+            file.read_exact_at(&mut bytes, cursor.offset)?;
+            for line in complete_lines(&bytes) {
                 let digest = sha3_256(line);
-                match self.entries.get(place.seq) {
+                match self.entries.get(cursor.seq) {
                     None => self.entries.push(digest),
                     Some(known) => anyhow::ensure!(
                         *known == digest,
-                        "a fork: node {node} holds another entry {}: {}",
-                        place.seq,
+                        "fork: node {node} has a different entry {}: {}",
+                        cursor.seq,
                         String::from_utf8_lossy(line),
                     ),
                 }
-                place.seq += 1;
-                place.offset += u64::try_from(line.len() + 1)?;
+                cursor.seq += 1;
+                cursor.offset += u64::try_from(line.len() + 1)?;
             }
         }
-        self.seen.insert(node, place);
+        self.cursors.insert(node, cursor);
         Ok(())
     }
 }
 
-/// Compares the ledgers of settled nodes: names and bytes of all their files.
+/// Compares the names and contents of all ledger files of the settled nodes.
 ///
 /// # Errors
-/// What they differ in, or the disk's word.
+/// Describes the first difference, or an I/O error.
 pub(crate) fn compare<'a>(disks: impl Iterator<Item = (u64, &'a SimDisk)>) -> Result<(), String> {
     let mut first: Option<(u64, Files)> = None;
     for (node, disk) in disks {
-        let files = read(disk).map_err(|problem| problem.to_string())?;
+        let files = read(disk).map_err(|error| error.to_string())?;
         if files.is_empty() {
             return Err(format!("everything: node {node} has none"));
         }
@@ -97,14 +97,14 @@ pub(crate) fn compare<'a>(disks: impl Iterator<Item = (u64, &'a SimDisk)>) -> Re
             continue;
         };
         let mut names = known.keys().chain(files.keys());
-        if let Some(odd) = names.find(|name| known.get(*name) != files.get(*name)) {
-            return Err(format!("`{odd}` of nodes {other} and {node}"));
+        if let Some(differing) = names.find(|name| known.get(*name) != files.get(*name)) {
+            return Err(format!("`{differing}` of nodes {other} and {node}"));
         }
     }
     Ok(())
 }
 
-/// Files by their names.
+/// File contents by name.
 type Files = BTreeMap<String, Option<Vec<u8>>>;
 
 fn read(disk: &SimDisk) -> std::io::Result<Files> {
@@ -114,7 +114,7 @@ fn read(disk: &SimDisk) -> std::io::Result<Files> {
     names.into_iter().map(read).collect()
 }
 
-/// The files of entries on a node's disk, in their order.
+/// Lists the entry files on a node's disk, in order.
 pub(crate) fn files(disk: &SimDisk) -> std::io::Result<Vec<String>> {
     if disk.stat(FOLDER)?.is_none() {
         return Ok(Vec::new());

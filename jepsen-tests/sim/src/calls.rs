@@ -1,7 +1,7 @@
-//! Calls that are lost whole, answered in vain, or made twice.
+//! Request-level faults: lost requests, lost responses and duplicated requests.
 //!
-//! Below a call there is a connection, which loses nothing without ending. So a connection that may be disturbed
-//! passes through here, where each call of its HTTP/2 is taken off and made anew.
+//! A TCP connection cannot lose data without closing. So connections that may have these faults
+//! pass through a proxy, which terminates HTTP/2 and reissues each request.
 
 use std::error::Error;
 use std::future::pending;
@@ -23,32 +23,32 @@ use rand::rngs::Xoshiro256PlusPlus as Rng;
 use tokio::io::DuplexStream;
 use turmoil::net::TcpStream;
 
-/// What a connection holds that nobody has read yet.
+/// The buffer size of a proxied connection.
 const BUFFER_BYTES: usize = 1 << 16;
-/// A silent link is given up as nodes give it up, as their own question would be answered here.
+/// The proxy answers the nodes' keep-alive pings, so it must drop silent links as they would.
 const KEEPALIVE: Duration = Duration::from_secs(5);
-/// A call that is made twice is made again within this.
-const AGAIN_MS_MAX: u64 = 3_000;
+/// The maximum delay of a duplicated request.
+const DUPLICATE_DELAY_MS_MAX: u64 = 3_000;
 
-type Problem = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
-type Body = UnsyncBoxBody<Bytes, Problem>;
+type Body = UnsyncBoxBody<Bytes, BoxError>;
 
-/// What becomes of calls.
+/// The request-level fault injector.
 pub(crate) struct Calls {
     disturbed: AtomicBool,
-    /// Held for one draw.
+    /// Locked for one draw at a time.
     rng: Mutex<Rng>,
 }
 
 enum Fate {
-    /// It comes to its end.
-    Whole,
-    /// It never arrives.
+    /// The request completes normally.
+    Delivered,
+    /// The request never arrives.
     Lost,
-    /// It is made, and its answer is lost.
-    Unanswered,
-    /// It is made, and made once more after so long.
+    /// The request arrives, but its response is lost.
+    ResponseLost,
+    /// The request arrives, and arrives again after this delay.
     Twice(Duration),
 }
 
@@ -60,52 +60,54 @@ impl Calls {
         }
     }
 
-    /// From now on calls are disturbed, or no more.
+    /// Enables or disables the faults.
     pub(crate) fn disturb(&self, disturbed: bool) {
         self.disturbed.store(disturbed, Ordering::SeqCst);
     }
 
-    /// The near end of a connection whose calls pass through here.
+    /// Proxies a connection and returns the caller's end.
     pub(crate) fn through(self: &Arc<Self>, to: TcpStream) -> DuplexStream {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let calls = Arc::clone(self);
         tokio::spawn(async move {
-            // Either end may go away at any time; then the other does too.
-            if let Err(problem) = calls.pass(far, to).await {
-                tracing::debug!(problem, "a connection ended");
+            // Either end may close at any time, which closes the other.
+            if let Err(error) = calls.pass(far, to).await {
+                tracing::debug!(problem = error, "a connection ended");
             }
         });
         near
     }
 
     async fn pass(self: Arc<Self>, from: DuplexStream, to: TcpStream) -> Result<(), String> {
-        let said = |problem: hyper::Error| problem.to_string();
+        let to_text = |error: hyper::Error| error.to_string();
         let mut client = client::conn::http2::Builder::new(TokioExecutor::new());
         client
             .timer(TokioTimer::new())
             .keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
             .keep_alive_while_idle(true);
-        let (calls, connection) = client.handshake(TokioIo::new(to)).await.map_err(said)?;
+        let (calls, connection) = client.handshake(TokioIo::new(to)).await.map_err(to_text)?;
         let carry = service_fn(move |request| carry(Arc::clone(&self), calls.clone(), request));
         let mut server = server::conn::http2::Builder::new(TokioExecutor::new());
         server.timer(TokioTimer::new());
         tokio::select! {
-            ended = connection => ended.map_err(said),
-            ended = server.serve_connection(TokioIo::new(from), carry) => ended.map_err(said),
+            ended = connection => ended.map_err(to_text),
+            ended = server.serve_connection(TokioIo::new(from), carry) => ended.map_err(to_text),
         }
     }
 
     fn fate(&self) -> Fate {
         if !self.disturbed.load(Ordering::SeqCst) {
-            return Fate::Whole;
+            return Fate::Delivered;
         }
         let mut rng = lock(&self.rng);
         match rng.random_range(0..20) {
             0 => Fate::Lost,
-            1 => Fate::Unanswered,
-            2..5 => Fate::Twice(Duration::from_millis(rng.random_range(0..AGAIN_MS_MAX))),
-            _ => Fate::Whole,
+            1 => Fate::ResponseLost,
+            2..5 => Fate::Twice(Duration::from_millis(
+                rng.random_range(0..DUPLICATE_DELAY_MS_MAX),
+            )),
+            _ => Fate::Delivered,
         }
     }
 }
@@ -114,48 +116,48 @@ async fn carry(
     calls: Arc<Calls>,
     mut to: SendRequest<Body>,
     request: Request<Incoming>,
-) -> Result<Response<Incoming>, Problem> {
+) -> Result<Response<Incoming>, BoxError> {
     let (head, body) = request.into_parts();
     if head.uri.path().ends_with("/Talk") {
-        let again = Again {
+        let replayable = Replayable {
             head,
             to: to.clone(),
         };
-        let request = again.request(talk(calls, again.clone(), body));
+        let request = replayable.request(talk(calls, replayable.clone(), body));
         to.ready().await?;
         return Ok(to.send_request(request).await?);
     }
-    let again = Again { head, to };
+    let replayable = Replayable { head, to };
     let body = body.collect().await?.to_bytes();
     match calls.fate() {
-        Fate::Whole => again.make(body).await,
-        // Whoever asked gives up in time.
+        Fate::Delivered => replayable.send(body).await,
+        // The caller eventually times out.
         Fate::Lost => pending().await,
-        Fate::Unanswered => {
-            again.make(body).await?.into_body().collect().await?;
+        Fate::ResponseLost => {
+            replayable.send(body).await?.into_body().collect().await?;
             pending().await
         }
         Fate::Twice(after) => {
-            again.clone().later(after, body.clone());
-            again.make(body).await
+            replayable.clone().later(after, body.clone());
+            replayable.send(body).await
         }
     }
 }
 
-/// A call that lasts: what becomes of calls becomes of its messages.
-fn talk(calls: Arc<Calls>, again: Again, body: Incoming) -> Body {
+/// Proxies a streaming call, applying the faults to each message.
+fn talk(calls: Arc<Calls>, replayable: Replayable, body: Incoming) -> Body {
     let passed = messages(body).then(move |message| {
-        let (fate, again) = (calls.fate(), again.clone());
+        let (fate, replayable) = (calls.fate(), replayable.clone());
         async move {
             let message = message?;
             match fate {
-                Fate::Whole => {}
+                Fate::Delivered => {}
                 Fate::Lost => pending().await,
-                Fate::Unanswered => {
-                    again.later(Duration::ZERO, message);
+                Fate::ResponseLost => {
+                    replayable.later(Duration::ZERO, message);
                     return pending().await;
                 }
-                Fate::Twice(after) => again.later(after, message.clone()),
+                Fate::Twice(after) => replayable.later(after, message.clone()),
             }
             Ok(Frame::data(message))
         }
@@ -163,8 +165,8 @@ fn talk(calls: Arc<Calls>, again: Again, body: Incoming) -> Body {
     StreamBody::new(passed).boxed_unsync()
 }
 
-/// The messages of a gRPC body, each with its length before it.
-fn messages(body: Incoming) -> impl Stream<Item = Result<Bytes, Problem>> + Send {
+/// Splits a gRPC body into its length-prefixed messages.
+fn messages(body: Incoming) -> impl Stream<Item = Result<Bytes, BoxError>> + Send {
     stream::unfold((body, Vec::new()), |(mut body, mut read)| async move {
         loop {
             let mut head = read.get(1..5).unwrap_or_default();
@@ -176,25 +178,25 @@ fn messages(body: Incoming) -> impl Stream<Item = Result<Bytes, Problem>> + Send
             }
             match body.frame().await? {
                 Ok(frame) => read.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
-                Err(problem) => return Some((Err(problem.into()), (body, read))),
+                Err(error) => return Some((Err(error.into()), (body, read))),
             }
         }
     })
 }
 
-/// A call that can be made again.
+/// A request that can be sent again.
 #[derive(Clone)]
-struct Again {
+struct Replayable {
     head: Parts,
     to: SendRequest<Body>,
 }
 
-impl Again {
+impl Replayable {
     fn request(&self, body: Body) -> Request<Body> {
         Request::from_parts(self.head.clone(), body)
     }
 
-    async fn make(mut self, body: Bytes) -> Result<Response<Incoming>, Problem> {
+    async fn send(mut self, body: Bytes) -> Result<Response<Incoming>, BoxError> {
         let body = Full::new(body).map_err(|never| match never {});
         let request = self.request(body.boxed_unsync());
         self.to.ready().await?;
@@ -204,15 +206,15 @@ impl Again {
     fn later(self, after: Duration, body: Bytes) {
         tokio::spawn(async move {
             tokio::time::sleep(after).await;
-            if let Ok(answer) = self.make(body).await {
-                // Read to its end, as one that is dropped would be a call given up.
-                drop(answer.into_body().collect().await);
+            if let Ok(response) = self.send(body).await {
+                // Read the response to its end, because dropping it would cancel the call.
+                drop(response.into_body().collect().await);
             }
         });
     }
 }
 
-/// A panic with it held leaves what it guards whole.
+/// Locks a mutex, ignoring poisoning: a panic leaves the guarded data consistent.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,5 @@
-//! What stands outside the nodes: who founds the cluster, asks it, watches it, and settles it at the end.
+//! The client host: it initializes the cluster, runs the workload, observes the nodes and settles
+//! them at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -8,9 +9,10 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_client::operator::is_settled;
 use candor_client::{Client, Operator, Surroundings};
-use candor_jepsen::harness::found;
+use candor_jepsen::harness::bootstrap;
 use candor_jepsen::recording::{
-    Ask, Clients, Leaders, Membership, Recorder, TIMEOUT, TRY_TIMEOUT, carry_out, served_checkpoint,
+    ClientPlan, Clients, Leaders, Membership, Recorder, TIMEOUT, TRY_TIMEOUT, execute_change,
+    served_checkpoint,
 };
 use candor_ledger::entry::ClusterId;
 use candor_ledger::signature::KeySet;
@@ -30,102 +32,104 @@ use crate::host::{address, connect, connect_for_calls};
 use crate::streams::stream;
 use crate::swarm::Swarm;
 
-/// The host of all that is outside the nodes, as a number among theirs and as a name.
+/// The client host's number, in the same range as node IDs.
 pub(crate) const CLIENTS: u64 = 0;
 pub(crate) const NAME: &str = "clients";
-/// Where each node listens.
+/// The ports of every node.
 pub(crate) const CLIENT_PORT: u16 = 7401;
 pub(crate) const PEER_PORT: u16 = 7402;
 pub(crate) const HTTP_PORT: u16 = 7403;
 
-/// Who asks.
+/// The actor of all clients.
 pub(crate) const ACTOR: &str = "service-a";
 const TENANT: &str = "acme";
 const TOKEN: &str = "a token of service-a, which only has to be long";
 const OPERATOR_TOKEN: &str = "a token of the operator, which only has to be long";
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(10);
-/// What lives for a moment has expired by then, by an entry of its own.
+/// The time after which all short-lived results have their expiry entries.
 const LAST_EXPIRY: Duration = Duration::from_secs(6);
-/// Once nothing is broken any more, all nodes are equal within this.
-const SETTLED_WITHIN: Duration = Duration::from_mins(1);
-/// And their files, but for a seal that is on its way: a silent ledger goes on to seal itself.
-const SAME_WITHIN: Duration = Duration::from_secs(2);
+/// The timeout for all nodes to settle after the last fault.
+const SETTLE_TIMEOUT: Duration = Duration::from_mins(1);
+/// The timeout for their files to be identical. They differ briefly when an idle ledger seals
+/// itself.
+const IDENTICAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What both the driver and the outside know.
+/// The state shared between the driver and the client host.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// The cluster is founded, and clients ask.
-    pub(crate) founded: AtomicBool,
-    /// Clients may end.
+    /// Set once the cluster is initialized and the clients are running.
+    pub(crate) initialized: AtomicBool,
+    /// Set when the clients may stop.
     pub(crate) enough: AtomicBool,
-    /// Entries in every ledger once all nodes were at one place. A silent ledger goes on to seal itself now and then.
+    /// The ledger size at which all nodes settled. An idle ledger may seal itself beyond that.
     pub(crate) settled: AtomicUsize,
-    /// Whether settled nodes have equal files, or in what they differ; `None` until they were compared.
+    /// The result of comparing the settled nodes' files; `None` until they are compared.
     pub(crate) compared: Mutex<Option<Result<(), String>>>,
     /// The trust policy's text.
     pub(crate) policy: Mutex<String>,
     pub(crate) membership: Membership,
-    pub(crate) seen: Seen,
+    pub(crate) observations: Observations,
 }
 
-/// What the nodes said of themselves.
+/// The status that the nodes have reported.
 #[derive(Default)]
-pub(crate) struct Seen {
+pub(crate) struct Observations {
     pub(crate) leaders: Leaders,
-    state: Mutex<SeenState>,
+    state: Mutex<ObservedState>,
 }
 
 #[derive(Default)]
-struct SeenState {
-    /// How often a node's process has ended.
-    ends: BTreeMap<u64, u64>,
-    /// Nodes whose present process has answered.
+struct ObservedState {
+    /// How often each node's process has exited.
+    exit_count: BTreeMap<u64, u64>,
+    /// The nodes whose current process has responded.
     serving: BTreeSet<u64>,
-    /// The greatest term that a node's present process has named. Across its lives votes are held against disks: one
-    /// that ends may name a term that it could not save any more.
+    /// The highest term that each node's current process has reported. Across restarts, votes are
+    /// checked against the disk instead, since a dying process may report a term that it could not
+    /// persist.
     terms: BTreeMap<u64, u64>,
-    /// Nodes whose files were damaged, with what they first said behind it, and what they say now.
+    /// The nodes with corrupted files, with their first and latest verifier status since.
     watched: BTreeMap<u64, Option<(Verified, Verified)>>,
-    /// Nodes that run under a number that is not theirs any more.
-    strangers: BTreeSet<u64>,
-    /// What can never be.
+    /// The nodes that run under an ID that is no longer theirs.
+    impostors: BTreeSet<u64>,
+    /// The first invariant violation observed.
     wrong: Option<String>,
 }
 
-impl Seen {
-    /// A node's process has ended.
+impl Observations {
+    /// Records that a node's process has exited.
     pub(crate) fn gone(&self, node: u64) {
         let mut state = self.state();
-        *state.ends.entry(node).or_default() += 1;
+        *state.exit_count.entry(node).or_default() += 1;
         state.serving.remove(&node);
         state.terms.remove(&node);
     }
 
-    /// What runs under this number is not the member of that name: nothing that it says counts.
-    pub(crate) fn is_stranger(&self, node: u64) {
+    /// Marks a node as an impostor under this ID, whose reports are ignored from now on.
+    pub(crate) fn mark_impostor(&self, node: u64) {
         let mut state = self.state();
-        state.strangers.insert(node);
+        state.impostors.insert(node);
         state.serving.remove(&node);
     }
 
-    /// Nodes whose present process has answered.
+    /// Returns the nodes whose current process has responded.
     pub(crate) fn serving(&self) -> Vec<u64> {
         self.state().serving.iter().copied().collect()
     }
 
-    /// A node's files were damaged.
+    /// Starts tracking the repair of a node whose files were corrupted.
     pub(crate) fn watch(&self, node: u64) {
         self.state().watched.insert(node, None);
     }
 
-    /// Whether a node says that it has healed since; said once.
+    /// Whether a node reports that it has repaired its files. Returns `true` only once.
     pub(crate) fn is_healed(&self, node: u64) -> bool {
         let mut state = self.state();
-        let said = state.watched.get(&node).copied().flatten();
-        let healed = said.is_some_and(|(first, last)| last.heals(first));
+        let statuses = state.watched.get(&node).copied().flatten();
+        let healed = statuses.is_some_and(|(first, last)| last.heals(first));
         if healed {
             state.watched.remove(&node);
         }
@@ -137,28 +141,32 @@ impl Seen {
     }
 
     fn verified(&self, node: u64, now: Verified) {
-        if let Some(said) = self.state().watched.get_mut(&node) {
-            let (first, _) = said.get_or_insert((now, now));
-            *said = Some((*first, now));
+        if let Some(statuses) = self.state().watched.get_mut(&node) {
+            let (first, _) = statuses.get_or_insert((now, now));
+            *statuses = Some((*first, now));
         }
     }
 
-    /// What was seen that can never be.
+    /// Returns the first invariant violation observed.
     pub(crate) fn wrong(&self) -> Option<String> {
         self.state().wrong.clone()
     }
 
-    fn ends(&self, node: u64) -> u64 {
-        self.state().ends.get(&node).copied().unwrap_or_default()
+    fn exit_count(&self, node: u64) -> u64 {
+        self.state()
+            .exit_count
+            .get(&node)
+            .copied()
+            .unwrap_or_default()
     }
 
-    /// A node answered a question that was sent when its process had ended so often.
-    fn answered(&self, node: u64, ends: u64, term: u64, leads: bool) {
+    /// Records a node's status response. `exit_count` is its exit count when the request was sent.
+    fn record_status(&self, node: u64, exit_count: u64, term: u64, leads: bool) {
         let mut state = self.state();
-        if state.strangers.contains(&node) {
+        if state.impostors.contains(&node) {
             return;
         }
-        if state.ends.get(&node).copied().unwrap_or_default() == ends {
+        if state.exit_count.get(&node).copied().unwrap_or_default() == exit_count {
             state.serving.insert(node);
             let known = state.terms.entry(node).or_default();
             let before = *known;
@@ -173,109 +181,114 @@ impl Seen {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, SeenState> {
+    fn state(&self) -> MutexGuard<'_, ObservedState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// All that the outside needs.
-pub(crate) struct Outside {
+/// The inputs of the client host.
+pub(crate) struct ClientHost {
     pub(crate) swarm: Swarm,
     pub(crate) clock: Clock,
-    /// What clients' calls pass through, where they may be disturbed.
+    /// The proxy for the clients' requests, if the run has request-level faults.
     pub(crate) calls: Option<Arc<Calls>>,
     pub(crate) keys: KeySet,
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) progress: Arc<Progress>,
 }
 
-/// The token file of every node.
+/// Returns the token file for every node.
 pub(crate) fn tokens() -> String {
     use Right::{Audit, AuditAll, Operate, Read, Write};
     token_line(TOKEN, TENANT, ACTOR, &[Read, Write, Audit])
         + &token_line(OPERATOR_TOKEN, "ops", "operator", &[Operate, AuditAll])
 }
 
-impl Outside {
-    /// From the founding to settled nodes; the driver breaks things meanwhile.
+impl ClientHost {
+    /// Runs from initialization until the nodes have settled, while the driver injects faults.
     ///
     /// # Errors
-    /// What the cluster did not do that it must do when nothing is broken.
+    /// Fails if the cluster does not make progress while there are no faults.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let nodes: Vec<u64> = (1..=self.swarm.nodes).collect();
-        let policy = self.found(&nodes).await.context("founding")?;
-        let mut looks = JoinSet::new();
-        let mut looked_at = BTreeSet::new();
+        let policy = self
+            .initialize(&nodes)
+            .await
+            .context("cannot initialize the cluster")?;
+        let mut pollers = JoinSet::new();
+        let mut polled = BTreeSet::new();
         let membership = &self.progress.membership;
-        membership.found(&nodes);
-        let clients = Clients::start(&self.recorder, self.ask(&nodes, &policy)?)?;
+        membership.set_initial_members(&nodes);
+        let clients = Clients::start(&self.recorder, self.client_plan(&nodes, &policy)?)?;
         *lock(&self.progress.policy) = policy;
-        self.progress.founded.store(true, Ordering::SeqCst);
+        self.progress.initialized.store(true, Ordering::SeqCst);
 
         while !self.progress.enough.load(Ordering::SeqCst) || membership.next().is_some() {
             for node in membership.members() {
-                if looked_at.insert(node) {
-                    looks.spawn(self.look(node)?.run());
+                if polled.insert(node) {
+                    pollers.spawn(self.poller(node)?.run());
                 }
             }
             if let Some(order) = membership.next() {
                 let operator = |node| self.operator(node, OPERATOR_TIMEOUT);
-                if let Err(problem) = carry_out(membership, order, operator).await {
-                    tracing::info!(?order, %problem, "not yet");
+                if let Err(error) = execute_change(membership, order, operator).await {
+                    tracing::info!(order = ?order, problem = %error, "not yet");
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         clients.finish().await?;
         tokio::time::sleep(LAST_EXPIRY).await;
         let members: Vec<u64> = membership.members().into_iter().collect();
-        // Nobody has seen more than that at which they settle.
-        looks.shutdown().await;
+        // Stop observing first, so that no recorded checkpoint exceeds the settled size.
+        pollers.shutdown().await;
         let settled = self.settle(&members).await?;
         self.progress.settled.store(settled, Ordering::SeqCst);
         self.compare().await
     }
 
-    /// Until the driver finds the same in the ledgers of all members.
+    /// Waits until the driver finds all members' ledgers identical.
     async fn compare(&self) -> anyhow::Result<()> {
-        let until = self.clock.now() + SAME_WITHIN;
+        let until = self.clock.now() + IDENTICAL_TIMEOUT;
         loop {
             match lock(&self.progress.compared).take() {
                 Some(Ok(())) => return Ok(()),
-                Some(Err(what)) if self.clock.now() > until => {
-                    bail!("the nodes are settled, and their ledgers differ in {what}")
+                Some(Err(difference)) if self.clock.now() > until => {
+                    bail!("the nodes are settled, but their ledgers differ in {difference}")
                 }
                 _ => {}
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn found(&self, nodes: &[u64]) -> anyhow::Result<String> {
+    async fn initialize(&self, nodes: &[u64]) -> anyhow::Result<String> {
         let operators = nodes
             .iter()
             .map(|node| self.operator(*node, OPERATOR_TIMEOUT));
         let operators = operators.collect::<anyhow::Result<Vec<_>>>()?;
         for operator in &operators {
             while operator.identity().await.is_err() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         let mut id = [0; 16];
         stream(self.swarm.seed, "cluster id").fill_bytes(&mut id);
-        found(&operators, &self.keys, ClusterId(id)).await?;
+        bootstrap(&operators, &self.keys, ClusterId(id)).await?;
         for operator in &operators {
             while operator.status().await?.sealed_size == 0 {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        let first = operators.first().context("a cluster needs a node")?;
+        let first = operators
+            .first()
+            .context("a cluster needs at least one node")?;
         Ok(first.policy().await?)
     }
 
-    /// Until all nodes are at one place: how many entries each has there.
+    /// Waits until all nodes have settled, and returns the ledger size.
     async fn settle(&self, nodes: &[u64]) -> anyhow::Result<usize> {
-        let until = self.clock.now() + SETTLED_WITHIN;
+        let until = self.clock.now() + SETTLE_TIMEOUT;
         let mut last = String::new();
         while self.clock.now() < until {
             for node in nodes {
@@ -285,23 +298,25 @@ impl Outside {
                         return Ok(usize::try_from(size)?);
                     }
                     Ok(all) => last = format!("{all:?}"),
-                    // Only the leader's answer says what is missing.
-                    Err(problem) if last.is_empty() => last = problem.to_string(),
+                    // Prefer the leader's response, which says what is missing.
+                    Err(error) if last.is_empty() => last = error.to_string(),
                     Err(_) => {}
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         bail!("the nodes did not settle: {last}")
     }
 
-    fn ask(&self, nodes: &[u64], policy: &str) -> anyhow::Result<Ask> {
+    fn client_plan(&self, nodes: &[u64], policy: &str) -> anyhow::Result<ClientPlan> {
         let client = |(number, first): (u64, &u64)| {
             let settings = Client::builder()
                 .tenant(TENANT)
                 .token(TOKEN)
                 .policy(policy)
-                .surroundings(self.surroundings(&format!("client {number}"), self.calls.clone()))
+                .surroundings(
+                    self.client_environment(&format!("client {number}"), self.calls.clone()),
+                )
                 .timeout(TIMEOUT)
                 .attempt_timeout(TRY_TIMEOUT)
                 .retries_max(1_000_000);
@@ -311,7 +326,7 @@ impl Outside {
             anyhow::Ok((*first, settings.build()?))
         };
         let each = (0..self.swarm.clients).zip(nodes.iter().cycle());
-        Ok(Ask {
+        Ok(ClientPlan {
             tenant: TENANT.to_owned(),
             clients: each.map(client).collect::<Result<_, _>>()?,
             pause: self.swarm.pause,
@@ -320,62 +335,62 @@ impl Outside {
     }
 
     fn operator(&self, node: u64, timeout: Duration) -> anyhow::Result<Operator> {
-        let around = self.surroundings(&format!("operator of {node}"), None);
+        let environment = self.client_environment(&format!("operator of {node}"), None);
         Ok(Operator::within(
-            around,
+            environment,
             &uri(node),
             Some(OPERATOR_TOKEN),
             timeout,
         )?)
     }
 
-    fn surroundings(&self, whose: &str, calls: Option<Arc<Calls>>) -> Surroundings {
+    fn client_environment(&self, stream_name: &str, calls: Option<Arc<Calls>>) -> Surroundings {
         let clock = self.clock.clone();
-        let rng: Mutex<Rng> = Mutex::new(stream(self.swarm.seed, whose));
+        let rng: Mutex<Rng> = Mutex::new(stream(self.swarm.seed, stream_name));
         Surroundings::real()
             .with_wall(move || clock.wall())
             .with_random(move |bytes| lock(&rng).fill_bytes(bytes))
             .with_dial(move |endpoint| dial(endpoint, calls.clone()))
     }
 
-    fn look(&self, node: u64) -> anyhow::Result<Look> {
-        Ok(Look {
+    fn poller(&self, node: u64) -> anyhow::Result<Poller> {
+        Ok(Poller {
             node,
-            operator: self.operator(node, LOOK_TIMEOUT)?,
+            operator: self.operator(node, PROBE_TIMEOUT)?,
             recorder: Arc::clone(&self.recorder),
             progress: Arc::clone(&self.progress),
         })
     }
 }
 
-/// One node as it is looked at.
-struct Look {
+/// The polling task for one node.
+struct Poller {
     node: u64,
     operator: Operator,
     recorder: Arc<Recorder>,
     progress: Arc<Progress>,
 }
 
-impl Look {
+impl Poller {
     async fn run(self) {
-        let seen = &self.progress.seen;
+        let observations = &self.progress.observations;
         loop {
-            let ends = seen.ends(self.node);
+            let exit_count = observations.exit_count(self.node);
             if let Ok(status) = self.operator.status().await {
                 let leads = status.leader_id == Some(self.node);
-                seen.answered(self.node, ends, status.term, leads);
-                if seen.is_watched(self.node)
-                    && let Ok(Ok(metrics)) = timeout(LOOK_TIMEOUT, self.get("/metrics")).await
+                observations.record_status(self.node, exit_count, status.term, leads);
+                if observations.is_watched(self.node)
+                    && let Ok(Ok(metrics)) = timeout(PROBE_TIMEOUT, self.get("/metrics")).await
                 {
                     let verified = Verified::read(&metrics, &status);
-                    seen.verified(self.node, verified);
+                    observations.verified(self.node, verified);
                 }
             }
-            let note = timeout(LOOK_TIMEOUT, self.note()).await;
+            let note = timeout(PROBE_TIMEOUT, self.note()).await;
             if let Ok(Ok(note)) = note {
                 self.recorder.saw(self.node, note);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -386,11 +401,11 @@ impl Look {
     async fn get(&self, path: &str) -> anyhow::Result<String> {
         let mut stream = connect(&address(self.node, HTTP_PORT)).await?;
         stream
-            .write_all(served_checkpoint::question(path).as_bytes())
+            .write_all(served_checkpoint::get_request(path).as_bytes())
             .await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        Ok(response)
     }
 }
 

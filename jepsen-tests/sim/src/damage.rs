@@ -1,4 +1,4 @@
-//! Silent damage at rest, and how a node says that it has healed.
+//! Silent corruption of files at rest, and detecting that a node has repaired it.
 
 use candor_node::env::sim::{SECTOR_BYTES, SimDisk};
 use candor_node::env::{Disk as _, DiskFile as _, OpenMode};
@@ -7,27 +7,28 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::seq::IndexedRandom as _;
 
-/// What a node must be able to get back, or to write anew: all but its keys, and the genesis under which it runs.
-const BELOW: [&str; 3] = ["ledger", "values", "raft"];
+/// The directories that a node must be able to repair: everything except its keys and genesis body.
+const REPAIRABLE: [&str; 3] = ["ledger", "values", "raft"];
 const MARKERS: [&str; 2] = ["marker.0", "marker.1"];
-/// Places in one go.
+/// The maximum number of corruptions at once.
 const PLACES_MAX: u64 = 24;
 
-/// Changes bytes of a disk in some places; in how many. `older` is what it once held.
-pub(crate) fn spoil(disk: &SimDisk, older: Option<&SimDisk>, rng: &mut Rng) -> u64 {
+/// Corrupts a disk in several places and returns their number. `older` is an earlier copy of the
+/// disk.
+pub(crate) fn corrupt(disk: &SimDisk, older: Option<&SimDisk>, rng: &mut Rng) -> u64 {
     let mut files = Vec::new();
-    for dir in BELOW {
+    for dir in REPAIRABLE {
         below(disk, dir, &mut files);
     }
     files.extend(MARKERS.map(str::to_owned));
     let places = rng.random_range(1..=PLACES_MAX);
     (0..places)
-        .map(|_| u64::from(spoil_one(disk, older, &files, rng).is_some()))
+        .map(|_| u64::from(corrupt_one(disk, older, &files, rng).is_some()))
         .sum()
 }
 
-/// `None` where nothing has changed.
-fn spoil_one(
+/// Corrupts one place. Returns `None` if nothing changed.
+fn corrupt_one(
     disk: &SimDisk,
     older: Option<&SimDisk>,
     files: &[String],
@@ -47,9 +48,9 @@ fn spoil_one(
             return Some(());
         }
         2 => [0; SECTOR_BYTES],
-        // What was written to this place since has never arrived.
+        // A lost write: the sector reverts to its earlier contents.
         3 => sector_of(older?, path, sector)?,
-        // What was meant for another place.
+        // A misdirected write: the sector gets the contents of another.
         _ => {
             let other = files.choose(rng)?;
             let len = disk.stat(other).ok()??.len;
@@ -63,11 +64,11 @@ fn spoil_one(
         return None;
     }
     disk.overwrite(path, sector, &bytes).ok()?;
-    tracing::info!(path, sector, "another sector");
+    tracing::info!(path, sector, "a sector was replaced");
     Some(())
 }
 
-/// The sector at this place, zeros behind the end of the file.
+/// Reads the sector at an offset, padded with zeros beyond the end of the file.
 fn sector_of(disk: &SimDisk, path: &str, at: usize) -> Option<[u8; SECTOR_BYTES]> {
     let mut bytes = [0; SECTOR_BYTES];
     let file = disk.open(path, OpenMode::Read).ok()?;
@@ -75,7 +76,7 @@ fn sector_of(disk: &SimDisk, path: &str, at: usize) -> Option<[u8; SECTOR_BYTES]
     Some(bytes)
 }
 
-/// All files below a directory.
+/// Collects all files under a directory, recursively.
 pub(crate) fn below(disk: &SimDisk, dir: &str, files: &mut Vec<String>) {
     for entry in disk.list(dir).unwrap_or_default() {
         let path = format!("{dir}/{}", entry.name);
@@ -87,21 +88,21 @@ pub(crate) fn below(disk: &SimDisk, dir: &str, files: &mut Vec<String>) {
     }
 }
 
-/// What a node says of its verifier.
+/// The status of a node's verifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verified {
-    /// Passes that came to their end.
+    /// Completed passes.
     pub(crate) passes: u64,
-    /// Entries that the last of them covered.
+    /// Entries covered by the last pass.
     pub(crate) entries: u64,
-    /// Entries that the node holds.
+    /// Entries in the node's ledger.
     pub(crate) held: u64,
-    /// Whether the node knows of damage.
+    /// Whether the node reports corruption.
     pub(crate) knows_damage: bool,
 }
 
 impl Verified {
-    /// From a node's metrics and status.
+    /// Reads it from a node's metrics and status.
     pub(crate) fn read(metrics: &str, status: &wire::GetStatusResponse) -> Self {
         let metric = |name: &str| {
             let mut lines = metrics.lines();
@@ -118,8 +119,8 @@ impl Verified {
         }
     }
 
-    /// Whether all that was damaged before `since` was said is healed now: one pass may have been on its way,
-    /// the one behind it covers all that was held.
+    /// Whether all corruption from before `since` is repaired. One pass may already have been in
+    /// progress, so a second must have covered all entries.
     pub(crate) fn heals(self, since: Self) -> bool {
         !self.knows_damage && self.passes >= since.passes + 2 && self.entries >= since.held
     }

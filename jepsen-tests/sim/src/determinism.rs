@@ -1,4 +1,4 @@
-//! One seed twice: if two runs differ in one byte of their trace, no seed says anything.
+//! Runs each seed twice and compares the traces. Seeds are only useful if runs are deterministic.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -10,26 +10,26 @@ pub(crate) struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// How many.
+    /// Number of seeds.
     #[arg(long, default_value_t = 5)]
     count: u64,
-    /// Simulated seconds during which faults come.
+    /// Simulated seconds of faults.
     #[arg(long, default_value_t = 8)]
     seconds: u64,
-    /// What is compared besides the report.
+    /// The log filter for the output that is compared along with the report.
     #[arg(long, default_value = "trace,turmoil=info")]
     log: String,
 }
 
-/// Whether every seed says the same twice.
+/// Returns whether every seed produces the same output twice.
 ///
 /// # Errors
-/// When a run cannot be made.
+/// Fails if a child process cannot be run.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let mut same = true;
     for seed in arguments.from..arguments.from + arguments.count {
         match twice(seed, arguments)? {
-            Ok(lines) => println!("seed {seed}: {lines} lines, twice the same"),
+            Ok(lines) => println!("seed {seed}: {lines} lines, identical in both runs"),
             Err(difference) => {
                 println!("seed {seed}: {difference}");
                 same = false;
@@ -39,7 +39,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     Ok(same)
 }
 
-/// How many lines were equal, or where they were not.
+/// Runs a seed twice. Returns the number of identical lines, or the first difference.
 fn twice(seed: u64, arguments: &Arguments) -> anyhow::Result<Result<u64, String>> {
     let (mut one, mut other) = (child(seed, arguments)?, child(seed, arguments)?);
     let (mut lines_of_one, mut lines_of_other) = (lines(&mut one)?, lines(&mut other)?);
@@ -86,6 +86,9 @@ fn child(seed: u64, arguments: &Arguments) -> anyhow::Result<Child> {
 }
 
 fn lines(child: &mut Child) -> anyhow::Result<std::io::Split<BufReader<ChildStdout>>> {
-    let out = child.stdout.take().context("its output is piped")?;
+    let out = child
+        .stdout
+        .take()
+        .context("the child has no standard output")?;
     Ok(BufReader::new(out).split(b'\n'))
 }

@@ -1,4 +1,4 @@
-//! The world under one node: its disk, its clocks, its sockets, what is seen of it, and how its process ends.
+//! One node's simulated environment: its disk, clock, sockets, Raft inspection and process exit.
 
 use std::future::Future;
 use std::io;
@@ -23,47 +23,47 @@ use turmoil::net::{TcpListener, TcpStream};
 use crate::calls::{Calls, lock};
 use crate::clock::Clock;
 
-/// One node's world; it outlives the node's processes, as a machine does.
+/// One node's environment. Like a machine, it outlives the node's processes.
 #[derive(Clone)]
 pub(crate) struct Host {
     disk: SimDisk,
     world: Arc<World>,
 }
 
-/// What a machine has that outlives the processes on it.
+/// The state of a machine that outlives its processes.
 struct World {
     clock: Clock,
-    /// What calls to peers pass through, where they may be disturbed.
+    /// The proxy for calls to peers, if the run has request-level faults.
     calls: Option<Arc<Calls>>,
-    /// How the wall clock is wrong.
-    wrong: Mutex<Wrong>,
-    /// How often its Raft has started, and what is seen of it.
-    sight: Mutex<(u64, Sight)>,
-    /// Held while bytes are drawn.
+    /// The wall clock's error.
+    clock_error: Mutex<ClockError>,
+    /// How often its Raft instance has started, and the view into it.
+    view: Mutex<(u64, RaftView)>,
+    /// Locked while drawing bytes.
     rng: Mutex<Rng>,
-    /// Why the process ended by itself, until the driver has seen it.
+    /// The reason why the process exited, until the driver takes it.
     ended: Mutex<Option<String>>,
 }
 
-/// How a wall clock is wrong.
+/// The error of a wall clock.
 #[derive(Clone, Copy, Debug, Default)]
-struct Wrong {
-    /// By so many microseconds,
+struct ClockError {
+    /// The constant offset in microseconds.
     offset: i64,
-    /// and by so many more in each second
+    /// The drift in microseconds per second.
     rate: i64,
-    /// since then.
+    /// The time when the drift started.
     since: Duration,
 }
 
-enum Sight {
+enum RaftView {
     Nothing,
     Open(Glass),
-    /// How it was when the process ended.
+    /// The last snapshot before the process exited.
     Last(Box<Look>),
 }
 
-/// Unwinds the task that ended the process; nothing of it goes on.
+/// The panic payload that unwinds the task that exits the process.
 struct ProcessEnded;
 
 impl Host {
@@ -71,8 +71,8 @@ impl Host {
         let world = World {
             clock,
             calls,
-            wrong: Mutex::default(),
-            sight: Mutex::new((0, Sight::Nothing)),
+            clock_error: Mutex::default(),
+            view: Mutex::new((0, RaftView::Nothing)),
             rng: Mutex::new(rng),
             ended: Mutex::default(),
         };
@@ -82,86 +82,94 @@ impl Host {
         }
     }
 
-    /// Sets how far the wall clock is off, in microseconds, from now on.
+    /// Sets the wall clock's offset in microseconds.
     pub(crate) fn set_offset(&self, micros: i64) {
-        lock(&self.world.wrong).offset = micros;
+        lock(&self.world.clock_error).offset = micros;
     }
 
-    /// Has the wall clock gain so many microseconds a second from now on, or lose them. With 0 it is right again,
-    /// but for its offset.
+    /// Sets the wall clock's drift in microseconds per second, starting now. With 0, only the
+    /// offset remains.
     pub(crate) fn set_rate(&self, micros_a_second: i64) {
-        let mut wrong = lock(&self.world.wrong);
-        (wrong.rate, wrong.since) = (micros_a_second, self.world.clock.now());
+        let mut clock_error = lock(&self.world.clock_error);
+        (clock_error.rate, clock_error.since) = (micros_a_second, self.world.clock.now());
     }
 
-    /// A process shows its Raft.
-    pub(crate) fn show(&self, glass: Glass) {
-        let mut sight = lock(&self.world.sight);
-        *sight = (sight.0 + 1, Sight::Open(glass));
+    /// Registers the inspector of a newly started Raft instance.
+    pub(crate) fn show(&self, inspector: Glass) {
+        let mut view = lock(&self.world.view);
+        *view = (view.0 + 1, RaftView::Open(inspector));
     }
 
-    /// The process is about to end: what it showed last is kept for one look.
+    /// Saves a last snapshot before the process exits, to be inspected once.
     pub(crate) fn close(&self) {
-        let mut sight = lock(&self.world.sight);
-        if let Sight::Open(glass) = &sight.1 {
-            sight.1 = Sight::Last(Box::new(glass.look(0)));
+        let mut view = lock(&self.world.view);
+        if let RaftView::Open(inspector) = &view.1 {
+            view.1 = RaftView::Last(Box::new(inspector.look(0)));
         }
     }
 
-    /// The Raft of the present process, or once more that of the last: in which of its starts, and with its log
-    /// from where on, which is asked of whoever looks by the number of the start.
-    pub(crate) fn look(&self, from: impl FnOnce(u64) -> u64) -> Option<(u64, u64, Look)> {
-        let mut sight = lock(&self.world.sight);
-        let life = sight.0;
-        if let Sight::Open(glass) = &sight.1 {
-            let from = from(life);
-            return Some((life, from, glass.look(from)));
+    /// Inspects the current Raft instance, or the previous one's last snapshot. Returns its start
+    /// number, the first log index included, and the snapshot. `from` chooses that index from the
+    /// start number.
+    pub(crate) fn inspect(&self, from: impl FnOnce(u64) -> u64) -> Option<(u64, u64, Look)> {
+        let mut view = lock(&self.world.view);
+        let start = view.0;
+        if let RaftView::Open(inspector) = &view.1 {
+            let from = from(start);
+            return Some((start, from, inspector.look(from)));
         }
-        match std::mem::replace(&mut sight.1, Sight::Nothing) {
-            Sight::Last(look) => Some((life, 0, *look)),
-            Sight::Nothing | Sight::Open(_) => None,
+        match std::mem::replace(&mut view.1, RaftView::Nothing) {
+            RaftView::Last(snapshot) => Some((start, 0, *snapshot)),
+            RaftView::Nothing | RaftView::Open(_) => None,
         }
     }
 
-    /// Whether a running Raft has written to its log what no sync has reached: between the two no time passes here.
+    /// Whether a running Raft instance has unsynced log writes. In the simulation, no time passes
+    /// between a write and its sync.
     pub(crate) fn has_unsynced_log(&self) -> bool {
-        let runs = matches!(lock(&self.world.sight).1, Sight::Open(_));
+        let runs = matches!(lock(&self.world.view).1, RaftView::Open(_));
         runs && self.disk.has_unsynced("raft").unwrap_or_default()
     }
 
-    /// The process has ended by itself; the driver takes it away at the end of the tick.
+    /// Records that the process has exited. The driver removes it at the end of the tick.
     pub(crate) fn end(&self, why: String) {
         lock(&self.world.ended).get_or_insert(why);
     }
 
-    /// Why the process ended by itself, once.
+    /// Takes the reason why the process exited.
     pub(crate) fn take_end(&self) -> Option<String> {
         lock(&self.world.ended).take()
     }
 }
 
-/// The name of a node's host.
+/// Returns the name of a node's host.
 pub(crate) fn name(node: u64) -> String {
     format!("node-{node}")
 }
 
-/// Where a node says that it listens. Nodes bind loopback addresses only; here each stands for a machine.
+/// Returns a node's advertised address. Nodes only bind loopback addresses, so each of these stands
+/// for a machine.
 pub(crate) fn address(node: u64, port: u16) -> String {
     format!("127.77.0.{node}:{port}")
 }
 
-/// Connects to an address as [`address`] writes it.
+/// Connects to an address in the format of [`address`].
 pub(crate) async fn connect(to: &str) -> io::Result<Stream> {
-    let no = || io::Error::new(io::ErrorKind::InvalidInput, format!("`{to}` is no node"));
-    let (ip, port) = to.split_once(':').ok_or_else(no)?;
-    let node = ip.strip_prefix("127.77.0.").ok_or_else(no)?;
-    let node: u64 = node.parse().map_err(|_| no())?;
-    let port: u16 = port.parse().map_err(|_| no())?;
+    let invalid = || {
+        io::Error::new(
+            io::ErrorKind::InvalidInput,
+            format!("`{to}` is not a node address"),
+        )
+    };
+    let (ip, port) = to.split_once(':').ok_or_else(invalid)?;
+    let node = ip.strip_prefix("127.77.0.").ok_or_else(invalid)?;
+    let node: u64 = node.parse().map_err(|_| invalid())?;
+    let port: u16 = port.parse().map_err(|_| invalid())?;
     let stream = TcpStream::connect((name(node), port)).await?;
     Ok(Stream::Plain(stream))
 }
 
-/// The same for calls, which may be disturbed on their way.
+/// Like [`connect`], but through the fault-injecting proxy if there is one.
 pub(crate) async fn connect_for_calls(to: &str, calls: Option<&Arc<Calls>>) -> io::Result<Stream> {
     Ok(match (connect(to).await?, calls) {
         (Stream::Plain(stream), Some(calls)) => Stream::Through(calls.through(stream)),
@@ -175,11 +183,11 @@ impl Env for Host {
     type Listener = Socket;
 
     fn wall(&self) -> Micros {
-        let Wrong {
+        let ClockError {
             offset,
             rate,
             since,
-        } = *lock(&self.world.wrong);
+        } = *lock(&self.world.clock_error);
         let passed = self.world.clock.now().saturating_sub(since);
         let millis = i64::try_from(passed.as_millis()).unwrap_or(i64::MAX);
         let off = offset.saturating_add(rate.saturating_mul(millis) / 1_000);
@@ -222,8 +230,8 @@ impl Env for Host {
     }
 }
 
-/// Runs a task; one that ends the process stops where it stands, and all that it holds with it. Any other
-/// panic is one of the node, and ends the simulation.
+/// Runs a task. If it exits the process, it stops in place and keeps everything that it holds. Any
+/// other panic is a bug in the node and ends the simulation.
 async fn until_process_ends(task: impl Future<Output = ()>) {
     let mut task = pin!(AssertUnwindSafe(task).catch_unwind());
     match task.as_mut().await {
@@ -233,7 +241,7 @@ async fn until_process_ends(task: impl Future<Output = ()>) {
     }
 }
 
-/// A socket that accepts connections.
+/// A listening socket.
 pub(crate) struct Socket(TcpListener);
 
 impl Listener for Socket {
@@ -251,9 +259,9 @@ impl Listener for Socket {
 
 /// A connection.
 pub(crate) enum Stream {
-    /// Between two hosts.
+    /// A direct connection between two hosts.
     Plain(TcpStream),
-    /// To what takes off each call and makes it anew.
+    /// A connection to the fault-injecting proxy.
     Through(DuplexStream),
 }
 

@@ -1,4 +1,4 @@
-//! One node's machine: its disk and its process, and what is wrong with either.
+//! One node's machine: its disk, its process and their faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,17 +14,17 @@ use turmoil::Sim;
 use crate::damage;
 use crate::host::{Host, name};
 
-/// Of the log's keys.
+/// The origin of the log keys.
 pub(crate) const ORIGIN: &str = "sim.test/log";
 
-/// What the cluster has of a machine.
+/// A machine's relationship to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum MemberState {
     Member,
-    /// It is to leave, or is gone: its process may run on, and no fault looks for it.
+    /// It is being removed or is gone. Its process may still run, but no fault targets it.
     Leaves,
-    /// The same; and it runs under its old number with a folder that is not the one that had it.
-    Stranger,
+    /// Like `Leaves`, and it runs under its old ID with a different data directory.
+    Impostor,
 }
 
 /// A node's process.
@@ -32,129 +32,130 @@ enum Standing {
 enum Process {
     Runs,
     Down,
-    /// Nothing can start it any more.
+    /// It can never be started again.
     Lost,
 }
 
-/// A machine outlives the processes of its node.
+/// A machine, which outlives its node's processes.
 pub(crate) struct Machine {
     node: u64,
     pub(crate) host: Host,
     pub(crate) disk: SimDisk,
     process: Process,
-    standing: Standing,
-    /// A sync of its disk will fail, or has: its process must end.
+    member_state: MemberState,
+    /// A sync has failed or will fail, so the process must exit.
     pub(crate) sync_fails: bool,
-    /// Bytes of its files were changed, and it has not yet found and healed all of them.
+    /// Its files have corruption that it has not fully repaired yet.
     pub(crate) damaged: bool,
-    /// The log's keys, while it has others or none.
+    /// The real log keys, while the node has wrong ones or none.
     keys: Option<Vec<u8>>,
-    /// Its disk as it was before its last start.
+    /// A copy of its disk from before its last start.
     older: Option<SimDisk>,
     pub(crate) restart_at: Option<Duration>,
-    /// Words in which a process may say why it ended, each until when.
-    excuses: BTreeMap<&'static str, Duration>,
+    /// The exit messages that a fault explains, each with the time until which it does.
+    allowed_exits: BTreeMap<&'static str, Duration>,
 }
 
 impl Machine {
-    /// One whose process runs.
+    /// Creates a machine with a running process.
     pub(crate) fn new(node: u64, host: Host, disk: SimDisk) -> Self {
         Self {
             node,
             host,
             disk,
             process: Process::Runs,
-            standing: Standing::Member,
+            member_state: MemberState::Member,
             sync_fails: false,
             damaged: false,
             keys: None,
             older: None,
             restart_at: None,
-            excuses: BTreeMap::new(),
+            allowed_exits: BTreeMap::new(),
         }
     }
 
-    /// From now on a process may end with these words, until then.
-    pub(crate) fn excuse(&mut self, words: &'static str, until: Duration) {
-        self.excuses.insert(words, until);
+    /// Allows the process to exit with this message until `until`.
+    pub(crate) fn allow_exit(&mut self, message: &'static str, until: Duration) {
+        self.allowed_exits.insert(message, until);
     }
 
-    /// Whether a process may end now, and for this reason.
-    pub(crate) fn excuses(&self, why: &str, now: Duration) -> bool {
-        let mut excuses = self.excuses.iter();
-        excuses.any(|(words, until)| now <= *until && why.contains(words))
+    /// Whether a fault explains an exit with this reason now.
+    pub(crate) fn explains_exit(&self, why: &str, now: Duration) -> bool {
+        let mut allowed_exits = self.allowed_exits.iter();
+        allowed_exits.any(|(message, until)| now <= *until && why.contains(message))
     }
 
-    /// Whether its process runs.
+    /// Whether its process is running.
     pub(crate) fn runs(&self) -> bool {
         self.process == Process::Runs
     }
 
-    /// Whether it is a member that nobody has told to leave.
+    /// Whether it is a member that is not being removed.
     pub(crate) fn stays(&self) -> bool {
-        self.standing == Standing::Member
+        self.member_state == MemberState::Member
     }
 
-    /// Whether it runs under its old number with a folder that is not the one that had it.
-    pub(crate) fn is_stranger(&self) -> bool {
-        self.standing == Standing::Stranger
+    /// Whether it runs under its old ID with a different data directory.
+    pub(crate) fn is_impostor(&self) -> bool {
+        self.member_state == MemberState::Impostor
     }
 
-    /// From now on it is to leave. Whether it was to stay.
+    /// Marks it for removal. Returns `false` if it already was.
     pub(crate) fn leave(&mut self) -> bool {
         let stayed = self.stays();
         if stayed {
-            self.standing = Standing::Leaves;
+            self.member_state = MemberState::Leaves;
         }
         stayed
     }
 
-    /// Nothing can start its process any more, so it is to leave. Whether it was to stay.
+    /// Marks it as permanently lost, and for removal. Returns `false` if it already was being
+    /// removed.
     pub(crate) fn lose(&mut self) -> bool {
         self.process = Process::Lost;
         self.leave()
     }
 
-    /// Changes bytes in some places of its files; in how many.
-    pub(crate) fn spoil(&mut self, rng: &mut Rng) -> u64 {
-        let changed = damage::spoil(&self.disk, self.older.as_ref(), rng);
+    /// Corrupts its files in several places and returns their number.
+    pub(crate) fn corrupt(&mut self, rng: &mut Rng) -> u64 {
+        let changed = damage::corrupt(&self.disk, self.older.as_ref(), rng);
         self.damaged |= changed > 0;
         changed
     }
 
-    /// Whether nothing is wrong with it that it would have to get over first.
-    pub(crate) fn is_whole(&self) -> bool {
+    /// Whether it is running without any fault to recover from.
+    pub(crate) fn is_healthy(&self) -> bool {
         self.runs() && !self.sync_fails && !self.damaged && !self.lacks_keys()
     }
 
-    /// Whether it has other keys than the log's, or none.
+    /// Whether its log keys are wrong or missing.
     pub(crate) fn lacks_keys(&self) -> bool {
         self.keys.is_some()
     }
 
-    /// Ends the process, and with a crash the machine under it. What it still does on its way out reaches no disk.
-    /// Whether one ran.
+    /// Kills the process and, with `crash`, cuts the machine's power. Nothing that it does while
+    /// unwinding reaches the disk. Returns whether it was running.
     pub(crate) fn stop(&mut self, sim: &mut Sim<'_>, crash: Option<&Crash>) -> bool {
         self.host.close();
         if let Some(crash) = crash {
             self.disk.crash(crash);
         }
-        // Its open files are dead, and a sync that did not fail yet will not.
-        let room = self.room();
+        // Invalidate its open files and cancel any pending sync failure.
+        let free_space = self.free_space();
         self.disk.kill();
-        self.disk.limit_space(room);
+        self.disk.limit_space(free_space);
         self.sync_fails = false;
-        let ran = self.runs();
-        if ran {
+        let outcome = self.runs();
+        if outcome {
             self.process = Process::Down;
             sim.crash(name(self.node));
-            // Whatever ended in the same tick is part of this end.
+            // An exit in the same tick counts as part of this stop.
             self.host.take_end();
         }
-        ran
+        outcome
     }
 
-    /// Starts a process, unless one runs or none can. Whether it did.
+    /// Starts the process unless it is running or lost. Returns whether it did.
     pub(crate) fn start(&mut self, sim: &mut Sim<'_>) -> bool {
         if self.process != Process::Down {
             return false;
@@ -165,7 +166,7 @@ impl Machine {
         true
     }
 
-    /// Puts other keys in the place of the log's, or none.
+    /// Replaces the log keys with wrong ones, or removes them.
     pub(crate) fn take_keys(&mut self, rng: &mut Rng) -> anyhow::Result<()> {
         self.keys = self.disk.read(LOG_KEY_PATH)?;
         if rng.random() {
@@ -178,38 +179,39 @@ impl Machine {
         Ok(())
     }
 
-    /// Puts the log's keys back, if they were away.
+    /// Restores the log keys if they were taken.
     pub(crate) fn give_keys(&mut self) -> anyhow::Result<()> {
         self.keys.take().map_or(Ok(()), |keys| self.put_keys(&keys))
     }
 
-    /// Puts the log's keys on the disk, however full it is.
+    /// Writes the log keys, even if the disk is full.
     pub(crate) fn put_keys(&self, keys: &[u8]) -> anyhow::Result<()> {
-        let room = self.room();
+        let free_space = self.free_space();
         self.disk.limit_space(None);
         if let Some((folder, _)) = LOG_KEY_PATH.rsplit_once('/') {
             self.disk.create_dir_all(folder)?;
             self.disk.sync_dir("")?;
         }
         self.disk.write_durable(LOG_KEY_PATH, keys, MODE_SECRET)?;
-        self.disk.limit_space(room);
+        self.disk.limit_space(free_space);
         Ok(())
     }
 
-    /// Its folder is lost: it has an empty one, or the copy from before its last start. Whether there was one.
+    /// Replaces the data directory with an empty one, or with the copy from before the last start.
+    /// Returns whether it used the copy.
     pub(crate) fn lose_folder(&mut self, may_be_older: bool) -> anyhow::Result<bool> {
         let older = self.older.take().filter(|_| may_be_older);
         let keys = self.disk.read(LOG_KEY_PATH)?.unwrap_or_default();
         let is_older = older.is_some();
         self.disk.replace_by(&older.unwrap_or_default());
         self.put_keys(&keys)?;
-        self.standing = Standing::Stranger;
+        self.member_state = MemberState::Impostor;
         Ok(is_older)
     }
 
-    /// Bytes until the disk is full, if it ever is.
-    pub(crate) fn room(&self) -> Option<usize> {
-        let room = self.disk.free_bytes().ok().filter(|it| *it < u64::MAX);
-        room.and_then(|room| usize::try_from(room).ok())
+    /// Returns the free bytes if the disk's space is limited.
+    pub(crate) fn free_space(&self) -> Option<usize> {
+        let free_space = self.disk.free_bytes().ok().filter(|it| *it < u64::MAX);
+        free_space.and_then(|free_space| usize::try_from(free_space).ok())
     }
 }

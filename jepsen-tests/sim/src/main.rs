@@ -1,20 +1,20 @@
-//! A whole Candor cluster in one process, decided by one number.
+//! Deterministic simulation of a complete Candor cluster in one process.
 //!
-//! Nodes, clients and the auditor's checks are the code that runs elsewhere. Only the world under them is
-//! another: their disks lose what was not synced, their clocks and packets obey a nemesis, and every
-//! choice comes from the seed, so that a run can be had again, byte for byte.
+//! The nodes, clients and audit checks are the production code. Only their environment is
+//! simulated: disks lose unsynced data, a nemesis controls clocks and packets, and every choice
+//! derives from the seed, so a run is reproducible byte for byte.
 //!
-//! | file | is |
+//! | module | role |
 //! | --- | --- |
-//! | `swarm` | what the seed chooses: how many nodes, which faults exist at all |
-//! | `host` | the world under one node |
-//! | `nemesis` | what breaks, and when |
-//! | `damage` | bytes that change silently, and whether a node has healed |
-//! | `calls` | calls that are lost, or made twice |
-//! | `cluster` | founding, clients, observers, settling: all that a machine outside the nodes does |
-//! | `canon`, `raft` | what is looked at all the time: one ledger; the invariants of Raft |
+//! | `swarm` | the seed's choices: the number of nodes and the enabled faults |
+//! | `host`, `machine` | one node's environment |
+//! | `nemesis` | fault injection and its schedule |
+//! | `damage` | silent corruption and its repair |
+//! | `calls` | lost and duplicated requests |
+//! | `cluster` | the client host: initialization, workload, observers and settling |
+//! | `agreement`, `raft` | continuous invariant checks of the ledger and of Raft |
 //! | `run` | one seed from start to verdict |
-//! | `meta`, `sweep`, `shrink` | one seed twice; many seeds; fewer faults |
+//! | `determinism`, `sweep`, `shrink` | one seed twice; many seeds; minimizing a failure |
 #![forbid(unsafe_code)]
 
 mod agreement;
@@ -38,7 +38,7 @@ use std::process::ExitCode;
 use anyhow::anyhow;
 use clap::{Parser, Subcommand};
 
-/// Runs a simulated Candor cluster under faults, and judges what its clients saw.
+/// Runs a simulated Candor cluster under faults and checks the clients' history.
 #[derive(Debug, Parser)]
 #[command(
     name = "sim",
@@ -54,13 +54,14 @@ struct Program {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs seeds twice and compares all that they say, trace and history, byte by byte.
-    Meta(determinism::Arguments),
-    /// Is now `cargo run -p candor-jepsen -- mutants`.
+    /// Run seeds twice and compare their traces and histories byte by byte.
+    #[command(alias = "meta")]
+    Determinism(determinism::Arguments),
+    /// Moved to `cargo run -p candor-jepsen -- mutants`.
     Mutants,
-    /// Runs many seeds, each in a process of its own.
+    /// Run many seeds, each in its own process.
     Sweep(sweep::Arguments),
-    /// Looks for the fewest faults with which a seed still fails.
+    /// Find the fewest faults with which a seed still fails.
     Shrink(shrink::Arguments),
 }
 
@@ -68,10 +69,13 @@ fn main() -> ExitCode {
     let program = Program::parse();
     let done = match &program.command {
         _ if !cfg!(tokio_unstable) => Err(anyhow!(
-            "run it with `cargo sim`: without `--cfg tokio_unstable`, tokio makes choices that no seed decides"
+            "run this with `cargo sim`: without `--cfg tokio_unstable`, tokio's choices do \
+                 not depend on the seed"
         )),
-        Some(Command::Meta(arguments)) => determinism::run(arguments),
-        Some(Command::Mutants) => Err(anyhow!("it is now `cargo run -p candor-jepsen -- mutants`")),
+        Some(Command::Determinism(arguments)) => determinism::run(arguments),
+        Some(Command::Mutants) => Err(anyhow!(
+            "this command moved to `cargo run -p candor-jepsen -- mutants`"
+        )),
         Some(Command::Sweep(arguments)) => sweep::run(arguments),
         Some(Command::Shrink(arguments)) => shrink::run(arguments),
         None => run::run(&program.one),
@@ -79,8 +83,8 @@ fn main() -> ExitCode {
     match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(problem) => {
-            eprintln!("{problem:#}");
+        Err(error) => {
+            eprintln!("{error:#}");
             ExitCode::from(2)
         }
     }

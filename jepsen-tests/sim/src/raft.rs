@@ -1,15 +1,15 @@
-//! Raft's invariants, held against the logs and the words of all nodes at once, again and again.
+//! Continuously checks Raft's invariants against the logs and status of all nodes.
 //!
-//! | invariant | of the paper or ours |
+//! | invariant | source |
 //! | --- | --- |
-//! | a vote never goes back, whatever the node went through | election safety, 5.2 |
-//! | an entry is everywhere the same, and so is what stands before it | log matching, 5.3 |
-//! | who comes to lead holds all that was committed under others before | leader completeness, 5.4 |
-//! | what one node calls committed at an index, every node does | state machine safety, 5.4.3 |
-//! | what the Raft log calls durable is on the disk (L7) | ours |
-//! | what is committed is on the disks of a majority (L7) | ours |
-//! | purged, applied, committed and last entry stand in this order | ours |
-//! | within one life of a process none of the first three goes back | ours |
+//! | a node's vote never decreases, even across crashes | election safety, 5.2 |
+//! | an entry, and its predecessor, are the same in every log | log matching, 5.3 |
+//! | a new leader has everything committed under earlier leaders | leader completeness, 5.4 |
+//! | all nodes commit the same entry at an index | state machine safety, 5.4.3 |
+//! | everything that the Raft log reports as durable is on disk (L7) | ours |
+//! | every committed entry is on a majority's disks (L7) | ours |
+//! | purged <= applied <= committed <= last index | ours |
+//! | the first three never decrease while a process runs | ours |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,125 +18,126 @@ use candor_node::consensus::{LogPos, Look, Role};
 
 use crate::host::Host;
 
-/// A term and who leads in it; the library lets a greater one take over within a term.
+/// A term and its leader. Openraft lets a higher node ID take over within a term.
 type Leader = (u64, u64);
 
-/// What all nodes have shown.
+/// Everything observed on all nodes.
 #[derive(Default)]
 pub(crate) struct Raft {
     nodes: BTreeMap<u64, Node>,
-    /// Every entry that any log has held.
-    entries: BTreeMap<LogPos, Held>,
-    /// What is committed, and under whom it was.
+    /// Every entry observed in any log.
+    entries: BTreeMap<LogPos, ObservedEntry>,
+    /// The committed entries, each with the leader at the time.
     committed: BTreeMap<u64, (LogPos, Leader)>,
-    /// Who has led.
+    /// All leaders so far.
     leaders: BTreeSet<Leader>,
-    /// Members that lost their files, as they were. Others may hear later of what was committed with their help.
+    /// The last state of members that lost their files. Others may only learn later of commits that
+    /// counted them.
     lost: BTreeMap<u64, Node>,
-    /// The last entry that each of them had in the log with which it came back.
+    /// The last log index that each of them came back with.
     back: BTreeMap<u64, Option<u64>>,
 }
 
-struct Held {
+struct ObservedEntry {
     digest: [u8; 32],
-    /// What stands before it, once a log has shown it.
+    /// The preceding entry, once observed in some log.
     before: Option<LogPos>,
 }
 
-/// What a node has shown.
+/// The observed state of one node.
 #[derive(Default)]
 struct Node {
     vote: Leader,
     log: BTreeMap<u64, LogPos>,
     durable: Option<u64>,
     voters: BTreeSet<u64>,
-    life: u64,
-    // Of this life.
+    start: u64,
+    // These are reset when the process restarts.
     committed: Option<LogPos>,
     applied: Option<LogPos>,
     purged: Option<LogPos>,
 }
 
 impl Raft {
-    /// Looks at all nodes.
+    /// Checks all nodes.
     ///
     /// # Errors
-    /// The invariant that does not hold.
-    pub(crate) fn look<'a>(
+    /// Reports the violated invariant.
+    pub(crate) fn check<'a>(
         &mut self,
         hosts: impl Iterator<Item = (u64, &'a Host)>,
     ) -> anyhow::Result<()> {
-        let mut looks = Vec::new();
+        let mut snapshots = Vec::new();
         for (node, host) in hosts {
             ensure!(
                 !host.has_unsynced_log(),
-                "node {node} goes on behind bytes of its Raft log that no sync has reached"
+                "node {node} continued with unsynced bytes in its Raft log"
             );
             let known = self.nodes.entry(node).or_default();
-            let begin = |life| {
-                let committed = known.committed.filter(|_| known.life == life);
+            let begin = |start| {
+                let committed = known.committed.filter(|_| known.start == start);
                 committed.map_or(0, |at| at.index + 1)
             };
-            if let Some((life, from, look)) = host.look(begin) {
-                let before = self.take(node, life, from, &look)?;
-                looks.push((node, before, look));
+            if let Some((start, from, snapshot)) = host.inspect(begin) {
+                let before = self.observe(node, start, from, &snapshot)?;
+                snapshots.push((node, before, snapshot));
             }
         }
-        // Only now is known what every disk holds.
-        for (node, before, look) in &looks {
-            self.committed(*node, *before, look)?;
+        // Only now are the contents of all disks known.
+        for (node, before, snapshot) in &snapshots {
+            self.committed(*node, *before, snapshot)?;
         }
-        for (node, _, look) in &looks {
-            self.leads(*node, look)?;
+        for (node, _, snapshot) in &snapshots {
+            self.leads(*node, snapshot)?;
         }
-        for (node, _, look) in looks {
+        for (node, _, snapshot) in snapshots {
             let known = self.nodes.entry(node).or_default();
-            known.voters = look.status.voters;
+            known.voters = snapshot.status.voters;
         }
         Ok(())
     }
 
-    /// Looks at a node that lost its files and came back under its number; for the first time before it starts. What it
-    /// shows is no member's, and no member may take it for one (L16).
+    /// Checks a node that lost its files and came back under its old ID; the first call precedes
+    /// its restart. No member may treat it as the original node (L16).
     ///
     /// # Errors
-    /// When somebody has sent it entries.
-    pub(crate) fn look_at_stranger(&mut self, node: u64, host: &Host) -> anyhow::Result<()> {
-        let look = host.look(|_| 0);
+    /// Fails if it has received entries.
+    pub(crate) fn check_impostor(&mut self, node: u64, host: &Host) -> anyhow::Result<()> {
+        let snapshot = host.inspect(|_| 0);
         if self.nodes.contains_key(&node) {
-            if let Some((life, from, look)) = look {
-                self.take(node, life, from, &look)?;
+            if let Some((start, from, snapshot)) = snapshot {
+                self.observe(node, start, from, &snapshot)?;
             }
             self.lost.extend(self.nodes.remove_entry(&node));
-        } else if let Some((_, _, look)) = look {
-            let last = look.status.last_log;
+        } else if let Some((_, _, snapshot)) = snapshot {
+            let last = snapshot.status.last_log;
             let had = *self.back.entry(node).or_insert(last);
             ensure!(
                 last <= had,
-                "node {node} has lost its files, and members send it entries: {last:?} behind {had:?}"
+                "node {node} lost its files, but members sent it entries: {last:?} after {had:?}"
             );
         }
         Ok(())
     }
 
-    /// What a node holds now; the last entry that it called committed before.
-    fn take(
+    /// Records and checks a node's current state. Returns its previous commit position.
+    fn observe(
         &mut self,
         node: u64,
-        life: u64,
+        start: u64,
         from: u64,
-        look: &Look,
+        snapshot: &Look,
     ) -> anyhow::Result<Option<LogPos>> {
-        let status = &look.status;
+        let status = &snapshot.status;
         let known = self.nodes.entry(node).or_default();
-        if known.life != life {
-            known.life = life;
+        if known.start != start {
+            known.start = start;
             (known.committed, known.applied, known.purged) = (None, None, None);
         }
         ensure!(
-            look.vote >= known.vote,
-            "node {node} votes for {:?}, and has voted for {:?}",
-            look.vote,
+            snapshot.vote >= known.vote,
+            "node {node} votes for {:?} after voting for {:?}",
+            snapshot.vote,
             known.vote
         );
         let index = |at: Option<LogPos>| at.map(|at| at.index);
@@ -150,13 +151,13 @@ impl Raft {
             order.is_sorted(),
             "node {node}: purged, applied, committed and last entry are {order:?}"
         );
-        for (what, was, is) in [
+        for (name, was, is) in [
             ("purged", &mut known.purged, status.purged),
             ("applied", &mut known.applied, status.applied),
         ] {
             ensure!(
                 is >= *was,
-                "node {node}: {what} goes back from {was:?} to {is:?}"
+                "node {node}: {name} goes back from {was:?} to {is:?}"
             );
             *was = is;
         }
@@ -166,35 +167,41 @@ impl Raft {
             "node {node}: committed goes back from {before:?} to {:?}",
             status.committed
         );
-        (known.vote, known.committed) = (look.vote, status.committed);
-        known.durable = look.durable;
+        (known.vote, known.committed) = (snapshot.vote, status.committed);
+        known.durable = snapshot.durable;
 
         known.log.split_off(&from);
-        // A log that is damaged shows nothing; the node heals it, or ends.
-        for (at, digest) in look.log.as_ref().into_iter().flatten() {
+        // A corrupted log cannot be read. The node either repairs it or exits.
+        for (at, digest) in snapshot.log.as_ref().into_iter().flatten() {
             let last = at.index.checked_sub(1);
             let last = last.and_then(|last| known.log.get(&last).copied());
             known.log.insert(at.index, *at);
-            let held = self.entries.entry(*at).or_insert(Held {
+            let held = self.entries.entry(*at).or_insert(ObservedEntry {
                 digest: *digest,
                 before: last,
             });
             ensure!(
                 held.digest == *digest
                     && (last.is_none() || held.before.is_none_or(|it| Some(it) == last)),
-                "logs do not match: node {node} holds another entry {at}, or another before it"
+                "logs do not match: node {node} has a different entry {at}, or a different \
+                     predecessor"
             );
             held.before = held.before.or(last);
         }
         Ok(before)
     }
 
-    /// What a node calls committed since the last look.
-    fn committed(&mut self, node: u64, before: Option<LogPos>, look: &Look) -> anyhow::Result<()> {
-        let Some(upto) = look
+    /// Checks the entries that a node has committed since the last check.
+    fn committed(
+        &mut self,
+        node: u64,
+        before: Option<LogPos>,
+        snapshot: &Look,
+    ) -> anyhow::Result<()> {
+        let Some(upto) = snapshot
             .status
             .committed
-            .filter(|_| look.status.committed != before)
+            .filter(|_| snapshot.status.committed != before)
         else {
             return Ok(());
         };
@@ -208,29 +215,32 @@ impl Raft {
             .map(|(_, at)| *at)
             .collect();
         new.push(upto);
-        let steady = !look.status.changing && look.status.voters == known.voters;
+        let steady = !snapshot.status.changing && snapshot.status.voters == known.voters;
         for at in new {
             let is_new = !self.committed.contains_key(&at.index);
-            let (first, _) = *self.committed.entry(at.index).or_insert((at, look.vote));
+            let (first, _) = *self
+                .committed
+                .entry(at.index)
+                .or_insert((at, snapshot.vote));
             ensure!(
                 first == at,
-                "node {node} calls {at} committed, and {first} is"
+                "node {node} committed {at}, but {first} was committed at that index"
             );
-            // Later some of the disks may be gone.
+            // Check only new commits, since some disks may be lost later.
             if steady && is_new {
-                let voters = &look.status.voters;
+                let voters = &snapshot.status.voters;
                 let hold = voters.iter().filter(|voter| self.has_on_disk(**voter, at));
                 let (hold, all) = (hold.count(), voters.len());
                 ensure!(
                     hold > all / 2,
-                    "node {node} calls {at} committed, which is on the disks of {hold} of {all}"
+                    "node {node} committed {at}, which is on only {hold} of {all} disks"
                 );
             }
         }
         Ok(())
     }
 
-    /// Or had, for all that is known.
+    /// Whether a node has, or had before losing its files, this entry on disk.
     fn has_on_disk(&self, node: u64, at: LogPos) -> bool {
         let known = self.nodes.get(&node).or_else(|| self.lost.get(&node));
         known.is_some_and(|known| {
@@ -240,10 +250,10 @@ impl Raft {
         })
     }
 
-    /// A node that comes to lead.
-    fn leads(&mut self, node: u64, look: &Look) -> anyhow::Result<()> {
-        let leader = (look.status.term, node);
-        let leads = look.status.role == Role::Leader && look.vote == leader;
+    /// Checks leader completeness for a new leader.
+    fn leads(&mut self, node: u64, snapshot: &Look) -> anyhow::Result<()> {
+        let leader = (snapshot.status.term, node);
+        let leads = snapshot.status.role == Role::Leader && snapshot.vote == leader;
         if !leads || !self.leaders.insert(leader) {
             return Ok(());
         }
@@ -260,12 +270,12 @@ impl Raft {
         ensure!(
             purged || known.log.get(&last.index).is_none_or(|held| held == last),
             "node {node} leads term {} without {last}, which was committed before",
-            look.status.term
+            snapshot.status.term
         );
         ensure!(
-            look.status.last_log >= Some(last.index),
+            snapshot.status.last_log >= Some(last.index),
             "node {node} leads term {} with a log that ends before {last}, which was committed before",
-            look.status.term
+            snapshot.status.term
         );
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! One seed, from start to verdict.
+//! Runs one seed from start to verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, ensure};
-use candor_jepsen::check::{self, Covered, Demands, Judgement, Run, Verdict};
-use candor_jepsen::recording::{Recorder, Stored, TIMEOUT, Taken, lines_of};
+use candor_jepsen::check::{self, CheckResult, Coverage, Requirements, Run, Verdict};
+use candor_jepsen::recording::{Recorder, Recording, RunFiles, TIMEOUT, complete_lines};
 use candor_ledger::signature::SigningKeys;
 use candor_node::config::Config;
 use candor_node::env::Disk as _;
@@ -25,78 +25,79 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 use turmoil::Sim;
 
-use crate::agreement::{self, Canon};
+use crate::agreement::{self, LedgerAgreement};
 use crate::calls::{Calls, lock};
 use crate::clock::{Clock, EPOCH};
-use crate::cluster::{self, ACTOR, CLIENT_PORT, HTTP_PORT, NAME, Outside, PEER_PORT, Progress};
+use crate::cluster::{self, ACTOR, CLIENT_PORT, ClientHost, HTTP_PORT, NAME, PEER_PORT, Progress};
 use crate::host::{Host, address, name};
 use crate::machine::{Machine, ORIGIN};
-use crate::nemesis::{Nemesis, RESERVE, Tally};
+use crate::nemesis::{FaultCounts, Nemesis, RESERVE};
 use crate::raft::Raft;
 use crate::streams::stream;
-use crate::swarm::{Chosen, Kind, Swarm};
+use crate::swarm::{Kind, Overrides, Swarm};
 
 const TICK: Duration = Duration::from_millis(1);
-/// The invariant of all the time is looked at so often.
-const LOOK_EVERY: u32 = 50;
-/// All is well for so long behind the faults, and clients still ask.
-const CALM: Duration = Duration::from_secs(20);
-/// All is well for so long: then no file is damaged any more.
-const HEALED_WITHIN: Duration = Duration::from_mins(1);
-/// Beyond the faults, a run takes at most this.
-const SPARE: Duration = Duration::from_mins(4);
-/// A lost packet ends a connection here, and nobody sends it again: until both ends have noticed, a link that was
-/// mended carries nothing.
+/// The continuous invariants are checked once in this many ticks.
+const CHECK_EVERY_TICKS: u32 = 50;
+/// The fault-free period at the end, during which the clients keep running.
+const QUIET_PERIOD: Duration = Duration::from_secs(20);
+/// The timeout for all corruption to be repaired after the last fault.
+const REPAIR_TIMEOUT: Duration = Duration::from_mins(1);
+/// The maximum duration of a run beyond its faults.
+const EXTRA_TIME_MAX: Duration = Duration::from_mins(4);
+/// The recovery bound. In the simulation a lost packet is not retransmitted and breaks its
+/// connection, so a healed link carries nothing until both ends have noticed.
 const RECOVERY: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The seed that decides everything.
+    /// The seed that determines the entire run.
     #[arg(required = true)]
     pub(crate) seed: Option<u64>,
     #[command(flatten)]
-    pub(crate) chosen: Chosen,
-    /// No kinds of faults but those of `--with`.
-    #[arg(long)]
-    pub(crate) alone: bool,
-    /// An order for what was asked of a key is looked for among so many states.
+    pub(crate) overrides: Overrides,
+    /// Enable only the faults given with `--with`.
+    #[arg(long, alias = "alone")]
+    pub(crate) only_listed: bool,
+    /// State budget of the linearizability search, per key.
     #[arg(long, default_value_t = check::Plan::STATES_MAX)]
     pub(crate) states: usize,
-    /// What nodes and harness log, such as `info` or `trace,turmoil=info`; times are simulated.
+    /// Log filter for the nodes and harness, such as `info` or `trace,turmoil=info`. Times are
+    /// simulated.
     #[arg(long, default_value = "off")]
     pub(crate) log: String,
-    /// Stores the run here, for `candor-jepsen check`.
+    /// Store the run in this directory, for `candor-jepsen check`.
     #[arg(long)]
     pub(crate) store: Option<PathBuf>,
 }
 
-/// What a run did.
+/// The JSON report of a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) seed: u64,
     pub(crate) nodes: u64,
     pub(crate) clients: u64,
-    /// Which faults existed.
+    /// The enabled faults.
     pub(crate) kinds: Vec<Kind>,
     pub(crate) simulated_ms: u64,
     pub(crate) operations: u64,
     pub(crate) answered: u64,
     pub(crate) entries: u64,
     pub(crate) leader_changes: u64,
-    pub(crate) tally: Tally,
+    pub(crate) tally: FaultCounts,
     /// Digest of the history and the ledger.
     pub(crate) digest: String,
-    pub(crate) covered: Covered,
-    /// What was wrong; none in a good run.
+    pub(crate) covered: Coverage,
+    /// The violations; empty in a valid run.
     pub(crate) wrong: Vec<String>,
 }
 
-/// Runs a seed and prints its report, one line of JSON; whether it is good.
+/// Runs a seed and prints its report as one line of JSON. Returns whether the run is valid.
 ///
 /// # Errors
-/// What the harness could not do.
+/// Fails if the harness fails.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
-    let seed = arguments.seed.context("there is no seed")?;
+    let seed = arguments.seed.context("a seed is required")?;
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
     let clock = Clock::default();
@@ -106,17 +107,17 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         .with_ansi(false)
         .with_writer(std::io::stdout)
         .init();
-    let mut swarm = Swarm::of(seed, &arguments.chosen);
+    let mut swarm = Swarm::of(seed, &arguments.overrides);
     swarm.states = arguments.states;
-    if arguments.alone {
-        let named = &arguments.chosen.with;
+    if arguments.only_listed {
+        let named = &arguments.overrides.with;
         swarm.faults.retain(|kind| named.contains(kind));
     }
     tracing::info!(?swarm, "begins");
     let (report, stored) = simulate(&swarm, &clock, arguments.store.clone())?;
     println!("{}", serde_json::to_string(&report)?);
     if let Some(folder) = stored {
-        // Its name may differ from run to run, and standard output may not.
+        // Use standard error, because the path varies and standard output must be deterministic.
         eprintln!("stored in {}", folder.display());
     }
     Ok(report.wrong.is_empty())
@@ -147,7 +148,7 @@ fn simulate(
     for node in 1..=swarm.nodes {
         machines.insert(node, world.machine(&mut sim, node)?);
     }
-    let outside = Outside {
+    let client_host = ClientHost {
         swarm: swarm.clone(),
         clock: clock.clone(),
         calls: calls.clone(),
@@ -155,29 +156,36 @@ fn simulate(
         recorder: Arc::clone(&recorder),
         progress: Arc::clone(&progress),
     };
-    sim.client(NAME, async move { Ok(outside.run().await?) });
+    sim.client(NAME, async move { Ok(client_host.run().await?) });
     let make = Box::new(move |sim: &mut Sim<'_>, node| world.machine(sim, node));
     let known = (Arc::clone(&recorder), Arc::clone(&progress));
     let mut nemesis = Nemesis::new(swarm, machines, known, calls, make);
-    let mut always = Always::default();
-    let driven = drive(&mut sim, swarm, clock, &progress, &mut nemesis, &mut always);
+    let mut invariants = Invariants::default();
+    let driven = drive(
+        &mut sim,
+        swarm,
+        clock,
+        &progress,
+        &mut nemesis,
+        &mut invariants,
+    );
     let mut wrong: Vec<String> = driven
         .err()
-        .map(|problem| format!("{problem:#}"))
+        .map(|error| format!("{error:#}"))
         .into_iter()
         .collect();
 
-    let taken = recorder.finish();
-    let asked_for = store.is_some();
+    let recording = recorder.finish();
+    let store_requested = store.is_some();
     let folder = store.unwrap_or_else(|| {
         std::env::temp_dir().join(format!("candor-sim-{}-{}", swarm.seed, std::process::id()))
     });
-    let run = stored(swarm, &progress, &nemesis, &taken, &folder)?;
-    let mut covered = Covered::default();
+    let run = stored(swarm, &progress, &nemesis, &recording, &folder)?;
+    let mut covered = Coverage::default();
     if wrong.is_empty() {
-        (covered, wrong) = judged(&run);
+        (covered, wrong) = run_checkers(&run);
     }
-    let keep = asked_for || !wrong.is_empty();
+    let keep = store_requested || !wrong.is_empty();
     if !keep {
         std::fs::remove_dir_all(&folder).ok();
     }
@@ -187,28 +195,28 @@ fn simulate(
         clients: swarm.clients,
         kinds: swarm.faults.iter().copied().collect(),
         simulated_ms: u64::try_from(sim.elapsed().as_millis())?,
-        operations: asked(&taken),
-        answered: answered(&taken),
-        entries: u64::try_from(always.canon.len())?,
-        leader_changes: u64::try_from(progress.seen.leaders.changes())?,
-        tally: Tally {
+        operations: count_invocations(&recording),
+        answered: count_responses(&recording),
+        entries: u64::try_from(invariants.ledger.len())?,
+        leader_changes: u64::try_from(progress.observations.leaders.changes())?,
+        tally: FaultCounts {
             membership_changes: progress.membership.done(),
             ..nemesis.tally.clone()
         },
-        digest: digest(&taken, &run),
+        digest: digest(&recording, &run),
         covered,
         wrong,
     };
     Ok((report, keep.then_some(folder)))
 }
 
-/// Hosts without any node yet.
+/// Builds the simulated network, without any hosts.
 fn network(swarm: &Swarm) -> Sim<'static> {
     turmoil::Builder::new()
         .rng_seed(swarm.seed)
         .epoch(UNIX_EPOCH + EPOCH)
         .tick_duration(TICK)
-        .simulation_duration(swarm.length + SPARE + SPARE)
+        .simulation_duration(swarm.length + EXTRA_TIME_MAX + EXTRA_TIME_MAX)
         .min_message_latency(Duration::ZERO)
         .max_message_latency(swarm.latency)
         .tcp_capacity(1 << 16)
@@ -216,117 +224,125 @@ fn network(swarm: &Swarm) -> Sim<'static> {
         .build()
 }
 
-/// What the checkers looked at, and what those found that do not say yes.
-fn judged(run: &Run) -> (Covered, Vec<String>) {
-    let judgements = check::judge(run);
-    let bad = judgements
+/// Runs the checkers. Returns the coverage and the findings of those that did not pass.
+fn run_checkers(run: &Run) -> (Coverage, Vec<String>) {
+    let check_results = check::check_all(run);
+    let bad = check_results
         .iter()
-        .filter(|judged| judged.verdict != Verdict::True);
-    (Covered::of(run, &judgements), bad.map(said).collect())
+        .filter(|check_result| check_result.verdict != Verdict::True);
+    (
+        Coverage::of(run, &check_results),
+        bad.map(format_result).collect(),
+    )
 }
 
-/// What must hold at every moment.
+/// The invariants that are checked continuously.
 #[derive(Default)]
-struct Always {
-    canon: Canon,
+struct Invariants {
+    ledger: LedgerAgreement,
     raft: Raft,
 }
 
-/// Ticks until the outside is done.
+/// Steps the simulation until the client host is done.
 fn drive(
     sim: &mut Sim<'_>,
     swarm: &Swarm,
     clock: &Clock,
     progress: &Progress,
     nemesis: &mut Nemesis,
-    always: &mut Always,
+    invariants: &mut Invariants,
 ) -> anyhow::Result<()> {
-    let mut founded_at = None;
-    let mut behind: Option<Behind> = None;
+    let mut initialized_at = None;
+    let mut recovery: Option<Recovery> = None;
     for tick in 0_u32.. {
-        let finished = sim.step().map_err(|problem| anyhow!("{problem}"))?;
+        let finished = sim.step().map_err(|error| anyhow!("{error}"))?;
         let now = sim.elapsed();
         clock.advance(now);
         if finished {
             return Ok(());
         }
-        ensure!(now < swarm.length + SPARE, "the run does not end");
-        if founded_at.is_none() && progress.founded.load(Ordering::SeqCst) {
-            founded_at = Some(now);
+        ensure!(now < swarm.length + EXTRA_TIME_MAX, "the run did not end");
+        if initialized_at.is_none() && progress.initialized.load(Ordering::SeqCst) {
+            initialized_at = Some(now);
             if swarm.faults.contains(&Kind::Wipe) {
-                // Each has an older copy of its folder from here on, and others learn to tell it from the folder.
+                // Restart all nodes, so that each has an older copy of its directory that peers can
+                // recognize as stale.
                 nemesis.cut_all(sim);
             }
         }
-        let since = now.saturating_sub(founded_at.unwrap_or(now));
-        nemesis.look_after(sim, since)?;
-        if let Some(behind) = &mut behind {
-            if behind.is_enough(sim, nemesis)? {
+        let since = now.saturating_sub(initialized_at.unwrap_or(now));
+        nemesis.supervise(sim, since)?;
+        if let Some(recovery) = &mut recovery {
+            if recovery.is_enough(sim, nemesis)? {
                 progress.enough.store(true, Ordering::SeqCst);
             }
-        } else if founded_at.is_some() {
+        } else if initialized_at.is_some() {
             let lost = nemesis.tally.nodes_lost;
             let done = nemesis.tick(sim, since)?;
             if done && since >= swarm.length {
-                nemesis.mend_all(sim)?;
-                behind = Some(Behind {
-                    mended_at: now,
+                nemesis.heal_all(sim)?;
+                recovery = Some(Recovery {
+                    healed_at: now,
                     cut_at: None,
                 });
             }
             if nemesis.tally.nodes_lost > lost {
-                // What they had shows only until they start again.
-                look(nemesis, progress, always)?;
+                // Inspect the wiped nodes now; their old state is only visible until they restart.
+                check_invariants(nemesis, progress, invariants)?;
             }
         }
-        if tick % LOOK_EVERY == 0 {
-            look(nemesis, progress, always)?;
+        if tick % CHECK_EVERY_TICKS == 0 {
+            check_invariants(nemesis, progress, invariants)?;
         }
     }
     Ok(())
 }
 
-/// The time behind all faults.
-struct Behind {
-    mended_at: Duration,
-    /// When the power of all nodes went once more, so that nothing counts that no disk has.
+/// The phase after all faults.
+struct Recovery {
+    healed_at: Duration,
+    /// The time of the final power cut of all nodes, which discards everything that is not durable.
     cut_at: Option<Duration>,
 }
 
-impl Behind {
-    /// Whether all has been well for long enough.
+impl Recovery {
+    /// Whether the cluster has been healthy for long enough.
     fn is_enough(&mut self, sim: &mut Sim<'_>, nemesis: &mut Nemesis) -> anyhow::Result<bool> {
         let now = sim.elapsed();
         let damaged = nemesis.damaged();
         ensure!(
-            damaged.is_empty() || now < self.mended_at + HEALED_WITHIN,
-            "the files of node {damaged:?} do not heal"
+            damaged.is_empty() || now < self.healed_at + REPAIR_TIMEOUT,
+            "node {damaged:?} did not repair its files"
         );
         if self.cut_at.is_none() && damaged.is_empty() {
             nemesis.cut_all(sim);
             self.cut_at = Some(now);
         }
-        Ok(self.cut_at.is_some_and(|at| now >= at + CALM))
+        Ok(self.cut_at.is_some_and(|at| now >= at + QUIET_PERIOD))
     }
 }
 
-fn look(nemesis: &Nemesis, progress: &Progress, always: &mut Always) -> anyhow::Result<()> {
-    let serving = progress.seen.serving();
-    let Always { canon, raft } = always;
+fn check_invariants(
+    nemesis: &Nemesis,
+    progress: &Progress,
+    invariants: &mut Invariants,
+) -> anyhow::Result<()> {
+    let serving = progress.observations.serving();
+    let Invariants { ledger, raft } = invariants;
     for (node, machine) in &nemesis.machines {
-        if machine.is_stranger() {
-            raft.look_at_stranger(*node, &machine.host)?;
+        if machine.is_impostor() {
+            raft.check_impostor(*node, &machine.host)?;
         }
         if serving.contains(node) && !machine.damaged {
-            canon.look(*node, &machine.disk)?;
+            ledger.check(*node, &machine.disk)?;
         } else {
-            canon.forget(*node);
+            ledger.forget(*node);
         }
     }
     let members = nemesis.machines.iter();
-    let members = members.filter(|(_, machine)| !machine.is_stranger());
-    raft.look(members.map(|(node, machine)| (*node, &machine.host)))?;
-    if let Some(wrong) = progress.seen.wrong() {
+    let members = members.filter(|(_, machine)| !machine.is_impostor());
+    raft.check(members.map(|(node, machine)| (*node, &machine.host)))?;
+    if let Some(wrong) = progress.observations.wrong() {
         return Err(anyhow!(wrong));
     }
     if progress.settled.load(Ordering::SeqCst) > 0 {
@@ -339,17 +355,17 @@ fn look(nemesis: &Nemesis, progress: &Progress, always: &mut Always) -> anyhow::
     Ok(())
 }
 
-/// What all machines of a run have in common.
+/// The state shared by all machines of a run.
 struct World {
     swarm: Swarm,
     clock: Clock,
-    /// What calls pass through, where they may be disturbed.
+    /// The proxy for calls, if the run has request-level faults.
     calls: Option<Arc<Calls>>,
     keys: SigningKeys,
 }
 
 impl World {
-    /// A machine whose node starts with the simulation's next tick.
+    /// Creates a machine whose node starts on the next tick.
     fn machine(&self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<Machine> {
         let disk = SimDisk::new();
         let random = stream(self.swarm.seed, &name(node));
@@ -363,16 +379,16 @@ impl World {
         sim.host(name(node), move || {
             let (host, config, tokens) = (world.clone(), config.clone(), tokens.clone());
             async move {
-                let shown = host.clone();
-                let show = move |glass| shown.show(glass);
+                let inspected = host.clone();
+                let show = move |inspector| inspected.show(inspector);
                 let stop = std::future::pending();
                 let run = run_behind_glass(host.clone(), config, tokens, stop, show);
                 let why = match run.await {
                     Ok(()) => "it stopped".to_owned(),
-                    Err(problem) => format!("{problem:#}"),
+                    Err(error) => format!("{error:#}"),
                 };
                 host.end(why);
-                // The driver takes it away at the end of the tick.
+                // The driver removes the process at the end of the tick.
                 std::future::pending().await
             }
         });
@@ -389,13 +405,13 @@ fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
         purge_bytes,
         ..
     } = swarm;
-    let (least, most) = (heartbeat_ms * 5, heartbeat_ms * 10);
+    let (min, max) = (heartbeat_ms * 5, heartbeat_ms * 10);
     let text = format!(
         "[node]\nid = {node}\nfolder = \"simulated\"\n\
          [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\nhttp = \"{http}\"\n\
          [keys]\ntokens = \"simulated\"\n\
          [sealing]\ninterval_ms = {seal_every_ms}\nmax_silence_ms = 5000\n\
-         [raft]\nheartbeat_ms = {heartbeat_ms}\nelection_min_ms = {least}\nelection_max_ms = {most}\n\
+         [raft]\nheartbeat_ms = {heartbeat_ms}\nelection_min_ms = {min}\nelection_max_ms = {max}\n\
          purge_bytes = {purge_bytes}\n\
          [verifier]\npause_s = 2\n\
          [access]\ntrail = false\n\
@@ -404,18 +420,18 @@ fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
     Config::parse(&text).with_context(|| text.clone())
 }
 
-/// Stores the run and reads it again, as an outsider would.
+/// Stores the run and reads it back, as `candor-jepsen check` would.
 fn stored(
     swarm: &Swarm,
     progress: &Progress,
     nemesis: &Nemesis,
-    taken: &Taken,
+    recording: &Recording,
     folder: &std::path::Path,
 ) -> anyhow::Result<Run> {
     let members = progress.membership.members();
     let policy = progress.policy.lock();
     let policy = policy.map(|text| text.clone()).unwrap_or_default();
-    // A run that failed before the nodes settled is stored as it is.
+    // Store a run that failed before settling without truncating it.
     let settled = match progress.settled.load(Ordering::SeqCst) {
         0 => usize::MAX,
         size => size,
@@ -428,12 +444,12 @@ fn stored(
             chains.insert(*node, chain);
         }
     }
-    let stored = Stored {
+    let stored = RunFiles {
         plan: &plan(swarm, &members),
-        taken,
+        recording,
         policy: &policy,
         chains,
-        // Their files were looked at all the time.
+        // Removed nodes' files were checked continuously instead.
         left: BTreeMap::new(),
     };
     stored.write(folder)?;
@@ -444,7 +460,7 @@ fn chain(disk: &SimDisk) -> anyhow::Result<Vec<Vec<u8>>> {
     let mut lines = Vec::new();
     for file in agreement::files(disk)? {
         let bytes = disk.read(&file)?.unwrap_or_default();
-        lines.extend(lines_of(&bytes).map(<[u8]>::to_vec));
+        lines.extend(complete_lines(&bytes).map(<[u8]>::to_vec));
     }
     Ok(lines)
 }
@@ -464,8 +480,8 @@ fn plan(swarm: &Swarm, members: &BTreeSet<u64>) -> check::Plan {
         recovery_ms: millis(RECOVERY),
         states_max: swarm.states,
         actors: vec![ACTOR.to_owned()],
-        demands: Demands {
-            // A cluster that is hardly ever up answers little.
+        demands: Requirements {
+            // A cluster that is rarely available completes few operations.
             ok: 200 / (1 + swarm.pace),
             ok_of: BTreeMap::from(kinds),
             ok_during: BTreeMap::new(),
@@ -473,40 +489,43 @@ fn plan(swarm: &Swarm, members: &BTreeSet<u64>) -> check::Plan {
     }
 }
 
-fn said(judged: &Judgement) -> String {
-    let name = &judged.checker;
-    format!("{name}: {} {:?}", judged.verdict, judged.findings)
+fn format_result(check_result: &CheckResult) -> String {
+    let name = &check_result.checker;
+    format!(
+        "{name}: {} {:?}",
+        check_result.verdict, check_result.findings
+    )
 }
 
-fn asked(taken: &Taken) -> u64 {
-    count(taken, |what| {
-        matches!(what, candor_jepsen::history::What::Asked(_))
+fn count_invocations(recording: &Recording) -> u64 {
+    count(recording, |kind| {
+        matches!(kind, candor_jepsen::history::EventKind::Invoke(_))
     })
 }
 
-fn answered(taken: &Taken) -> u64 {
-    count(taken, |what| {
-        matches!(what, candor_jepsen::history::What::Answered { .. })
+fn count_responses(recording: &Recording) -> u64 {
+    count(recording, |kind| {
+        matches!(kind, candor_jepsen::history::EventKind::Ok { .. })
     })
 }
 
-fn count(taken: &Taken, of: impl Fn(&candor_jepsen::history::What) -> bool) -> u64 {
-    let counted = taken
+fn count(recording: &Recording, of: impl Fn(&candor_jepsen::history::EventKind) -> bool) -> u64 {
+    let counted = recording
         .history
         .events
         .iter()
-        .filter(|event| of(&event.what))
+        .filter(|event| of(&event.kind))
         .count();
     u64::try_from(counted).unwrap_or(u64::MAX)
 }
 
-fn digest(taken: &Taken, run: &Run) -> String {
-    let text = format!("{}{:?}", taken.history.to_edn(), run.chains);
+fn digest(recording: &Recording, run: &Run) -> String {
+    let text = format!("{}{:?}", recording.history.to_edn(), run.chains);
     candor_ledger::digest::TaggedDigest::sha3(candor_ledger::digest::sha3_256(text.as_bytes()))
         .to_string()
 }
 
-/// Simulated time in front of log lines, so that those of two runs can be compared.
+/// Prefixes log lines with the simulated time, so that two runs can be compared.
 struct SimulatedTime(Clock);
 
 impl FormatTime for SimulatedTime {

@@ -1,68 +1,68 @@
-//! The fewest faults, and the shortest time, with which a seed still fails.
+//! Minimizes a failing seed to the fewest faults and the shortest duration.
 
 use std::process::{Command, Stdio};
 
 use clap::ValueEnum as _;
 
-use crate::swarm::{Chosen, Kind, Swarm};
+use crate::swarm::{Kind, Overrides, Swarm};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The seed that fails.
+    /// The failing seed.
     seed: u64,
     #[command(flatten)]
-    chosen: Chosen,
+    overrides: Overrides,
 }
 
-/// Prints the line that runs the smallest failing form; whether there is none.
+/// Prints the command for the smallest failing variant. Returns `true` if the seed does not fail.
 ///
 /// # Errors
-/// When a run cannot be made.
+/// Fails if a child process cannot be run.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
-    let (seed, mut chosen) = (arguments.seed, arguments.chosen.clone());
-    if !fails(seed, &chosen)? {
-        println!("does not fail: {}", line(seed, &chosen));
+    let (seed, mut overrides) = (arguments.seed, arguments.overrides.clone());
+    if !fails(seed, &overrides)? {
+        println!("does not fail: {}", line(seed, &overrides));
         return Ok(true);
     }
-    let faults = Swarm::of(seed, &chosen).faults;
+    let faults = Swarm::of(seed, &overrides).faults;
     for kind in Kind::value_variants()
         .iter()
         .filter(|kind| faults.contains(kind))
     {
-        let mut fewer = chosen.clone();
+        let mut fewer = overrides.clone();
         fewer.with.retain(|with| with != kind);
         fewer.without.push(*kind);
         if fails(seed, &fewer)? {
             println!("fails without {}", kind.name());
-            chosen = fewer;
+            overrides = fewer;
         }
     }
-    let (mut good, mut bad) = (0, chosen.seconds);
+    let (mut good, mut bad) = (0, overrides.seconds);
     while bad - good > 1 {
         let middle = good.midpoint(bad);
-        chosen.seconds = middle;
-        if fails(seed, &chosen)? {
+        overrides.seconds = middle;
+        if fails(seed, &overrides)? {
             bad = middle;
         } else {
             good = middle;
         }
     }
-    chosen.seconds = bad;
-    println!("{}", line(seed, &chosen));
+    overrides.seconds = bad;
+    println!("{}", line(seed, &overrides));
     Ok(false)
 }
 
-/// What runs a seed again.
-pub(crate) fn line(seed: u64, chosen: &Chosen) -> String {
-    format!("cargo sim {seed} {}", chosen.words().join(" "))
+/// Returns the command that reproduces a run.
+pub(crate) fn line(seed: u64, overrides: &Overrides) -> String {
+    format!("cargo sim {seed} {}", overrides.to_arguments().join(" "))
 }
 
-fn fails(seed: u64, chosen: &Chosen) -> anyhow::Result<bool> {
-    let ran = Command::new(std::env::current_exe()?)
+fn fails(seed: u64, overrides: &Overrides) -> anyhow::Result<bool> {
+    let outcome = Command::new(std::env::current_exe()?)
         .arg(seed.to_string())
-        .args(chosen.words())
+        .args(overrides.to_arguments())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status()?;
-    Ok(!ran.success())
+    Ok(!outcome.success())
 }

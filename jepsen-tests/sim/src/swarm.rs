@@ -1,4 +1,5 @@
-//! What the seed chooses before anything runs: a run with every fault on hides what needs one fault only.
+//! Swarm testing: each seed enables a random subset of the faults, because enabling all of them
+//! hides bugs that need only one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,109 +12,110 @@ use serde::{Deserialize, Serialize};
 
 use crate::streams::stream;
 
-/// A kind of fault; its name is the one in histories and on the command line.
+/// A kind of fault, named as in histories and on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
-    /// Calls are lost, or their answers, or they are made twice.
+    /// Requests or responses are lost, or requests are duplicated.
     Calls,
-    /// The wall clock of a node is off, by less than the cluster bears.
+    /// A node's wall clock is skewed within the cluster's tolerance.
     Clock,
-    /// The wall clock of a node is off by up to an hour.
+    /// A node's wall clock is skewed by up to an hour.
     ClockFar,
-    /// The wall clock of a node goes too fast or too slow, or stands still.
+    /// A node's wall clock runs fast or slow, or stops.
     ClockRate,
-    /// Bytes in the files of one node change silently.
+    /// A running node's files are silently corrupted.
     Corrupt,
-    /// Packets between some hosts and the others are lost.
+    /// The hosts are partitioned into two groups.
     Cut,
-    /// The disk of a node has little room left, or none.
+    /// A node's disk is nearly or completely full.
     Full,
-    /// A leader hands over.
+    /// Leadership is transferred.
     HandOver,
-    /// Packets between some hosts and the others wait until it is over.
+    /// Packets between two groups of hosts are held until the fault ends.
     Hold,
-    /// A node starts without the log's keys, or with others.
+    /// A node starts with missing or wrong log keys.
     Key,
-    /// The process of a node dies.
+    /// A node's process is killed.
     Kill,
     /// A node joins, votes, and leaves again.
     Member,
-    /// Packets from one host to another are lost, and not those of the other direction.
+    /// Packets from one host to another are dropped, in that direction only.
     OneWay,
-    /// The power of a node goes.
+    /// A node loses power.
     Power,
-    /// The power of all nodes goes at once.
+    /// All nodes lose power at once.
     PowerAll,
-    /// Bytes in the files of a node change while it is down.
+    /// A node's files are corrupted while it is down.
     Rot,
-    /// Packets take long.
+    /// Packets are delayed.
     Slow,
-    /// A sync fails, and the disk forgets what it should have kept.
+    /// A sync fails, and the disk discards the unsynced data.
     Sync,
-    /// A node comes back with an empty folder, or with an older copy of its own.
+    /// A node restarts with an empty data directory, or an older copy of its own.
     Wipe,
 }
 
-/// One run.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Swarm {
     pub(crate) seed: u64,
     pub(crate) nodes: u64,
     pub(crate) clients: u64,
-    /// Between two questions of a client.
+    /// A client's pause between two operations.
     pub(crate) pause: Duration,
-    /// Which faults exist.
+    /// The enabled faults.
     pub(crate) faults: BTreeSet<Kind>,
-    /// How long they come.
+    /// The duration of the faults.
     pub(crate) length: Duration,
-    /// Faults come so many times as fast as usual, and last as much shorter.
+    /// The factor by which faults are more frequent and shorter than usual.
     pub(crate) pace: u64,
-    /// Packets take this long at the most, where nothing is slow.
+    /// The maximum packet latency without faults.
     pub(crate) latency: Duration,
-    /// Among so many states an order is looked for, for each key.
+    /// The state budget of the linearizability search, per key.
     pub(crate) states: usize,
-    /// Of the nodes' configurations.
+    /// This and the following fields go into the nodes' configuration.
     pub(crate) seal_every_ms: u64,
     pub(crate) heartbeat_ms: u64,
     pub(crate) purge_bytes: u64,
 }
 
-/// What is chosen for a run in place of its seed.
+/// Overrides for the seed's choices.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
-pub(crate) struct Chosen {
-    /// Simulated seconds during which faults come.
+pub(crate) struct Overrides {
+    /// Simulated seconds of faults.
     #[arg(long, default_value_t = 20)]
     pub(crate) seconds: u64,
-    /// Kinds of faults that are there, whatever the seed chose.
+    /// Faults to enable, regardless of the seed.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) with: Vec<Kind>,
-    /// Kinds of faults that are left out, whatever the seed chose.
+    /// Faults to disable, regardless of the seed.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) without: Vec<Kind>,
-    /// Faults come so many times as fast as usual; the seed chooses when not said.
+    /// Make faults this many times as frequent. Default: chosen by the seed.
     #[arg(long)]
     pub(crate) pace: Option<u64>,
 }
 
-impl Chosen {
-    /// The arguments of a run for which the same is chosen: all that it takes beside the seed to have it again.
-    pub(crate) fn words(&self) -> Vec<String> {
-        let mut words = vec!["--seconds".to_owned(), self.seconds.to_string()];
-        for (word, kinds) in [("--with", &self.with), ("--without", &self.without)] {
+impl Overrides {
+    /// Returns the command-line arguments that reproduce these overrides.
+    pub(crate) fn to_arguments(&self) -> Vec<String> {
+        let mut to_arguments = vec!["--seconds".to_owned(), self.seconds.to_string()];
+        for (flag, kinds) in [("--with", &self.with), ("--without", &self.without)] {
             if !kinds.is_empty() {
                 let names: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
-                words.extend([word.to_owned(), names.join(",")]);
+                to_arguments.extend([flag.to_owned(), names.join(",")]);
             }
         }
         let pace = self.pace.iter();
-        words.extend(pace.flat_map(|pace| ["--pace".to_owned(), pace.to_string()]));
-        words
+        to_arguments.extend(pace.flat_map(|pace| ["--pace".to_owned(), pace.to_string()]));
+        to_arguments
     }
 }
 
 impl Kind {
-    /// In how many of ten runs it is. What takes a node away for good is rare, as no other does after it.
+    /// Returns the chance, out of ten, that a seed enables this fault. Faults that remove a node
+    /// permanently are rare, since each excludes the others.
     fn chance(self) -> u32 {
         match self {
             Self::Rot | Self::Wipe => 1,
@@ -148,8 +150,8 @@ impl Kind {
 }
 
 impl Swarm {
-    /// The run of a seed, but for what is chosen for it.
-    pub(crate) fn of(seed: u64, chosen: &Chosen) -> Self {
+    /// Derives a run's parameters from a seed and overrides.
+    pub(crate) fn of(seed: u64, overrides: &Overrides) -> Self {
         let mut rng = stream(seed, "swarm");
         let nodes = *[3, 3, 3, 3, 3, 3, 5, 5, 5, 7]
             .choose(&mut rng)
@@ -161,15 +163,15 @@ impl Swarm {
             .collect();
         let one = Kind::value_variants().choose(&mut rng);
         faults.extend(one);
-        faults.retain(|kind| !chosen.without.contains(kind));
-        faults.extend(&chosen.with);
+        faults.retain(|kind| !overrides.without.contains(kind));
+        faults.extend(&overrides.with);
         let swarm = Self {
             seed,
             nodes,
             clients: rng.random_range(4..=10),
             pause: Duration::from_millis(rng.random_range(20..=120)),
             faults,
-            length: Duration::from_secs(chosen.seconds),
+            length: Duration::from_secs(overrides.seconds),
             pace: *[1, 1, 2, 4].choose(&mut rng).unwrap_or(&1),
             latency: Duration::from_millis(rng.random_range(1..=10)),
             states: Plan::STATES_MAX,
@@ -178,7 +180,7 @@ impl Swarm {
             purge_bytes: 65_536 << rng.random_range(0..3),
         };
         Self {
-            pace: chosen.pace.unwrap_or(swarm.pace).max(1),
+            pace: overrides.pace.unwrap_or(swarm.pace).max(1),
             ..swarm
         }
     }

@@ -1,4 +1,5 @@
-//! Many seeds, each in a process of its own, as a process has one clock and one source of random numbers.
+//! Runs many seeds, each in its own process, because a process has only one clock and random
+//! source.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,50 +8,50 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use anyhow::Context as _;
-use candor_jepsen::check::Covered;
+use candor_jepsen::check::Coverage;
 use clap::ValueEnum as _;
 
 use crate::run::Report;
 use crate::shrink;
-use crate::swarm::{Chosen, Kind};
+use crate::swarm::{Kind, Overrides};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The first seed; chosen at random, and printed, when not said.
+    /// The first seed. Random by default, and printed.
     #[arg(long)]
     from: Option<u64>,
-    /// How many seeds at the most.
+    /// Maximum number of seeds.
     #[arg(long, default_value_t = 500)]
     count: u64,
-    /// Begins no further seed so many seconds after the first new one.
+    /// Start no more seeds this many seconds after the first new one.
     #[arg(long)]
     within: Option<f64>,
-    /// Skips the seeds that failed once, which otherwise run first.
+    /// Skip the seeds that have failed in the past, which otherwise run first.
     #[arg(long)]
     only_new: bool,
     #[command(flatten)]
-    chosen: Chosen,
-    /// Writes what was covered to this file, under `## Simulation`. Fails if an operation or a checker was not met
-    /// under a kind of fault.
+    overrides: Overrides,
+    /// Write the coverage tables to this file, under `## Simulation`. Fails if some operation or
+    /// checker was never exercised under some fault.
     #[arg(long)]
     coverage: Option<PathBuf>,
-    /// Stores each run here, in a folder named by its seed.
+    /// Store each run here, in a directory named after its seed.
     #[arg(long)]
     store: Option<PathBuf>,
-    /// Processes at once.
+    /// Number of parallel processes.
     #[arg(long, default_value_t = 2)]
     jobs: u64,
 }
 
-/// Seeds that failed once, a line each.
+/// The seeds that have failed in the past, one per line.
 const KNOWN: &str = include_str!("../seeds.txt");
 
 type Count = fn(&Report) -> u64;
 
-/// What is counted over all runs.
+/// The totals reported over all runs.
 const SUMS: &[(&str, Count)] = &[
     ("operations", |report| report.operations),
-    ("verified answers", |report| report.answered),
+    ("verified responses", |report| report.answered),
     ("ledger entries", |report| report.entries),
     ("leader changes", |report| report.leader_changes),
     ("process crashes", |report| report.tally.crashes),
@@ -62,16 +63,16 @@ const SUMS: &[(&str, Count)] = &[
     ("places corrupted", |report| report.tally.corruptions),
 ];
 
-/// Whether no seed fails: first those that did once, then new ones.
+/// Runs the known seeds and then new ones. Returns whether all passed.
 ///
 /// # Errors
-/// When a run cannot be made.
+/// Fails if a child process cannot be run.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let from = arguments
         .from
         .unwrap_or_else(|| rand::random::<u64>() >> 16);
     println!("seeds from {from}");
-    let began = uptime()?;
+    let started_at = uptime()?;
     let known = KNOWN
         .lines()
         .filter(|line| !arguments.only_new && !line.starts_with('#'));
@@ -80,7 +81,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let old = u64::try_from(known.len())?;
     let next = AtomicU64::new(0);
     let first_new = OnceLock::new();
-    let ended: Mutex<BTreeMap<u64, Result<Report, String>>> = Mutex::default();
+    let results: Mutex<BTreeMap<u64, Result<Report, String>>> = Mutex::default();
     std::thread::scope(|scope| {
         let work = || -> anyhow::Result<()> {
             loop {
@@ -96,14 +97,14 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
                 }
                 let seed = again.copied().unwrap_or_else(|| from + number - old);
                 let one = arguments.one(seed)?;
-                if let Err(problem) = &one {
-                    let line = shrink::line(seed, &arguments.chosen);
-                    println!("seed {seed} fails: {problem}\n  {line}");
+                if let Err(error) = &one {
+                    let line = shrink::line(seed, &arguments.overrides);
+                    println!("seed {seed} fails: {error}\n  {line}");
                 }
-                let mut ended = ended
+                let mut results = results
                     .lock()
                     .map_err(|_| anyhow::anyhow!("a worker panicked"))?;
-                ended.insert(seed, one);
+                results.insert(seed, one);
             }
         };
         let workers: Vec<_> = (0..arguments.jobs).map(|_| scope.spawn(work)).collect();
@@ -114,54 +115,54 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         });
         joined.collect::<anyhow::Result<()>>()
     })?;
-    let ended = ended.into_inner().context("a worker panicked")?;
-    let good = summary(&ended, uptime()? - began);
+    let results = results.into_inner().context("a worker panicked")?;
+    let good = summary(&results, uptime()? - started_at);
     if let (true, Some(file)) = (good, &arguments.coverage) {
-        return arguments.covered(&ended, from, file);
+        return arguments.covered(&results, from, file);
     }
     Ok(good)
 }
 
 impl Arguments {
-    /// Runs one seed elsewhere.
+    /// Runs one seed in a child process.
     fn one(&self, seed: u64) -> anyhow::Result<Result<Report, String>> {
-        let ran = Command::new(std::env::current_exe()?)
+        let outcome = Command::new(std::env::current_exe()?)
             .arg(seed.to_string())
-            .args(self.chosen.words())
+            .args(self.overrides.to_arguments())
             .args(self.store.iter().flat_map(|folder| {
                 let folder = folder.join(seed.to_string());
                 ["--store".into(), folder.into_os_string()]
             }))
             .stderr(Stdio::piped())
             .output()?;
-        let said = String::from_utf8_lossy(&ran.stdout);
-        let report = said
+        let output = String::from_utf8_lossy(&outcome.stdout);
+        let report = output
             .lines()
             .find_map(|line| serde_json::from_str::<Report>(line).ok());
         Ok(match report {
-            Some(report) if ran.status.success() => Ok(report),
+            Some(report) if outcome.status.success() => Ok(report),
             Some(report) => Err(report.wrong.join("; ")),
             None => {
-                let said = String::from_utf8_lossy(&ran.stderr);
-                let panicked = panic_of(&said).unwrap_or_else(|| said.trim().to_owned());
-                Err(format!("{}: {panicked}", ran.status))
+                let output = String::from_utf8_lossy(&outcome.stderr);
+                let panicked = panic_of(&output).unwrap_or_else(|| output.trim().to_owned());
+                Err(format!("{}: {panicked}", outcome.status))
             }
         })
     }
 
-    /// Writes what all runs have covered; whether there is no hole in it.
+    /// Writes the coverage of all runs. Returns whether it has no gaps.
     fn covered(
         &self,
-        ended: &BTreeMap<u64, Result<Report, String>>,
+        results: &BTreeMap<u64, Result<Report, String>>,
         from: u64,
         file: &Path,
     ) -> anyhow::Result<bool> {
-        let mut all = Covered::default();
-        for report in ended.values().flatten() {
+        let mut all = Coverage::default();
+        for report in results.values().flatten() {
             all.add(&report.covered);
         }
-        let (count, words) = (self.count, self.chosen.words().join(" "));
-        let command = format!("cargo sim sweep --from {from} --count {count} {words}");
+        let (count, to_arguments) = (self.count, self.overrides.to_arguments().join(" "));
+        let command = format!("cargo sim sweep --from {from} --count {count} {to_arguments}");
         all.write(file, "Simulation", &command)?;
         let kinds: Vec<&str> = Kind::value_variants()
             .iter()
@@ -175,9 +176,12 @@ impl Arguments {
     }
 }
 
-/// Prints what all runs did together; whether none failed.
-fn summary(ended: &BTreeMap<u64, Result<Report, String>>, took: f64) -> bool {
-    let good: Vec<&Report> = ended.values().filter_map(|one| one.as_ref().ok()).collect();
+/// Prints the totals of all runs. Returns whether all passed.
+fn summary(results: &BTreeMap<u64, Result<Report, String>>, took: f64) -> bool {
+    let good: Vec<&Report> = results
+        .values()
+        .filter_map(|item| item.as_ref().ok())
+        .collect();
     let sum = |of: Count| good.iter().map(|report| of(report)).sum::<u64>();
     let minutes =
         std::time::Duration::from_millis(sum(|report| report.simulated_ms)).as_secs_f64() / 60.0;
@@ -187,13 +191,13 @@ fn summary(ended: &BTreeMap<u64, Result<Report, String>>, took: f64) -> bool {
             *faults.entry(kind.name()).or_default() += times;
         }
     }
-    let failed = ended.len() - good.len();
-    println!("{} seeds, {failed} failed, {took:.0} s", ended.len());
+    let failed = results.len() - good.len();
+    println!("{} seeds, {failed} failed, {took:.0} s", results.len());
     println!("simulated hours        {:>10.2}", minutes / 60.0);
     let a_minute = minutes * 60.0 / took.max(0.01);
     println!("simulated min per min  {a_minute:>10.1}");
-    for (what, of) in SUMS {
-        println!("{what:<23}{:>10}", sum(*of));
+    for (label, of) in SUMS {
+        println!("{label:<23}{:>10}", sum(*of));
     }
     for (kind, times) in faults {
         println!("fault {kind:<17}{times:>10}");
@@ -201,14 +205,14 @@ fn summary(ended: &BTreeMap<u64, Result<Report, String>>, took: f64) -> bool {
     failed == 0
 }
 
-/// Seconds since the machine started. The clocks of this process belong to the simulation.
+/// Returns the machine's uptime in seconds, because this process's clocks are simulated.
 pub(crate) fn uptime() -> anyhow::Result<f64> {
     let text = std::fs::read_to_string("/proc/uptime")?;
     let first = text.split_whitespace().next().context("no uptime")?;
     Ok(first.parse()?)
 }
 
-/// The first panic that a process reported.
+/// Extracts the first panic from a process's standard error.
 fn panic_of(errors: &str) -> Option<String> {
     let mut lines = errors
         .lines()

@@ -1,4 +1,5 @@
-//! The gateway beside `LiteLLM`'s proxy, before the same model, which answers at once.
+//! `candor-jepsen compare-gateways`: compares the gateway with `LiteLLM`'s proxy, in front of the
+//! same mock model.
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt as _;
@@ -14,23 +15,24 @@ use clap::Args;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::rounds::{Call, Calling, Measure, System};
+use super::rounds::{Call, CallFuture, Sizing, System};
 
-/// Python takes its time to start.
-const PATIENCE: Duration = Duration::from_mins(3);
+/// The Python proxy starts slowly.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(3);
 const MODEL: &str = "repeated";
 
 #[derive(Args)]
 pub struct Arguments {
     #[command(flatten)]
-    measure: Measure,
-    /// How long the model takes for an answer, in milliseconds.
+    measure: Sizing,
+    /// The mock model's latency in milliseconds.
     #[arg(long, default_value_t = 0)]
     model_ms: u64,
-    /// The `candor` program; by default the one beside this.
+    /// The `candor` program. Default: the one in this program's directory.
     #[arg(long)]
     candor: Option<PathBuf>,
-    /// The program `litellm` of the package `litellm[proxy]`; without it Candor runs alone.
+    /// The `litellm` program from the package `litellm[proxy]`. Without it, only Candor is
+    /// measured.
     #[arg(long)]
     litellm: Option<PathBuf>,
 }
@@ -39,16 +41,16 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let own = std::env::current_exe()?;
     let candor = arguments.candor.clone();
     let candor = candor.unwrap_or_else(|| own.with_file_name("candor"));
-    let cluster = Setup::new(&own).usual_timers().found().await?;
+    let cluster = Setup::new(&own).default_timers().bootstrap().await?;
     let (folder, model) = (tempfile::tempdir()?, free_address()?);
-    let answer = Repeated {
+    let response = Repeated {
         prompt: String::new(),
         output: "It will rain in the afternoon, so take an umbrella.".to_owned(),
         model: MODEL.to_owned(),
         latency: Duration::from_millis(arguments.model_ms),
         tokens: (12, 11),
     };
-    let repeating = tokio::spawn(repeat(model, vec![answer]));
+    let repeating = tokio::spawn(repeat(model, vec![response]));
     let mut proxies = vec![gateway(&candor, &cluster, &folder, model)?];
     if let Some(program) = &arguments.litellm {
         proxies.push(litellm(program, &folder, model)?);
@@ -56,8 +58,8 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let http = reqwest::Client::new();
     let system = |name, base: String, kind: Kind, pids: Vec<u32>| System {
         name,
-        is_measure: kind == Kind::Direct,
-        call: Arc::new(Asks {
+        is_baseline: kind == Kind::Direct,
+        call: Arc::new(ChatRequests {
             http: http.clone(),
             url: format!("{base}/chat/completions"),
             kind,
@@ -92,7 +94,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     measured
 }
 
-/// A proxy that ends with this, and its workers with it.
+/// A proxy process, killed with its workers on drop.
 struct Proxy {
     name: &'static str,
     address: SocketAddr,
@@ -129,7 +131,7 @@ impl Proxy {
     }
 
     async fn wait(&self, http: &reqwest::Client) -> anyhow::Result<()> {
-        let (began, url) = (
+        let (started_at, url) = (
             Instant::now(),
             format!("http://{}/v1/chat/completions", self.address),
         );
@@ -140,10 +142,14 @@ impl Proxy {
                 .body(body("are you there?"))
                 .send()
                 .await;
-            sent.is_ok_and(|answer| answer.status().is_success())
+            sent.is_ok_and(|response| response.status().is_success())
         };
         while !is_ready().await {
-            ensure!(began.elapsed() < PATIENCE, "{} does not answer", self.name);
+            ensure!(
+                started_at.elapsed() < WAIT_TIMEOUT,
+                "{} did not become ready",
+                self.name
+            );
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         Ok(())
@@ -174,14 +180,14 @@ fn gateway(
     Proxy::start("Candor", address, &mut command)
 }
 
-/// As its makers advise for production: a worker for each core, and little said.
+/// Starts `LiteLLM` as recommended for production: one worker per core and minimal logging.
 fn litellm(program: &Path, folder: &TempDir, model: SocketAddr) -> anyhow::Result<Proxy> {
     let (address, file) = (free_address()?, folder.path().join("litellm.yaml"));
     let parameters = json!({
         "model": format!("openai/{MODEL}"), "api_base": format!("http://{model}/v1"), "api_key": "none",
     });
     let config = json!({ "model_list": [{ "model_name": MODEL, "litellm_params": parameters }] });
-    // YAML takes JSON.
+    // JSON is valid YAML.
     std::fs::write(&file, config.to_string())?;
     let cores = std::thread::available_parallelism()?.to_string();
     let mut command = Command::new(program);
@@ -190,10 +196,10 @@ fn litellm(program: &Path, folder: &TempDir, model: SocketAddr) -> anyhow::Resul
         .arg(file)
         .args(["--host", "127.0.0.1", "--port", &address.port().to_string()])
         .args(["--num_workers", &cores])
-        // Its list of prices is in the package too.
+        // Use the price list bundled in the package.
         .env("LITELLM_LOCAL_MODEL_COST_MAP", "True")
         .env("LITELLM_LOG", "ERROR")
-        // Without a key it is quicker, and only this machine reaches it.
+        // It is faster without a key, and it only listens on loopback.
         .env(
             "LITELLM_DANGEROUSLY_PERMIT_WEAK_OR_UNSET_MASTER_KEY",
             "true",
@@ -205,42 +211,42 @@ fn litellm(program: &Path, folder: &TempDir, model: SocketAddr) -> anyhow::Resul
 enum Kind {
     /// Without a proxy.
     Direct,
-    /// Another question each time.
+    /// A different prompt each time.
     Fresh,
-    /// The same question again and again.
+    /// The same prompt each time.
     Same,
 }
 
-struct Asks {
+struct ChatRequests {
     http: reqwest::Client,
     url: String,
     kind: Kind,
 }
 
-impl Call for Asks {
-    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+impl Call for ChatRequests {
+    fn call(&self, worker: usize, round: usize) -> CallFuture<'_> {
         Box::pin(async move {
-            let question = match self.kind {
+            let prompt = match self.kind {
                 Kind::Same => "Will it rain?".to_owned(),
                 _ => format!("Will it rain on day {round} in town {worker}?"),
             };
-            let answer = self
+            let response = self
                 .http
                 .post(&self.url)
                 .header("content-type", "application/json")
-                .body(body(&question))
+                .body(body(&prompt))
                 .send()
                 .await?;
-            let status = answer.status();
-            let text = answer.text().await?;
+            let status = response.status();
+            let text = response.text().await?;
             ensure!(status.is_success(), "{status}: {text}");
             Ok(1)
         })
     }
 }
 
-fn body(question: &str) -> String {
-    let message = json!({ "role": "user", "content": question });
+fn body(prompt: &str) -> String {
+    let message = json!({ "role": "user", "content": prompt });
     json!({ "model": MODEL, "temperature": 0, "messages": [message] }).to_string()
 }
 

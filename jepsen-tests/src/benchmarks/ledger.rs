@@ -1,5 +1,5 @@
-//! A large ledger for `candor-audit ledger` to be measured with: decided, signed and written as nodes do
-//! it, but by one process without consensus.
+//! `candor-jepsen generate-ledger`: writes a large ledger for benchmarking `candor-audit ledger`.
+//! It uses the nodes' own code to decide, sign and write entries, in one process and without Raft.
 
 use std::fs;
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ const ORIGIN: &str = "log.example/measured";
 const NODES: [u64; 3] = [1, 2, 3];
 /// Operations in one command.
 const COMMAND: u64 = 256;
-/// Between two commands: 25,600 operations a second.
+/// Ledger time between two commands, which gives 25,600 operations per second.
 const COMMAND_MS: u64 = 10;
 /// 2026-05-14T10:00:00Z
 const START: Micros = Micros(1_778_752_800_000_000);
@@ -37,29 +37,29 @@ const TTL_MS: u64 = 30 * 86_400_000;
 
 #[derive(Args)]
 pub struct Arguments {
-    /// Least entries in the ledger.
+    /// Minimum number of entries.
     #[arg(long, default_value_t = 1_000_000)]
     entries: u64,
-    /// What clients ask.
-    #[arg(long, value_enum, default_value = "mixed")]
-    asks: Asks,
-    /// Commands of 256 operations between two seals; each seal has its checkpoint.
+    /// The mix of operations.
+    #[arg(long, alias = "asks", value_enum, default_value = "mixed")]
+    workload: OperationMix,
+    /// Commands of 256 operations between two seals. Each seal gets a checkpoint.
     #[arg(long, default_value_t = 40)]
     commands_per_seal: u64,
-    /// An empty folder, for `ledger` and `policy`.
+    /// An empty directory for `ledger` and `policy`.
     #[arg(long, value_name = "FOLDER")]
     folder: PathBuf,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Asks {
-    /// Of ten operations two miss, two set what was missed, and six hit any earlier result.
+enum OperationMix {
+    /// 20% misses, 20% sets of the missed results, and 60% hits on earlier results.
     Mixed,
-    /// Every operation is a get of something new.
+    /// Only gets of new fingerprints.
     New,
-    /// Of a thousand operations one sets a result, and all others hit any earlier one.
+    /// One set per 1,000 operations; all others are hits on earlier results.
     Known,
-    /// Every operation records a call of a model, as a gateway does, each for a decision of its own.
+    /// Only inference records, as a gateway writes them, each for a new decision.
     Records,
 }
 
@@ -70,8 +70,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let mut commands = 0;
     log.command(&[Item::Genesis(Box::new(log.genesis()))], true)?;
     while log.ledger.size().0 < arguments.entries {
-        let asked = commands * COMMAND..(commands + 1) * COMMAND;
-        let items: anyhow::Result<Vec<_>> = asked.map(|at| log.item(arguments.asks, at)).collect();
+        let numbers = commands * COMMAND..(commands + 1) * COMMAND;
+        let items: anyhow::Result<Vec<_>> =
+            numbers.map(|at| log.item(arguments.workload, at)).collect();
         commands += 1;
         let closes = commands % arguments.commands_per_seal == 0;
         log.command(&items?, closes)?;
@@ -88,7 +89,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A log whose keys all lie here.
+/// A ledger together with all of its signing keys.
 struct Log {
     keys: SigningKeys,
     cosigners: Vec<CosignerKey>,
@@ -115,7 +116,10 @@ impl Log {
         let Opened {
             ledger, markers, ..
         } = Ledger::open(RealDisk::open(&arguments.folder)?)?;
-        anyhow::ensure!(ledger.size() == TreeSize(0), "the folder has a ledger");
+        anyhow::ensure!(
+            ledger.size() == TreeSize(0),
+            "the directory already contains a ledger"
+        );
         Ok(Self {
             keys,
             cosigners,
@@ -123,10 +127,10 @@ impl Log {
             ledger,
             markers,
             now: START,
-            // The older ones have no records.
-            rules: match arguments.asks {
-                Asks::Records => RULES_V2,
-                Asks::Known | Asks::Mixed | Asks::New => RULES_V1,
+            // Records need rules version 2.
+            rules: match arguments.workload {
+                OperationMix::Records => RULES_V2,
+                OperationMix::Known | OperationMix::Mixed | OperationMix::New => RULES_V1,
             },
         })
     }
@@ -161,7 +165,7 @@ impl Log {
         Ok(())
     }
 
-    fn item(&self, asks: Asks, at: u64) -> anyhow::Result<Item> {
+    fn item(&self, mix: OperationMix, at: u64) -> anyhow::Result<Item> {
         let get = |subject| {
             let fingerprint = fields(subject)?.fingerprint();
             let semantic = None;
@@ -170,15 +174,15 @@ impl Log {
                 semantic,
             }))
         };
-        let (story, part) = (at / 10, at % 10);
-        let operation = match (asks, part) {
-            (Asks::New, _) => get(at)?,
-            (Asks::Known, _) if at.is_multiple_of(1_000) => set(at)?,
-            (Asks::Known, _) => get(spread(at) % (at / 1_000 + 1) * 1_000)?,
-            (Asks::Records, _) => record(at),
-            (Asks::Mixed, 0 | 1) => get(2 * story + part)?,
-            (Asks::Mixed, 2 | 3) => set(2 * story + part - 2)?,
-            (Asks::Mixed, _) => get(spread(at) % (2 * story + 2))?,
+        let (group, part) = (at / 10, at % 10);
+        let operation = match (mix, part) {
+            (OperationMix::New, _) => get(at)?,
+            (OperationMix::Known, _) if at.is_multiple_of(1_000) => set(at)?,
+            (OperationMix::Known, _) => get(spread(at) % (at / 1_000 + 1) * 1_000)?,
+            (OperationMix::Records, _) => record(at),
+            (OperationMix::Mixed, 0 | 1) => get(2 * group + part)?,
+            (OperationMix::Mixed, 2 | 3) => set(2 * group + part - 2)?,
+            (OperationMix::Mixed, _) => get(spread(at) % (2 * group + 2))?,
         };
         Ok(Item::Client(Request {
             tenant: "acme".to_owned(),
@@ -206,7 +210,7 @@ impl Log {
     }
 }
 
-/// Over all results that are there.
+/// Scatters consecutive numbers, to spread lookups over all existing results.
 fn spread(at: u64) -> u64 {
     at.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -224,8 +228,8 @@ fn set(subject: u64) -> anyhow::Result<Operation> {
 }
 
 fn record(number: u64) -> Operation {
-    let digest = |what: &str| TaggedDigest::sha3(sha3_256(format!("{what}/{number}").as_bytes()));
-    let text = |what: &str| Value::from(digest(what).to_string());
+    let digest = |label: &str| TaggedDigest::sha3(sha3_256(format!("{label}/{number}").as_bytes()));
+    let text = |label: &str| Value::from(digest(label).to_string());
     let tokens = Object::from([("input", 812.into()), ("output", 95.into())]);
     let record = Object::from([
         ("capture", "gateway".into()),
@@ -265,14 +269,14 @@ fn fields(subject: u64) -> anyhow::Result<FingerprintFields> {
     Ok(super::fields("ledger", subject).to_fingerprint_fields()?)
 }
 
-/// A `UUIDv7` of this time and number.
+/// Builds a `UUIDv7` from a time and a counter.
 fn request_id(time: Micros, number: u64) -> anyhow::Result<RequestId> {
     let (millis, number) = (u128::from(time.as_millis()), u128::from(number));
     let id = (millis << 80) | (0x7 << 76) | (0b10 << 62) | number;
     RequestId::from_bytes(id.to_be_bytes()).context("a request id")
 }
 
-/// Keys that are the same in every run.
+/// Returns a deterministic byte source, so that every run has the same keys.
 fn bytes_from(seed: &str) -> impl FnMut(&mut [u8]) + use<> {
     let (seed, mut block) = (seed.to_owned(), 0_u64);
     move |target: &mut [u8]| {

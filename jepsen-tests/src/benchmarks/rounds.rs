@@ -1,5 +1,5 @@
-//! The same loop of clients asks one system after another, round after round, so that what else the machine does hits
-//! all alike.
+//! Runs the same closed-loop load against each system in turn, for several rounds, so that
+//! background noise affects all systems alike.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,103 +13,107 @@ use candor_local::load::{Workers, percentile};
 use clap::Args;
 use serde_json::{Value, json};
 
-/// `USER_HZ`, which has been 100 on Linux for ever.
+/// One clock tick: `USER_HZ` is 100 on Linux.
 const TICK_MS: f64 = 10.0;
 
-/// The clients of a lap start one after the other within this time: callers who share nothing do not ask all in
-/// the same moment.
-const STARTS: Duration = Duration::from_millis(200);
+/// Clients start staggered over this period, because independent callers are not synchronized.
+const RAMP_UP: Duration = Duration::from_millis(200);
 
-/// Between two looks at whether servers are still at work on what a lap left them.
-const LOOK: Duration = Duration::from_millis(300);
+/// The interval for checking whether the servers are idle after a measurement.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Processor time in a [`LOOK`] of servers that only wait.
+/// Servers that use less CPU time than this in one [`IDLE_CHECK_INTERVAL`] are idle.
 const IDLE_MS: f64 = 60.0;
 
-/// For servers to get to rest. Ten minutes into a run, nodes begin to read all their files again.
-const REST_MAX: Duration = Duration::from_mins(5);
+/// The longest wait for idle servers. Ten minutes into a run, nodes start re-verifying their files.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// How much is measured.
+/// The arguments that size a comparison.
 #[derive(Args)]
-pub(crate) struct Measure {
-    /// Numbers of clients that ask at once.
+pub(crate) struct Sizing {
+    /// Numbers of concurrent clients.
     #[arg(long, value_delimiter = ',', default_value = "1,16,64,256")]
     pub(crate) clients: Vec<usize>,
-    /// Rounds; medians are printed.
+    /// Number of rounds. The medians are printed.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Seconds for each system and number of clients in a round.
+    /// Seconds per system and number of clients in each round.
     #[arg(long, default_value_t = 3)]
     seconds: u64,
-    /// Write the figures here as well.
+    /// Also write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<std::path::PathBuf>,
 }
 
-/// Ends with the operations done.
-pub(crate) type Calling<'a> = Pin<Box<dyn Future<Output = anyhow::Result<u32>> + Send + 'a>>;
+/// A call in progress. It resolves to the number of operations completed.
+pub(crate) type CallFuture<'a> = Pin<Box<dyn Future<Output = anyhow::Result<u32>> + Send + 'a>>;
 
-/// A call that a client makes over and over.
+/// The call that each client repeats.
 pub(crate) trait Call: Send + Sync {
-    fn call(&self, worker: usize, round: usize) -> Calling<'_>;
+    fn call(&self, worker: usize, round: usize) -> CallFuture<'_>;
 }
 
 /// One measurement.
 #[derive(Clone, Debug)]
-struct Lap {
+struct Measurement {
     rate: f64,
     p50_ms: f64,
     p99_ms: f64,
-    /// Of the servers, for a thousand operations.
+    /// The servers' CPU time per 1,000 operations.
     cpu_ms: f64,
 }
 
-/// By the system's name and the number of clients.
-type Laps = BTreeMap<(usize, usize), Vec<Lap>>;
+/// Measurements by system index and number of clients.
+type Measurements = BTreeMap<(usize, usize), Vec<Measurement>>;
 
 /// One row of the table.
 pub(crate) struct System {
     pub(crate) name: &'static str,
-    /// What the others stand beside.
-    pub(crate) is_measure: bool,
+    /// Whether the other systems are compared with this one.
+    pub(crate) is_baseline: bool,
     pub(crate) call: Arc<dyn Call>,
-    /// Its servers' processes.
+    /// The process IDs of its servers.
     pub(crate) pids: Vec<u32>,
 }
 
 impl System {
-    /// Milliseconds of processor that its servers have used.
+    /// Returns the CPU time that its servers have used, in milliseconds.
     pub(crate) fn cpu_ms(&self) -> anyhow::Result<f64> {
         let mut ticks = 0;
         for pid in &self.pids {
             let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-            // After the name, which may hold anything: user time is the 12th word, system time the 13th.
-            let (_, words) = stat.rsplit_once(')').context("a stat without a name")?;
-            let words = words.split_ascii_whitespace().skip(11).take(2);
-            ticks += words
-                .filter_map(|word| word.parse::<u32>().ok())
+            // After the name, which may contain any character, user time is field 12 and system
+            // time 13.
+            let (_, fields) = stat.rsplit_once(')').context("invalid /proc stat line")?;
+            let fields = fields.split_ascii_whitespace().skip(11).take(2);
+            ticks += fields
+                .filter_map(|field| field.parse::<u32>().ok())
                 .sum::<u32>();
         }
         Ok(f64::from(ticks) * TICK_MS)
     }
 }
 
-impl Measure {
+impl Sizing {
     /// Measures the systems, prints the table, and writes the file.
     pub(crate) async fn run(&self, systems: &[System]) -> anyhow::Result<()> {
-        let mut laps = Laps::new();
+        let mut measurements = Measurements::new();
         for round in 1..=self.rounds {
             for &clients in &self.clients {
                 for (at, system) in systems.iter().enumerate() {
-                    rest(systems).await?;
-                    let lap = lap(system, clients, self.seconds).await;
-                    let lap = lap.with_context(|| format!("{}, {clients} clients", system.name))?;
-                    laps.entry((at, clients)).or_default().push(lap);
+                    wait_until_idle(systems).await?;
+                    let measurement = measurement(system, clients, self.seconds).await;
+                    let measurement = measurement
+                        .with_context(|| format!("{}, {clients} clients", system.name))?;
+                    measurements
+                        .entry((at, clients))
+                        .or_default()
+                        .push(measurement);
                 }
             }
             eprintln!("round {round} of {}", self.rounds);
         }
-        let rows = rows(systems, &self.clients, &laps);
+        let rows = rows(systems, &self.clients, &measurements);
         print(&rows);
         match &self.json {
             Some(path) => write(path, &rows),
@@ -123,18 +127,18 @@ fn write(path: &Path, rows: &[Value]) -> anyhow::Result<()> {
     Ok(fs::write(path, text + "\n")?)
 }
 
-/// Waits until no server is at work, so that no lap pays for the one before it: a gateway answers before
-/// the ledger has what was said.
-async fn rest(systems: &[System]) -> anyhow::Result<()> {
+/// Waits until all servers are idle, so that no measurement pays for the previous one. A gateway
+/// responds before its records reach the ledger.
+async fn wait_until_idle(systems: &[System]) -> anyhow::Result<()> {
     let used = || {
         systems
             .iter()
             .map(System::cpu_ms)
             .collect::<Result<Vec<_>, _>>()
     };
-    let (began, mut before) = (Instant::now(), used()?);
+    let (started_at, mut before) = (Instant::now(), used()?);
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         let now = used()?;
         if now
             .iter()
@@ -144,40 +148,40 @@ async fn rest(systems: &[System]) -> anyhow::Result<()> {
             return Ok(());
         }
         anyhow::ensure!(
-            began.elapsed() < REST_MAX,
-            "the servers are still at work {REST_MAX:?} after a lap"
+            started_at.elapsed() < IDLE_TIMEOUT,
+            "the servers are still busy {IDLE_TIMEOUT:?} after a measurement"
         );
         before = now;
     }
 }
 
-async fn lap(system: &System, clients: usize, seconds: u64) -> anyhow::Result<Lap> {
+async fn measurement(system: &System, clients: usize, seconds: u64) -> anyhow::Result<Measurement> {
     let cpu = system.cpu_ms()?;
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut workers = Workers::default();
     for worker in 0..clients {
         let (stop, call) = (workers.stop(), Arc::clone(&system.call));
-        let start = STARTS * u32::try_from(worker)? / u32::try_from(clients)?;
+        let start = RAMP_UP * u32::try_from(worker)? / u32::try_from(clients)?;
         workers.spawn(async move {
             tokio::time::sleep(start).await;
-            let mut taken = Vec::new();
-            while !stop.is_asked() {
-                let asked = Instant::now();
-                let done = call.call(worker, taken.len()).await?;
-                taken.push((asked.elapsed(), done));
+            let mut samples = Vec::new();
+            while !stop.is_set() {
+                let sent_at = Instant::now();
+                let done = call.call(worker, samples.len()).await?;
+                samples.push((sent_at.elapsed(), done));
             }
-            Ok(taken)
+            Ok(samples)
         });
     }
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    let taken: Vec<_> = workers.finish().await?.into_iter().flatten().collect();
-    let elapsed = began.elapsed().as_secs_f64();
-    let done: u32 = taken.iter().map(|(_, done)| done).sum();
-    let mut sorted: Vec<Duration> = taken.iter().map(|(taken, _)| *taken).collect();
+    let samples: Vec<_> = workers.finish().await?.into_iter().flatten().collect();
+    let elapsed = started_at.elapsed().as_secs_f64();
+    let done: u32 = samples.iter().map(|(_, done)| done).sum();
+    let mut sorted: Vec<Duration> = samples.iter().map(|(samples, _)| *samples).collect();
     sorted.sort_unstable();
     let at = |percent| percentile(&sorted, percent).as_secs_f64() * 1e3;
     let done = f64::from(done);
-    Ok(Lap {
+    Ok(Measurement {
         rate: done / elapsed,
         p50_ms: at(50),
         p99_ms: at(99),
@@ -185,30 +189,32 @@ async fn lap(system: &System, clients: usize, seconds: u64) -> anyhow::Result<La
     })
 }
 
-/// Medians, each beside the same number of clients of the measure.
-fn rows(systems: &[System], clients: &[usize], laps: &Laps) -> Vec<Value> {
+/// Computes the medians, and their ratios to the baseline with the same number of clients.
+fn rows(systems: &[System], clients: &[usize], measurements: &Measurements) -> Vec<Value> {
     let of = |at: usize, clients: usize| {
-        let laps = laps.get(&(at, clients)).map_or(&[][..], Vec::as_slice);
-        let median = |figure: fn(&Lap) -> f64| {
-            let mut sorted: Vec<f64> = laps.iter().map(figure).collect();
+        let measurements = measurements
+            .get(&(at, clients))
+            .map_or(&[][..], Vec::as_slice);
+        let median = |value: fn(&Measurement) -> f64| {
+            let mut sorted: Vec<f64> = measurements.iter().map(value).collect();
             sorted.sort_by(f64::total_cmp);
             sorted.get(sorted.len() / 2).copied().unwrap_or_default()
         };
         [
-            median(|lap| lap.rate),
-            median(|lap| lap.p50_ms),
-            median(|lap| lap.p99_ms),
-            median(|lap| lap.cpu_ms),
+            median(|measurement| measurement.rate),
+            median(|measurement| measurement.p50_ms),
+            median(|measurement| measurement.p99_ms),
+            median(|measurement| measurement.cpu_ms),
         ]
     };
-    let beside = systems.iter().position(|system| system.is_measure);
+    let baseline_index = systems.iter().position(|system| system.is_baseline);
     let mut rows = Vec::new();
     for &clients in clients {
-        let measure = beside.map(|at| of(at, clients));
+        let baseline = baseline_index.map(|at| of(at, clients));
         for (at, system) in systems.iter().enumerate() {
             let [rate, p50, p99, cpu] = of(at, clients);
-            let ratio = measure.map(|[other, ..]| rate / other);
-            let p50_ratio = measure.map(|[_, other, ..]| p50 / other);
+            let ratio = baseline.map(|[other, ..]| rate / other);
+            let p50_ratio = baseline.map(|[_, other, ..]| p50 / other);
             rows.push(json!({
                 "clients": clients, "system": system.name, "per_second": rate, "ratio": ratio,
                 "p50_ms": p50, "p50_ratio": p50_ratio, "p99_ms": p99, "cpu_ms_per_1000": cpu,
@@ -219,24 +225,25 @@ fn rows(systems: &[System], clients: &[usize], laps: &Laps) -> Vec<Value> {
 }
 
 fn print(rows: &[Value]) {
-    let measure = rows.first().and_then(|row| row.get("system")?.as_str());
-    let beside = measure.unwrap_or_default();
+    let baseline = rows.first().and_then(|row| row.get("system")?.as_str());
+    let baseline_name = baseline.unwrap_or_default();
     println!(
-        "| clients | system | a second | beside {beside} | p50 ms | p99 ms | CPU ms for 1,000 |"
+        "| clients | system | ops/s | ratio to {baseline_name} | p50 ms | p99 ms | CPU ms per \
+             1,000 |"
     );
     println!("| --- | --- | --- | --- | --- | --- | --- |");
     for row in rows {
-        let figure = |name: &str| row.get(name).and_then(Value::as_f64);
+        let value = |name: &str| row.get(name).and_then(Value::as_f64);
         let text = |name: &str| row.get(name).and_then(Value::as_str).unwrap_or_default();
         println!(
             "| {:.0} | {} | {:.0} | {} | {:.2} | {:.2} | {:.0} |",
-            figure("clients").unwrap_or_default(),
+            value("clients").unwrap_or_default(),
             text("system"),
-            figure("per_second").unwrap_or_default(),
-            figure("ratio").map_or(String::new(), |ratio| format!("{ratio:.2}")),
-            figure("p50_ms").unwrap_or_default(),
-            figure("p99_ms").unwrap_or_default(),
-            figure("cpu_ms_per_1000").unwrap_or_default(),
+            value("per_second").unwrap_or_default(),
+            value("ratio").map_or(String::new(), |ratio| format!("{ratio:.2}")),
+            value("p50_ms").unwrap_or_default(),
+            value("p99_ms").unwrap_or_default(),
+            value("cpu_ms_per_1000").unwrap_or_default(),
         );
     }
 }

@@ -1,7 +1,7 @@
-//! `candor-jepsen start`: a node with many subjects, from its start until it serves.
+//! `candor-jepsen startup`: measures how long a node with many subjects takes to become ready.
 //!
-//! The subjects come by the road of `candor-jepsen state`, into the folder of a real node that is down: a
-//! hundred times quicker than by requests, and the node finds what requests would have left.
+//! The code of `candor-jepsen state` writes the subjects directly into the directory of a stopped
+//! node. That is 100 times faster than requests and produces the same files.
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,29 +18,30 @@ use clap::Args;
 use super::state;
 
 const NODE: u64 = 1;
-/// Gets before the node is killed, so that its Raft log holds what no marker counts.
+/// Batches of gets before the node is killed, so that its Raft log extends beyond the last marker.
 const BATCHES: u64 = 64;
 const BATCH: u64 = 256;
-/// Subjects whose lifecycle is asked for, one after another.
+/// The number of sequential lifecycle requests.
 const LIFECYCLES: u64 = 200;
-const PATIENCE: Duration = Duration::from_hours(1);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const WAIT_TIMEOUT: Duration = Duration::from_hours(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Args)]
 pub struct Arguments {
-    /// Numbers of subjects, ascending: one node grows from each to the next.
+    /// Numbers of subjects, in ascending order. One node grows from each to the next.
     #[arg(long, value_delimiter = ',', default_value = "100000,1000000,10000000")]
     subjects: Vec<u64>,
     /// `state.memory_bytes` of the node, in MiB.
     #[arg(long, default_value_t = 256)]
     memory_mib: usize,
-    /// Where the node's folder is made: 1 KB a subject. The system's temporary folder when not said.
+    /// Parent of the node's directory, which needs 1 KB per subject. Default: the system's
+    /// temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// What runs the node, by its command `node --config FILE`: this program when not said.
+    /// The node program, run as `PROGRAM node --config FILE`. Default: this program.
     #[arg(long)]
     program: Option<PathBuf>,
-    /// Leave the folder, and say where it is.
+    /// Keep the directory and print its path.
     #[arg(long)]
     keep: bool,
 }
@@ -54,28 +55,31 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let program = arguments.program.clone();
     let mut setup = Setup::new(program.map_or_else(std::env::current_exe, Ok)?)
         .nodes(1)
-        .usual_timers()
+        .default_timers()
         .sections(&sections);
     if let Some(dir) = &arguments.dir {
-        setup = setup.below(dir);
+        setup = setup.temp_dir_in(dir);
     }
-    let mut cluster = setup.found().await?;
+    let mut cluster = setup.bootstrap().await?;
     cluster.stop(NODE).await?;
     let mut rows = Vec::new();
     let mut grown = 0;
     for subjects in &arguments.subjects {
-        ensure!(*subjects >= grown, "the numbers of subjects descend");
+        ensure!(
+            *subjects >= grown,
+            "`--subjects` must be in ascending order"
+        );
         let parts = state::open_all(&cluster.folder(NODE), &config)?;
-        let said = |until| {
+        let print_progress = |until| {
             println!("{until} subjects");
             Ok(())
         };
-        drop(state::grow_by(parts, grown..*subjects, said)?);
+        drop(state::grow_by(parts, grown..*subjects, print_progress)?);
         grown = *subjects;
         rows.push(measure(&mut cluster, grown).await?);
     }
     println!(
-        "\n| subjects | start after a clean stop | after SIGKILL | most memory | `auditlog`, median and p99 |"
+        "\n| subjects | start after a clean stop | after SIGKILL | peak memory | `auditlog`, p50 and p99 |"
     );
     println!("| --- | --- | --- | --- | --- |");
     for row in rows {
@@ -88,7 +92,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 async fn measure(cluster: &mut Cluster, subjects: u64) -> anyhow::Result<String> {
-    let clean = starts(cluster).await?;
+    let clean = measure_start(cluster).await?;
     let client = cluster.client("service-a")?;
     for batch in 0..BATCHES {
         let numbers = batch * BATCH..(batch + 1) * BATCH;
@@ -96,27 +100,30 @@ async fn measure(cluster: &mut Cluster, subjects: u64) -> anyhow::Result<String>
         get_all(&client, &names).await?;
     }
     cluster.kill(NODE)?;
-    let killed = starts(cluster).await?;
+    let killed = measure_start(cluster).await?;
     let [p50, p99] = lifecycles(&client, subjects).await?;
-    let most = most_mib(cluster)?;
+    let max = peak_mib(cluster)?;
     cluster.stop(NODE).await?;
     Ok(format!(
-        "| {subjects} | {clean:.1?} | {killed:.1?} | {most} MiB | {p50:.1?}, {p99:.1?} |"
+        "| {subjects} | {clean:.1?} | {killed:.1?} | {max} MiB | {p50:.1?}, {p99:.1?} |"
     ))
 }
 
-/// Until load balancers would send clients to it.
-async fn starts(cluster: &mut Cluster) -> anyhow::Result<Duration> {
-    let began = Instant::now();
+/// Starts the node and returns the time until `/readyz` succeeds.
+async fn measure_start(cluster: &mut Cluster) -> anyhow::Result<Duration> {
+    let started_at = Instant::now();
     cluster.spawn(NODE)?;
     loop {
-        let answer = cluster.http_get(NODE, "/readyz");
-        if answer.is_ok_and(|answer| answer.starts_with("HTTP/1.1 200")) {
-            return Ok(began.elapsed());
+        let response = cluster.http_get(NODE, "/readyz");
+        if response.is_ok_and(|response| response.starts_with("HTTP/1.1 200")) {
+            return Ok(started_at.elapsed());
         }
-        ensure!(cluster.ended(NODE)?.is_none(), "the node ended");
-        ensure!(began.elapsed() < PATIENCE, "the node does not serve");
-        tokio::time::sleep(LOOK_EVERY).await;
+        ensure!(cluster.exit_status(NODE)?.is_none(), "the node exited");
+        ensure!(
+            started_at.elapsed() < WAIT_TIMEOUT,
+            "the node did not become ready"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -125,18 +132,18 @@ async fn lifecycles(client: &Client, subjects: u64) -> anyhow::Result<[Duration;
     for at in 0..LIFECYCLES {
         let subject = at.wrapping_mul(0x9e37_79b9_7f4a_7c15) % subjects.max(1);
         let subject = state::fingerprint(subject)?.to_string();
-        let began = Instant::now();
+        let started_at = Instant::now();
         let trail = client.auditlog(&subject).await?;
-        took.push(began.elapsed());
-        ensure!(!trail.entries.is_empty(), "a subject without an entry");
+        took.push(started_at.elapsed());
+        ensure!(!trail.entries.is_empty(), "a subject has no entries");
     }
     took.sort_unstable();
     Ok([50, 99].map(|percent| percentile(&took, percent)))
 }
 
-/// The most memory that the node's process has had so far.
-fn most_mib(cluster: &Cluster) -> anyhow::Result<u64> {
-    let pid = cluster.pid(NODE).context("the node runs")?;
+/// Returns the peak memory of the node's process so far.
+fn peak_mib(cluster: &Cluster) -> anyhow::Result<u64> {
+    let pid = cluster.pid(NODE).context("the node is not running")?;
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     state::kib(&status, "VmHWM:").map(|kib| kib / 1_024)
 }

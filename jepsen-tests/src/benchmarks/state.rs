@@ -1,8 +1,8 @@
-//! The state at any size: the real road from decide to disk without consensus, in a process of its
-//! own, killed with SIGKILL and opened again.
+//! `candor-jepsen state`: measures the state store at any size. A child process runs the real path
+//! from `decide` to disk without Raft; it is then killed with SIGKILL and the state is reopened.
 //!
-//! Each operation is a get on a fingerprint never seen, which makes an entry and a subject. What a
-//! node does beside it (Raft, seals, signatures, gRPC) takes no memory that grows with subjects.
+//! Each operation is a get of a new fingerprint, which creates an entry and a subject. The rest of
+//! a node (Raft, seals, signatures, gRPC) uses no memory that grows with the number of subjects.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -32,26 +32,26 @@ use clap::{Args, ValueEnum};
 const COMMAND: u64 = 256;
 /// Commands between two markers.
 const MARKER_EVERY: u64 = 64;
-/// Lookups that each line of latencies is taken from.
+/// Lookups per latency measurement.
 const LOOKUPS: u64 = 20_000;
 /// 2026-05-14T10:00:00Z
 const START: Micros = Micros(1_778_752_800_000_000);
 
 #[derive(Args)]
 pub struct Arguments {
-    /// Subjects to grow to.
+    /// Number of subjects to grow to.
     #[arg(long, default_value_t = 10_000_000)]
     subjects: u64,
-    /// What holds the state on disk.
+    /// The storage engine.
     #[arg(long, value_enum, default_value = "fjall")]
     engine: EngineName,
     /// Memory for the state, in MiB.
     #[arg(long, default_value_t = 512)]
     memory_mib: usize,
-    /// A folder to work in, empty or left by an earlier run; a temporary one otherwise.
+    /// Working directory, either empty or from an earlier run. Default: a temporary one.
     #[arg(long, value_name = "FOLDER")]
     folder: Option<PathBuf>,
-    /// Only one part, in this process; the whole runs itself for each.
+    /// Run only one phase, in this process. The benchmark starts itself this way for each phase.
     #[arg(long, value_enum, hide = true)]
     part: Option<Part>,
 }
@@ -73,21 +73,27 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     match (arguments.part, folder) {
         (Some(Part::Grow), Some(folder)) => grow(arguments, folder),
         (Some(Part::Open), Some(folder)) => open(arguments, folder),
-        (Some(_), None) => anyhow::bail!("a part needs a folder"),
-        (None, Some(folder)) => whole(arguments, folder),
+        (Some(_), None) => anyhow::bail!("`--part` requires `--folder`"),
+        (None, Some(folder)) => run_both_parts(arguments, folder),
         (None, None) => {
             let folder = tempfile::tempdir()?;
-            whole(arguments, folder.path())
+            run_both_parts(arguments, folder.path())
         }
     }
 }
 
-/// Grows in one process, kills it, and opens in another.
-fn whole(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
+/// Grows the state in one process, kills that, and reopens the state in another.
+fn run_both_parts(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
     let mut growing = part(arguments, folder, "grow")?
         .stdout(Stdio::piped())
         .spawn()?;
-    let lines = BufReader::new(growing.stdout.take().context("its output")?).lines();
+    let lines = BufReader::new(
+        growing
+            .stdout
+            .take()
+            .context("the child has no standard output")?,
+    )
+    .lines();
     for line in lines {
         let line = line?;
         println!("{line}");
@@ -97,13 +103,13 @@ fn whole(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
     }
     growing.kill()?;
     growing.wait()?;
-    println!("killed with SIGKILL; opened again:");
+    println!("killed with SIGKILL; reopening:");
     let opened = part(arguments, folder, "open")?.status()?;
-    anyhow::ensure!(opened.success(), "it did not open again");
+    anyhow::ensure!(opened.success(), "cannot reopen the state");
     Ok(())
 }
 
-/// The last line of a process that has grown, which then waits to be killed.
+/// The last line that the growing process prints before it waits to be killed.
 const GROWN: &str = "grown";
 
 fn part(arguments: &Arguments, folder: &Path, name: &str) -> anyhow::Result<Command> {
@@ -129,7 +135,8 @@ fn grow(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
         let rss = rss_mib()?;
         let rate = per_second(until - from, started.elapsed());
         println!(
-            "{until} subjects: {rss} MiB resident, {rate} a second so far, state {} MiB on disk",
+            "{until} subjects: {rss} MiB resident, {rate} per second so far, state {} MiB \
+                 on disk",
             disk_mib(&folder.join("state"))?
         );
         if until / 1_000_000 == 3 {
@@ -150,7 +157,7 @@ fn grow(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
     }
     let bytes = disk_mib(&folder.join("state"))? << 20;
     println!(
-        "state on disk: {} bytes a subject",
+        "state on disk: {} bytes per subject",
         bytes / arguments.subjects.max(1)
     );
     latencies(&fold, arguments.subjects, fingerprint)?;
@@ -159,8 +166,8 @@ fn grow(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has each of these subjects asked for once, and keeps ledger and state as a node does; says after each
-/// million how many there are.
+/// Looks up each subject once and persists the ledger and state as a node does. Calls `million`
+/// with the count after every million subjects.
 pub(crate) fn grow_by(
     (mut ledger, markers, fold): Parts,
     subjects: Range<u64>,
@@ -231,7 +238,7 @@ impl Arguments {
     }
 }
 
-/// What a node that is down has in its folder: ledger and state, checked as at a start.
+/// Opens the ledger and state in a stopped node's directory, with the same checks as at startup.
 pub(crate) fn open_all(folder: &Path, config: &StateSection) -> anyhow::Result<Parts> {
     fs::create_dir_all(folder)?;
     let disk = RealDisk::open(folder)?;
@@ -255,7 +262,7 @@ pub(crate) fn open_all(folder: &Path, config: &StateSection) -> anyhow::Result<P
 
 type Lane = std::thread::JoinHandle<anyhow::Result<()>>;
 
-/// Writes markers and keeps the state beside the loop, as a node does.
+/// Spawns a thread that writes markers and persists the state in the background, as a node does.
 fn marker_lane(
     mut markers: MarkerWriter<RealDisk>,
     fold: Fold,
@@ -295,23 +302,23 @@ fn apply(
     Ok(())
 }
 
-/// decide alone, one operation a command: on subjects spread over all, on few, and on new ones.
+/// Measures `decide` with one operation per command, on cold, hot and new subjects.
 pub(crate) fn latencies(
     fold: &Fold,
     subjects: u64,
-    named: impl Fn(u64) -> anyhow::Result<Fingerprint>,
+    fingerprint_of: impl Fn(u64) -> anyhow::Result<Fingerprint>,
 ) -> anyhow::Result<()> {
     let spread = |at: u64| at.wrapping_mul(0x9e37_79b9_7f4a_7c15) % subjects.max(1);
-    let asked: [(&str, &dyn Fn(u64) -> u64); 3] = [
+    let cases: [(&str, &dyn Fn(u64) -> u64); 3] = [
         ("cold (any subject)", &spread),
         ("hot (100 subjects)", &|at| spread(at % 100)),
         ("never seen", &|at| u64::MAX / 2 + at),
     ];
-    for (name, which) in asked {
+    for (name, which) in cases {
         let mut took = Vec::new();
         for at in 0..LOOKUPS {
             let stamp = stamp(START, subjects + at);
-            let items = [get(which(at), &named, stamp.time)?];
+            let items = [get(which(at), &fingerprint_of, stamp.time)?];
             let view = fold.read();
             let started = Instant::now();
             decide(&*view, &stamp, &items, false)?;
@@ -333,7 +340,7 @@ pub(crate) fn latencies(
     Ok(())
 }
 
-/// Entries but the genesis.
+/// Counts the entries other than genesis.
 fn subjects_in(size: TreeSize) -> u64 {
     size.0.saturating_sub(1)
 }
@@ -348,7 +355,7 @@ fn stamp(from: Micros, at: u64) -> Stamp {
 
 fn get(
     subject: u64,
-    named: impl Fn(u64) -> anyhow::Result<Fingerprint>,
+    fingerprint_of: impl Fn(u64) -> anyhow::Result<Fingerprint>,
     now: Micros,
 ) -> anyhow::Result<Item> {
     let mut id = [0; 16];
@@ -369,7 +376,7 @@ fn get(
         actor: "service-a".to_owned(),
         request_id: RequestId::from_bytes(id).context("a request id")?,
         operation: Operation::Get(Get {
-            fingerprint: named(subject)?,
+            fingerprint: fingerprint_of(subject)?,
             semantic: None,
         }),
     }))
@@ -406,25 +413,25 @@ fn rss_mib() -> anyhow::Result<u64> {
     Ok(kib(&status, "VmRSS:")? / 1_024)
 }
 
-/// A line of `/proc/<pid>/status` about memory.
+/// Parses a memory field of `/proc/<pid>/status`, in KiB.
 pub(crate) fn kib(status: &str, name: &'static str) -> anyhow::Result<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     let kib = line.and_then(|line| line.split_whitespace().next());
     Ok(kib.context(name)?.parse()?)
 }
 
-/// What a folder takes up on disk, holes in its files not counted.
+/// Returns a directory's disk usage in MiB, not counting holes in sparse files.
 pub(crate) fn disk_mib(folder: &Path) -> anyhow::Result<u64> {
     use std::os::unix::fs::MetadataExt as _;
     let mut blocks = 0;
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
-        for found in fs::read_dir(folder)? {
-            let found = found?;
-            // A table may be merged away while it is looked at.
-            let Ok(meta) = found.metadata() else { continue };
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            // Compaction may delete a table during the scan.
+            let Ok(meta) = entry.metadata() else { continue };
             if meta.is_dir() {
-                folders.push(found.path());
+                folders.push(entry.path());
             } else {
                 blocks += meta.blocks();
             }

@@ -1,42 +1,42 @@
-//! Closed-loop load through the SDK: every get is verified and has its entry on a quorum's disks
-//! before it counts; every set is sealed.
+//! `candor-jepsen bench`: closed-loop load through the SDK. A get counts once it is verified and
+//! its entry is committed; a set counts once it is sealed.
 
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Cluster, Setup, folders};
+use crate::harness::{Cluster, Setup, directories};
 use anyhow::Context as _;
 use candor_client::Client;
-use candor_local::load::{Load, Turn, Work, percentile};
+use candor_local::load::{Load, RoundContext, Workload, percentile};
 use clap::Args;
 
 use super::fields;
 
-/// Connections to share: more clients than this take turns on them.
+/// The number of connections. Additional clients share them.
 const CONNECTIONS_MAX: usize = 9;
 /// Distinct results that gets are spread over.
 const RESULTS: u64 = 64;
 const TTL: Duration = Duration::from_hours(24);
-/// What the bare disk is asked for, as a measure for the rest.
+/// The number of writes in the raw disk baseline.
 const DISK_WRITES: u32 = 500;
 const DISK_BLOCK: [u8; 4_096] = [0; 4_096];
 
 #[derive(Args)]
 pub struct Arguments {
-    /// Measure a running cluster with these connection settings, as `candor dev` writes them. Without
-    /// it three nodes are started for the purpose, in a temporary folder ($TMPDIR), and what they
-    /// write is counted too.
+    /// Measure a running cluster, using this client configuration (as `candor dev` writes it). By
+    /// default, three nodes are started in a temporary directory ($TMPDIR), and their disk writes
+    /// are reported too.
     #[arg(long)]
     config: Option<PathBuf>,
-    /// Numbers of clients that ask at once.
+    /// Numbers of concurrent clients.
     #[arg(long, value_delimiter = ',', default_value = "1,16,64,256")]
     clients: Vec<usize>,
     /// Seconds for each number of clients.
     #[arg(long, default_value_t = 5)]
     seconds: u64,
-    /// Bytes of a value.
+    /// Value size in bytes.
     #[arg(long, default_value_t = 1_024)]
     value_bytes: usize,
 }
@@ -44,15 +44,15 @@ pub struct Arguments {
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let own = match arguments.config {
         Some(_) => None,
-        None => Some(Setup::new(std::env::current_exe()?).found().await?),
+        None => Some(Setup::new(std::env::current_exe()?).bootstrap().await?),
     };
     if let Some(cluster) = &own {
         let rate = disk_rate(cluster.root())?;
-        println!("bare disk: {rate:.0} appends of 4 KiB with fdatasync a second, one at a time");
+        println!("raw disk: {rate:.0} sequential 4 KiB appends with fdatasync per second");
     }
     let clients = clients(arguments, own.as_ref())?;
     let value = vec![b'x'; arguments.value_bytes];
-    let first = clients.first().context("a client")?;
+    let first = clients.first().context("there is no client")?;
     for number in 0..RESULTS {
         first
             .set_attested(&fields("shared", number), &value, TTL)
@@ -66,32 +66,33 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let mut base = None;
         for &count in &arguments.clients {
             let before = Written::by(own.as_ref()).await?;
-            let lap = lap(&clients, count, arguments.seconds, value.clone()).await?;
+            let measurement =
+                measurement(&clients, count, arguments.seconds, value.clone()).await?;
             let after = Written::by(own.as_ref()).await?;
-            let ratio = lap.rate / *base.get_or_insert(lap.rate);
+            let ratio = measurement.rate / *base.get_or_insert(measurement.rate);
             let written = before
                 .zip(after)
                 .map(|(before, after)| after.since(&before));
-            lap.print(count, ratio, written.as_ref());
+            measurement.print(count, ratio, written.as_ref());
         }
     }
     Ok(())
 }
 
-/// Verified gets, or sealed sets of a value; how long each took.
+/// Verified gets, or sealed sets of `value`. Yields the latency of each.
 struct Calls {
     value: Option<Vec<u8>>,
-    /// Sets what is set apart from that of every other lap.
-    began: Instant,
+    /// Makes the fingerprints of this measurement's sets unique.
+    started_at: Instant,
 }
 
-struct Lap {
+struct Measurement {
     done: u64,
     rate: f64,
     sorted: Vec<Duration>,
 }
 
-impl Lap {
+impl Measurement {
     fn print(&self, clients: usize, ratio: f64, written: Option<&Written>) {
         let at = |percent| percentile(&self.sorted, percent).as_secs_f64() * 1e3;
         println!(
@@ -104,7 +105,7 @@ impl Lap {
     }
 }
 
-/// What one node wrote: counters since its start, bytes of its folders.
+/// One node's write counters since it started, and the sizes of its directories.
 struct Written {
     syncs: u64,
     entries: u64,
@@ -117,7 +118,7 @@ struct Written {
 }
 
 impl Written {
-    /// By the leader, which does the most; `None` where the folders are not ours to read.
+    /// Reads them from the leader, which writes the most. Returns `None` for an external cluster.
     async fn by(cluster: Option<&Cluster>) -> anyhow::Result<Option<Self>> {
         let Some(cluster) = cluster else {
             return Ok(None);
@@ -153,7 +154,8 @@ impl Written {
     fn per(&self, operations: u64) -> String {
         let each = |bytes: u64, count: u64| bytes / count.max(1);
         format!(
-            "{} syncs per 1,000; {} B an entry, {} B tree; {} B a seal ({} seals); per operation {} B values, {} B raft log",
+            "{} syncs per 1,000; per entry {} B, {} B tree; {} B per seal ({} seals); per \
+                 operation {} B values, {} B raft log",
             each(self.syncs * 1_000, operations),
             each(self.lines, self.entries),
             each(self.tree, self.entries),
@@ -165,49 +167,50 @@ impl Written {
     }
 }
 
-async fn lap(
+async fn measurement(
     clients: &[Client],
     count: usize,
     seconds: u64,
     value: Option<Vec<u8>>,
-) -> anyhow::Result<Lap> {
-    let began = Instant::now();
-    let load = Load::start(clients, count, Calls { value, began });
+) -> anyhow::Result<Measurement> {
+    let started_at = Instant::now();
+    let load = Load::start(clients, count, Calls { value, started_at });
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    let unanswered = load.unanswered();
+    let failed = load.failed_rounds();
     let mut sorted = load.finish().await?;
-    let elapsed = began.elapsed().as_secs_f64();
-    anyhow::ensure!(unanswered == 0, "{unanswered} calls were not answered");
+    let elapsed = started_at.elapsed().as_secs_f64();
+    anyhow::ensure!(failed == 0, "{failed} calls failed");
     sorted.sort_unstable();
     let done = u64::try_from(sorted.len())?;
     let rate = f64::from(u32::try_from(sorted.len())?) / elapsed;
-    Ok(Lap { done, rate, sorted })
+    Ok(Measurement { done, rate, sorted })
 }
 
-impl Work for Calls {
+impl Workload for Calls {
     type Answer = Duration;
 
-    async fn round(&self, turn: Turn<'_, Duration>) -> anyhow::Result<()> {
+    async fn round(&self, turn: RoundContext<'_, Duration>) -> anyhow::Result<()> {
         let (client, begun) = (turn.client, Instant::now());
         let number = turn.worker + turn.round;
         if let Some(value) = &self.value {
-            let lane = format!("lane-{}-{:?}", turn.worker, self.began);
+            let lane = format!("lane-{}-{:?}", turn.worker, self.started_at);
             client
                 .set_attested(&fields(&lane, number), value, TTL)
                 .await?;
         } else {
-            let asked = fields("shared", number % RESULTS);
-            let found: Option<Vec<u8>> = client.get_verified(&asked).await?;
-            anyhow::ensure!(found.is_some(), "a result that was set is not found");
+            let request = fields("shared", number % RESULTS);
+            let result: Option<Vec<u8>> = client.get_verified(&request).await?;
+            anyhow::ensure!(result.is_some(), "a result that was set is missing");
         }
         turn.answers.push(begun.elapsed());
         Ok(())
     }
 }
 
-/// Connections that start at different nodes: most requests arrive at a follower and are forwarded.
+/// Creates clients that start at different nodes, so most requests reach a follower and are
+/// forwarded.
 fn clients(arguments: &Arguments, cluster: Option<&Cluster>) -> anyhow::Result<Vec<Client>> {
-    let most = arguments.clients.iter().copied().max().unwrap_or(1);
+    let max = arguments.clients.iter().copied().max().unwrap_or(1);
     let one = |number: usize| match (&arguments.config, cluster) {
         (Some(config), _) => {
             Client::from_config(config).with_context(|| format!("`{}`", config.display()))
@@ -219,10 +222,10 @@ fn clients(arguments: &Arguments, cluster: Option<&Cluster>) -> anyhow::Result<V
         }
         (None, None) => anyhow::bail!("no cluster to measure"),
     };
-    (0..most.min(CONNECTIONS_MAX)).map(one).collect()
+    (0..max.min(CONNECTIONS_MAX)).map(one).collect()
 }
 
-/// Synced appends a second of the disk below a folder, with nothing of ours in between.
+/// Measures the raw rate of synced appends per second in a directory.
 fn disk_rate(folder: &Path) -> anyhow::Result<f64> {
     let path = folder.join("disk-rate");
     let mut file = File::create(&path)?;
@@ -238,7 +241,7 @@ fn disk_rate(folder: &Path) -> anyhow::Result<f64> {
 
 fn bytes_below(folder: &Path) -> anyhow::Result<u64> {
     let mut bytes = 0;
-    for file in folders::files_below(folder)? {
+    for file in directories::list_files(folder)? {
         bytes += std::fs::metadata(folder.join(file))?.len();
     }
     Ok(bytes)

@@ -1,31 +1,31 @@
-//! No error was met that no fault of machines, networks or clocks explains.
+//! Checks that no error occurred that faults of machines, networks or clocks cannot explain.
 //!
-//! An answer without a good proof, two statements that contradict each other, a fault of a node's software:
-//! the SDK keeps them from the caller, so no other checker would see them. Where another node gave a good answer
-//! not even the history has them: then each client says whom it did not believe.
+//! The SDK hides invalid proofs, contradictory statements and node bugs from its caller, so no
+//! other checker would see them. If another node then responded correctly, they are not even in the
+//! history, so each client also reports the endpoints that it could not verify.
 
 use super::describe;
-use super::{Judgement, Notes, Run};
+use super::{CheckResult, Findings, Run};
 use crate::history::{Outcome, is_alarm};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "alarms";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
     for operation in run.all() {
-        notes.saw();
-        if let Outcome::Failed(trouble) | Outcome::Unknown(Some(trouble)) = &operation.outcome {
-            notes.demand(!is_alarm(&trouble.error), || describe::operation(operation));
+        findings.count_item();
+        if let Outcome::Failed(failure) | Outcome::Unknown(Some(failure)) = &operation.outcome {
+            findings.require(!is_alarm(&failure.error), || describe::operation(operation));
         }
     }
     for blamed in &run.blamed {
-        let (answers, last) = (blamed.answers, &blamed.last);
+        let (responses, last) = (blamed.answers, &blamed.last);
         let endpoint = blamed.endpoint.as_deref().unwrap_or("an endpoint");
-        notes.violated(format!(
-            "{endpoint} did not prove {answers} answers, the last as {last}"
+        findings.violated(format!(
+            "{endpoint} returned {responses} unverifiable responses; the last: {last}"
         ));
     }
-    notes.close(NAME, "operations")
+    findings.finish(NAME, "operations")
 }

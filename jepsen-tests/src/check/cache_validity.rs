@@ -1,93 +1,95 @@
-//! L9: nothing is served that was withdrawn before it was asked for, nor what nobody recorded.
+//! L9: no hit returns an output that was never stored, or that was invalidated before the lookup
+//! began.
 //!
-//! From client data alone, in O(n log n), so that it holds where `wgl` runs out of budget. A hit on an
-//! output is wrong if
+//! Uses only the history and runs in O(n log n), so it still applies when `wgl` exceeds its budget.
+//! A hit is invalid if any of these holds:
 //!
-//! - no set of it that may have been accepted was asked for before the hit was answered; or
-//! - its revocation was answered before the hit was asked for, and no reinstatement of it can have come
-//!   between the two: each was answered before that revocation was asked for, or asked for after the hit; or
-//! - a supersession of its key was answered before: nothing ends that; or
-//! - the checkpoint that came with it does not cover its write: a value leaves a node only under one.
+//! - No possibly successful set of that output was invoked before the hit completed.
+//! - A revocation of it completed before the hit was invoked, and no reinstatement can lie between
+//!   them: each one completed before that revocation was invoked, or was invoked after the hit.
+//! - A supersession of its key completed earlier. Supersession is permanent.
+//! - Its checkpoint does not cover its write. A node only returns values that are sealed.
 //!
-//! Sound: each is impossible in every order. Deadlines are `ttl`.
+//! The check is sound, because each case is impossible in every order. `ttl` checks expiry.
 
 use std::collections::BTreeMap;
 
 use super::describe;
-use super::prefix_max::Best;
-use super::{Judgement, Notes, Run};
-use crate::history::{Asked, Found, Operation, Outcome};
+use super::prefix_max::PrefixMax;
+use super::{CheckResult, Findings, Run};
+use crate::history::{Invocation, OpResult, Operation, Outcome};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "cache_validity";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
-    let mut keys: BTreeMap<&str, Facts<'_>> = BTreeMap::new();
-    for operation in &run.once {
-        if let Some(key) = operation.asked.key() {
-            keys.entry(key).or_default().learn(operation);
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
+    let mut keys: BTreeMap<&str, KeyHistory<'_>> = BTreeMap::new();
+    for operation in &run.merged {
+        if let Some(key) = operation.invocation.key() {
+            keys.entry(key).or_default().add(operation);
         }
     }
     for operation in run.all() {
         let Some((key, output)) = served(operation) else {
             continue;
         };
-        notes.saw();
-        let problem = keys
+        findings.count_item();
+        let message = keys
             .get(key)
-            .and_then(|facts| facts.forbid(operation, output));
-        if let Some(problem) = problem {
-            notes.violated(format!("{}: {problem}", describe::operation(operation)));
+            .and_then(|history| history.violation(operation, output));
+        if let Some(message) = message {
+            findings.violated(format!("{}: {message}", describe::operation(operation)));
         }
     }
-    notes.close(NAME, "values served")
+    findings.finish(NAME, "values served")
 }
 
 fn served(operation: &Operation) -> Option<(&str, &str)> {
-    match &operation.answer()?.found {
-        Found::Hit { output, .. } => Some((operation.asked.key()?, output)),
+    match &operation.response()?.result {
+        OpResult::Hit { output, .. } => Some((operation.invocation.key()?, output)),
         _ => None,
     }
 }
 
-/// What happened to one key.
+/// The operations on one key, indexed by time.
 #[derive(Default)]
-struct Facts<'a> {
-    /// First asking of each output.
+struct KeyHistory<'a> {
+    /// By output: the earliest invocation of a set.
     set: BTreeMap<&'a str, u64>,
-    /// Revocations that were answered, by output: when each was asked for, at when it was answered.
-    revoked: BTreeMap<&'a str, Best<u64>>,
-    /// Reinstatements that may have taken effect, by output: when each was answered, at when it was asked for.
-    reinstated: BTreeMap<&'a str, Best<u64>>,
-    /// First answer to a supersession.
+    /// By output: the invocation times of acknowledged revocations, indexed by completion time.
+    revoked: BTreeMap<&'a str, PrefixMax<u64>>,
+    /// By output: the completion times of possibly successful reinstatements, indexed by invocation
+    /// time.
+    reinstated: BTreeMap<&'a str, PrefixMax<u64>>,
+    /// The earliest completion of a supersession.
     superseded: Option<u64>,
 }
 
-impl<'a> Facts<'a> {
-    fn learn(&mut self, operation: &'a Operation) {
+impl<'a> KeyHistory<'a> {
+    fn add(&mut self, operation: &'a Operation) {
         let (invoked, completed) = (operation.invoked_ns, operation.completed_ns);
         if matches!(operation.outcome, Outcome::Failed(_)) {
             return;
         }
-        let found = operation.answer().map(|answer| &answer.found);
-        match (&operation.asked, found) {
-            (Asked::Set { output, .. }, None | Some(Found::Written { .. })) => {
+        let result = operation.response().map(|response| &response.result);
+        match (&operation.invocation, result) {
+            (Invocation::Set { output, .. }, None | Some(OpResult::Written { .. })) => {
                 let first = self.set.entry(output).or_insert(invoked);
                 *first = invoked.min(*first);
             }
-            (Asked::Revoke { output, .. }, Some(Found::Revoked { .. })) => {
+            (Invocation::Revoke { output, .. }, Some(OpResult::Revoked { .. })) => {
                 let ended = completed.unwrap_or(u64::MAX);
                 self.revoked.entry(output).or_default().put(ended, invoked);
             }
-            (Asked::Reinstate { output, .. }, None | Some(Found::Reinstated { .. })) => {
-                // Unknown: it may take effect at any time.
-                let ended = completed.filter(|_| found.is_some()).unwrap_or(u64::MAX);
+            (Invocation::Reinstate { output, .. }, None | Some(OpResult::Reinstated { .. })) => {
+                // An unknown reinstatement may take effect at any time.
+                let ended = completed.filter(|_| result.is_some()).unwrap_or(u64::MAX);
                 let those = self.reinstated.entry(output).or_default();
                 those.put(invoked, ended);
             }
-            (Asked::Supersede { .. }, Some(Found::Superseded)) => {
+            (Invocation::Supersede { .. }, Some(OpResult::Superseded)) => {
                 let first = [self.superseded, completed].into_iter().flatten().min();
                 self.superseded = first;
             }
@@ -95,25 +97,32 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Why this hit on an output cannot be, if it cannot.
-    fn forbid(&self, hit: &Operation, output: &str) -> Option<String> {
-        let (asked, answered) = (hit.invoked_ns, hit.completed_ns.unwrap_or(u64::MAX));
-        if self.set.get(output).is_none_or(|first| *first > answered) {
-            return Some("nobody had recorded this output".to_owned());
+    /// Returns the reason why this hit is impossible, if it is.
+    fn violation(&self, hit: &Operation, output: &str) -> Option<String> {
+        let (invoked_at, completed_at) = (hit.invoked_ns, hit.completed_ns.unwrap_or(u64::MAX));
+        if self
+            .set
+            .get(output)
+            .is_none_or(|first| *first > completed_at)
+        {
+            return Some("this output was never stored".to_owned());
         }
-        if let Some(ended) = self.superseded.filter(|ended| *ended < asked) {
+        if let Some(ended) = self.superseded.filter(|ended| *ended < invoked_at) {
             return Some(format!(
-                "its key was superseded, answered at {} ms",
+                "its key was superseded, acknowledged at {} ms",
                 describe::millis(ended)
             ));
         }
-        // The revocation that was asked for last is the hardest to undo.
-        let revoked = self.revoked.get(output).and_then(|one| one.before(asked));
+        // The revocation invoked last is the hardest to undo.
+        let revoked = self
+            .revoked
+            .get(output)
+            .and_then(|item| item.before(invoked_at));
         let back = self.reinstated.get(output);
-        let back = back.and_then(|back| back.upto(answered));
+        let back = back.and_then(|back| back.upto(completed_at));
         if let Some(since) = revoked.filter(|since| back < Some(*since)) {
             return Some(format!(
-                "it was revoked, by what was asked for at {} ms and answered before",
+                "it was revoked by an operation that was invoked at {} ms and completed earlier",
                 describe::millis(since)
             ));
         }
@@ -122,9 +131,9 @@ impl<'a> Facts<'a> {
 }
 
 fn uncovered(hit: &Operation) -> Option<String> {
-    let answer = hit.answer()?;
-    match (&answer.found, answer.size) {
-        (Found::Hit { write_seq, .. }, Some(size)) if *write_seq >= size => Some(format!(
+    let response = hit.response()?;
+    match (&response.result, response.size) {
+        (OpResult::Hit { write_seq, .. }, Some(size)) if *write_seq >= size => Some(format!(
             "its write {write_seq} is not covered by the checkpoint of size {size}"
         )),
         _ => None,

@@ -1,65 +1,66 @@
-//! L2, L3: each node holds one gap-free chain, and all hold the same. One that left holds a beginning of it.
+//! L2, L3: each node has one gap-free hash chain, and all have the same one. A removed node has a
+//! prefix of it.
 //!
-//! Read from the nodes' files without the product's reader. Nothing is said about whether the entries are
-//! right (`ledger_order`) or signed (`signatures`).
+//! Reads the nodes' files without the product's parser. It does not check that the entries are
+//! correct (`ledger_order`) or signed (`signatures`).
 
 use std::collections::BTreeMap;
 
 use super::record::Record;
-use super::{Judgement, Notes, Run};
+use super::{CheckResult, Findings, Run};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "chain";
 
 const FIRST_PREV: &str =
     "sha3-256:0000000000000000000000000000000000000000000000000000000000000000";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
     for (node, chain) in &run.chains {
         if chain.is_empty() {
-            notes.violated(format!("node {node} holds no entry"));
+            findings.violated(format!("node {node} has no entries"));
         }
-        walk(*node, chain, &mut notes);
-        compare(run, *node, chain, &mut notes);
-        ends(run, *node, chain, &mut notes);
+        walk(*node, chain, &mut findings);
+        compare(run, *node, chain, &mut findings);
+        ends(run, *node, chain, &mut findings);
     }
     for (node, chain) in &run.left {
-        compare(run, *node, chain, &mut notes);
+        compare(run, *node, chain, &mut findings);
     }
-    notes.close(NAME, "entries of all nodes")
+    findings.finish(NAME, "entries of all nodes")
 }
 
-/// Along one chain: position, link, time, and the ordinals within each lifecycle.
-fn walk(node: u64, chain: &[Record], notes: &mut Notes) {
+/// Checks each entry's position, link, time and ordinal within its lifecycle.
+fn walk(node: u64, chain: &[Record], findings: &mut Findings) {
     let (mut prev, mut time_us) = (FIRST_PREV.to_owned(), 0);
     let mut ends: BTreeMap<(&str, &str), (u64, u64)> = BTreeMap::new();
     for (seq, record) in (0_u64..).zip(chain) {
-        notes.saw();
+        findings.count_item();
         let here = || format!("node {node}, entry {seq}");
-        notes.demand(record.seq() == Some(seq), || {
-            format!("{}: says that it is {:?}", here(), record.seq())
+        findings.require(record.seq() == Some(seq), || {
+            format!("{}: has the sequence number {:?}", here(), record.seq())
         });
-        notes.demand((record.op() == "ledger.genesis") == (seq == 0), || {
-            format!("{}: a genesis elsewhere, or none at the beginning", here())
+        findings.require((record.op() == "ledger.genesis") == (seq == 0), || {
+            format!("{}: the genesis entry is misplaced or missing", here())
         });
-        notes.demand(record.str("prev") == Some(&prev), || {
-            format!("{}: `prev` is not the hash of the entry before", here())
+        findings.require(record.str("prev") == Some(&prev), || {
+            format!("{}: `prev` is not the hash of the previous entry", here())
         });
         let time = record.time_us();
-        notes.demand(time >= Some(time_us), || {
+        findings.require(time >= Some(time_us), || {
             format!("{}: time is missing or goes back", here())
         });
         let Some(lifecycle) = record.lifecycle() else {
-            notes.violated(format!("{}: no tenant or no subject", here()));
+            findings.violated(format!("{}: no tenant or no subject", here()));
             return;
         };
         let last = ends.get(&lifecycle).copied();
         let n = last.map_or(1, |(n, _)| n + 1);
         let linked = record.int("n") == Some(n)
             && record.int_or_null("subject_prev") == Some(last.map(|(_, seq)| seq));
-        notes.demand(linked, || {
+        findings.require(linked, || {
             format!(
                 "{}: is not event {n} of `{}` after {last:?}",
                 here(),
@@ -72,24 +73,24 @@ fn walk(node: u64, chain: &[Record], notes: &mut Notes) {
     }
 }
 
-/// With the longest.
-fn compare(run: &Run, node: u64, chain: &[Record], notes: &mut Notes) {
+/// Compares a chain with the longest one.
+fn compare(run: &Run, node: u64, chain: &[Record], findings: &mut Findings) {
     let ledger = run.ledger();
     let differs = chain
         .iter()
         .zip(ledger)
         .position(|(one, other)| one.line != other.line);
     if let Some(seq) = differs {
-        notes.violated(format!(
-            "node {node} has another entry {seq} than another node: forked"
+        findings.violated(format!(
+            "entry {seq} of node {node} differs from that of another node: forked"
         ));
     }
 }
 
-/// At the end all nodes were brought to one place, so none may be shorter.
-fn ends(run: &Run, node: u64, chain: &[Record], notes: &mut Notes) {
+/// The nodes were settled at the end, so no chain may be shorter than the longest.
+fn ends(run: &Run, node: u64, chain: &[Record], findings: &mut Findings) {
     let (ends, longest) = (chain.len(), run.ledger().len());
-    notes.demand(ends == longest, || {
+    findings.require(ends == longest, || {
         format!("node {node} ends after {ends} entries, another after {longest}")
     });
 }

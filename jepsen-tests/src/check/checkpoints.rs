@@ -1,9 +1,11 @@
 //! L5: checkpoints contradict neither each other nor the ledger.
 //!
-//! All that anybody saw, those within receipts included: of one size there is one text; its root and head are
-//! those of the final ledger at that size, computed here; its last entry is a seal of that time and key set;
-//! its origin is that of the genesis. All being of one ledger, each is consistent with each. Of a checkpoint that
-//! only an answer tells the size of, the ledger has a seal there. What nobody was shown is not judged.
+//! Covers every observed checkpoint, including those in receipts. Each size has only one text. Its
+//! root and chain head match the final ledger at that size, as recomputed here; its last entry is a
+//! seal with the same time and key set; and its origin is that of the genesis entry. All
+//! checkpoints thus belong to one ledger and are mutually consistent. If a response gives only a
+//! checkpoint's size, the ledger must have a seal there. Checkpoints that nobody observed are not
+//! checked.
 
 use std::collections::BTreeMap;
 
@@ -11,60 +13,60 @@ use candor_ledger::digest::sha3_256;
 
 use super::describe;
 use super::merkle::{Hash, Tree, leaf};
-use super::note::{Shown, Stated};
-use super::{Judgement, Notes, Record, Run};
+use super::note::{ParsedCheckpoint, ParsedReceipt};
+use super::{CheckResult, Findings, Record, Run};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "checkpoints";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
-    let by_size = stated(run, &mut notes);
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
+    let by_size = collect_by_size(run, &mut findings);
     let mut waiting = by_size.iter().peekable();
     let mut tree = Tree::default();
     for (size, record) in (1_u64..).zip(run.ledger()) {
         tree.push(leaf(record.line.as_bytes()));
         while let Some((_, checkpoint)) = waiting.next_if(|(of, _)| **of == size) {
-            compare(checkpoint, record, tree.root(), &mut notes);
+            compare(checkpoint, record, tree.root(), &mut findings);
             let genesis = run.ledger().first();
             let origin = genesis.and_then(|genesis| genesis.body_str("origin"));
-            notes.demand(origin == Some(&checkpoint.origin), || {
-                format!("the checkpoint of size {size} is of another log than {origin:?}")
+            findings.require(origin == Some(&checkpoint.origin), || {
+                format!("the checkpoint of size {size} belongs to another log than {origin:?}")
             });
         }
     }
     for (size, _) in waiting {
-        notes.violated(format!(
-            "a checkpoint of size {size} is of more entries than any node holds"
+        findings.violated(format!(
+            "a checkpoint of size {size} is larger than every ledger"
         ));
     }
-    told(run, &mut notes);
-    notes.close(NAME, "checkpoints")
+    check_response_sizes(run, &mut findings);
+    findings.finish(NAME, "checkpoints")
 }
 
-/// What was stated of each size.
-fn stated(run: &Run, notes: &mut Notes) -> BTreeMap<u64, Stated> {
-    let mut by_size: BTreeMap<u64, Stated> = BTreeMap::new();
+/// Collects the observed checkpoints by size, and reports conflicting ones.
+fn collect_by_size(run: &Run, findings: &mut Findings) -> BTreeMap<u64, ParsedCheckpoint> {
+    let mut by_size: BTreeMap<u64, ParsedCheckpoint> = BTreeMap::new();
     let seen = run
         .checkpoints
         .iter()
         .map(|seen| (format!("node {}", seen.node), seen.note.clone()));
     let given = run.receipts.iter().filter_map(|given| {
-        let note = Shown::read(&given.receipt)?.note;
+        let note = ParsedReceipt::read(&given.receipt)?.note;
         Some((format!("the receipt of [{}]", given.index), note))
     });
     for (source, note) in seen.chain(given) {
-        notes.saw();
-        let Some(checkpoint) = Stated::read(&note) else {
-            notes.violated(format!("what {source} showed is no checkpoint"));
+        findings.count_item();
+        let Some(checkpoint) = ParsedCheckpoint::read(&note) else {
+            findings.violated(format!("the note from {source} is not a checkpoint"));
             continue;
         };
         let first = by_size
             .entry(checkpoint.size)
             .or_insert_with(|| checkpoint.clone());
         let same = first.text == checkpoint.text;
-        notes.demand(same, || {
+        findings.require(same, || {
             format!(
                 "two texts of size {}, one from {source}: forked",
                 checkpoint.size
@@ -74,35 +76,40 @@ fn stated(run: &Run, notes: &mut Notes) -> BTreeMap<u64, Stated> {
     by_size
 }
 
-/// Sizes that answers tell.
-fn told(run: &Run, notes: &mut Notes) {
+/// Checks the checkpoint sizes in responses.
+fn check_response_sizes(run: &Run, findings: &mut Findings) {
     for operation in run.all() {
-        let Some(size) = operation.answer().and_then(|answer| answer.size) else {
+        let Some(size) = operation.response().and_then(|response| response.size) else {
             continue;
         };
         let last = size.checked_sub(1).and_then(|at| usize::try_from(at).ok());
         let last = last.and_then(|at| run.ledger().get(at));
-        notes.demand(last.is_some_and(|last| last.op() == "ledger.seal"), || {
-            let told = describe::operation(operation);
-            format!("{told}: showed a checkpoint of size {size}, where no seal stands")
+        findings.require(last.is_some_and(|last| last.op() == "ledger.seal"), || {
+            let description = describe::operation(operation);
+            format!("{description}: has a checkpoint of size {size}, where there is no seal")
         });
     }
 }
 
-fn compare(checkpoint: &Stated, last: &Record, root: Option<Hash>, notes: &mut Notes) {
+fn compare(
+    checkpoint: &ParsedCheckpoint,
+    last: &Record,
+    root: Option<Hash>,
+    findings: &mut Findings,
+) {
     let size = checkpoint.size;
-    notes.demand(Some(checkpoint.root) == root, || {
-        format!("the checkpoint of size {size} has not the root of the ledger there")
+    findings.require(Some(checkpoint.root) == root, || {
+        format!("the checkpoint of size {size} does not match the ledger's root")
     });
-    notes.demand(checkpoint.chain == sha3_256(last.line.as_bytes()), || {
-        format!("the checkpoint of size {size} has not the chain head of the ledger there")
+    findings.require(checkpoint.chain == sha3_256(last.line.as_bytes()), || {
+        format!("the checkpoint of size {size} does not match the ledger's chain head")
     });
     let keyset = format!("sha3-256:{}", hex::encode(checkpoint.keyset));
-    notes.demand(last.body_str("keyset") == Some(&keyset), || {
+    findings.require(last.body_str("keyset") == Some(&keyset), || {
         format!("the checkpoint of size {size} names another key set than its seal")
     });
     let sealed = last.op() == "ledger.seal" && last.str("time") == Some(&checkpoint.sealed);
-    notes.demand(sealed, || {
+    findings.require(sealed, || {
         format!("the checkpoint of size {size} does not end with a seal of its time")
     });
 }

@@ -1,4 +1,5 @@
-//! What runs have covered: faults by what was asked meanwhile, and by what was looked at after them.
+//! Coverage tables: for each fault, the operations invoked during it and the items checked
+//! afterwards.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,38 +9,40 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::{ALL, Judgement, Run, Verdict, coverage};
+use super::{ALL, CheckResult, Run, Verdict, coverage};
 use crate::history::F;
 
-/// Whatever was asked while nothing was broken.
-const CALM: &str = "nothing";
+/// The row for operations invoked while no fault was active.
+const NO_FAULT: &str = "nothing";
 
-/// Of one run, or of many together.
+/// The coverage of one or more runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Covered {
+pub struct Coverage {
     runs: u64,
-    /// Verified answers to what was asked while a fault lasted, by fault and operation.
+    /// Verified responses to operations invoked during a fault, by fault and function.
     answers: BTreeMap<String, BTreeMap<String, u64>>,
-    /// What checkers looked at in runs that had a fault, and found good, by fault and checker.
+    /// Items that checkers found valid in runs that had a fault, by fault and checker.
     looked_at: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
-impl Covered {
-    /// What a run has covered, by what is said of it.
-    pub fn of(run: &Run, judgements: &[Judgement]) -> Self {
+impl Coverage {
+    /// Computes one run's coverage from its check results.
+    pub fn of(run: &Run, check_results: &[CheckResult]) -> Self {
         let during = coverage::during(run);
-        let good = judgements.iter().filter(|one| one.verdict == Verdict::True);
+        let good = check_results
+            .iter()
+            .filter(|result| result.verdict == Verdict::True);
         let counts: BTreeMap<String, u64> = good
-            .map(|one| (one.checker.to_owned(), one.looked_at))
+            .map(|result| (result.checker.to_owned(), result.looked_at))
             .collect();
         let mut answers = BTreeMap::new();
         for (fault, by_f) in &during {
             let by_f = by_f
                 .iter()
                 .map(|(f, count)| (f.as_str().to_owned(), *count));
-            answers.insert(fault.unwrap_or(CALM).to_owned(), by_f.collect());
+            answers.insert(fault.unwrap_or(NO_FAULT).to_owned(), by_f.collect());
         }
-        let faults = during.keys().map(|fault| fault.unwrap_or(CALM));
+        let faults = during.keys().map(|fault| fault.unwrap_or(NO_FAULT));
         Self {
             runs: 1,
             looked_at: faults
@@ -49,7 +52,7 @@ impl Covered {
         }
     }
 
-    /// Adds what other runs have covered.
+    /// Adds the coverage of other runs.
     pub fn add(&mut self, other: &Self) {
         self.runs += other.runs;
         for (into, from) in [
@@ -58,40 +61,41 @@ impl Covered {
         ] {
             for (fault, counts) in from {
                 let into = into.entry(fault.clone()).or_default();
-                for (what, count) in counts {
-                    *into.entry(what.clone()).or_default() += count;
+                for (column, count) in counts {
+                    *into.entry(column.clone()).or_default() += count;
                 }
             }
         }
     }
 
-    /// What no run has covered, of these faults.
+    /// Lists the combinations with these faults that no run has covered.
     pub fn holes(&self, faults: &[&str]) -> Vec<String> {
         let mut holes = Vec::new();
         let names = || ALL.iter().map(|checker| checker.name);
         for fault in faults {
-            let none = |table: &BTreeMap<String, BTreeMap<String, u64>>, what: &str| {
+            let none = |table: &BTreeMap<String, BTreeMap<String, u64>>, column: &str| {
                 table
                     .get(*fault)
-                    .and_then(|row| row.get(what))
+                    .and_then(|row| row.get(column))
                     .is_none_or(|count| *count == 0)
             };
-            let unasked = F::ALL.iter().map(|f| f.as_str());
-            let unasked = unasked.filter(|what| none(&self.answers, what));
-            let unseen = names().filter(|what| none(&self.looked_at, what));
+            let missing_operations = F::ALL.iter().map(|f| f.as_str());
+            let missing_operations =
+                missing_operations.filter(|column| none(&self.answers, column));
+            let missing_checkers = names().filter(|column| none(&self.looked_at, column));
             holes.extend(
-                unasked
-                    .chain(unseen)
-                    .map(|what| format!("{fault} x {what}")),
+                missing_operations
+                    .chain(missing_checkers)
+                    .map(|column| format!("{fault} x {column}")),
             );
         }
         holes
     }
 
-    /// Puts the tables into a file, in the place of those under the same title.
+    /// Writes the tables to a file, replacing the section with this title.
     ///
     /// # Errors
-    /// The file's, and that of a file without such a title.
+    /// Fails on an I/O error, or if the file has no such section.
     pub fn write(&self, path: &Path, title: &str, command: &str) -> anyhow::Result<()> {
         let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
         let heading = format!("## {title}\n");
@@ -101,23 +105,23 @@ impl Covered {
         let after = rest
             .find("\n## ")
             .map_or("", |at| rest.get(at..).unwrap_or_default());
-        ensure!(self.runs > 0, "no run was made");
+        ensure!(self.runs > 0, "there are no runs to report");
         let tables = self.tables(command);
         fs::write(path, format!("{before}{heading}{tables}{after}"))?;
         Ok(())
     }
 
     fn tables(&self, command: &str) -> String {
-        let mut text = format!("\n`{command}`: {} runs, all good.\n", self.runs);
+        let mut text = format!("\n`{command}`: {} runs, all valid.\n", self.runs);
         let operations: Vec<&str> = F::ALL.iter().map(|f| f.as_str()).collect();
-        text += "\nVerified answers to what was asked while a fault lasted:\n\n";
+        text += "\nVerified responses to operations invoked during each fault:\n\n";
         table(&mut text, &operations, &self.answers);
         let checkers: Vec<&str> = ALL.iter().map(|checker| checker.name).collect();
-        text += "\nWhat checkers looked at in the runs that had it:\n\n";
+        text += "\nItems checked in the runs that had each fault:\n\n";
         let mut rows = self.looked_at.values();
         let first = rows.next();
         if let Some(counts) = first.filter(|first| rows.all(|row| row == *first)) {
-            // Each run had each fault.
+            // Every run had every fault, so one row is enough.
             let all = BTreeMap::from([("all of them".to_owned(), counts.clone())]);
             table(&mut text, &checkers, &all);
         } else {
@@ -133,7 +137,7 @@ fn table(text: &mut String, columns: &[&str], rows: &BTreeMap<String, BTreeMap<S
     for (fault, counts) in rows {
         let cells = columns
             .iter()
-            .map(|what| counts.get(*what).copied().unwrap_or_default());
+            .map(|column| counts.get(*column).copied().unwrap_or_default());
         let cells: Vec<String> = cells.map(|count| count.to_string()).collect();
         let _ = writeln!(text, "| {fault} | {} |", cells.join(" | "));
     }

@@ -1,18 +1,18 @@
-//! Findings in words that a reader can follow in the history.
+//! Formats operations and states for findings, so that a reader can locate them in the history.
 
-use super::model::{Life, Standing};
-use crate::history::{Asked, Found, Miss, Operation, Outcome};
+use super::model::{ResultModel, Status};
+use crate::history::{Invocation, Miss, OpResult, Operation, Outcome};
 
-/// The first part of a key or digest, enough to tell it from others.
+/// Abbreviates a key or digest to a distinguishing prefix.
 pub(super) fn brief(text: &str) -> String {
-    const SHOWN: usize = 8;
+    const PREFIX_LEN: usize = 8;
     match text.split_once('/') {
         Some((tenant, digest)) => format!("{tenant}/{}", brief(digest)),
-        None => text.chars().take(SHOWN).collect(),
+        None => text.chars().take(PREFIX_LEN).collect(),
     }
 }
 
-/// `[12] process 3 at node 2, 1.203-1.904 ms: get acme/9f3c -> hit 51ab v2`
+/// Formats an operation: `[12] process 3 at node 2, 1.203-1.904 ms: get acme/9f3c -> hit 51ab v2`.
 pub(super) fn operation(operation: &Operation) -> String {
     let node = operation.node.map(|node| format!(" at node {node}"));
     let completed = operation
@@ -24,55 +24,55 @@ pub(super) fn operation(operation: &Operation) -> String {
         operation.process,
         node.unwrap_or_default(),
         millis(operation.invoked_ns),
-        asked(&operation.asked),
+        format_invocation(&operation.invocation),
         outcome(&operation.outcome)
     )
 }
 
-/// Milliseconds with three decimals.
+/// Formats nanoseconds as milliseconds with three decimals.
 pub(super) fn millis(ns: u64) -> String {
     let us = ns / 1_000;
     format!("{}.{:03}", us / 1_000, us % 1_000)
 }
 
-fn asked(asked: &Asked) -> String {
-    let f = asked.f().as_str();
-    let key = asked.key().map(brief).unwrap_or_default();
-    match asked {
-        Asked::Attest { .. } | Asked::Get { .. } => format!("{f} {key}"),
-        Asked::Receipt { seq } => format!("{f} {seq}"),
-        Asked::Set { output, .. }
-        | Asked::Reinstate { output, .. }
-        | Asked::Revoke { output, .. } => format!("{f} {key} {}", brief(output)),
-        Asked::Supersede { successor, .. } => format!("{f} {key} by {}", brief(successor)),
+fn format_invocation(invocation: &Invocation) -> String {
+    let f = invocation.f().as_str();
+    let key = invocation.key().map(brief).unwrap_or_default();
+    match invocation {
+        Invocation::Attest { .. } | Invocation::Get { .. } => format!("{f} {key}"),
+        Invocation::Receipt { seq } => format!("{f} {seq}"),
+        Invocation::Set { output, .. }
+        | Invocation::Reinstate { output, .. }
+        | Invocation::Revoke { output, .. } => format!("{f} {key} {}", brief(output)),
+        Invocation::Supersede { successor, .. } => format!("{f} {key} by {}", brief(successor)),
     }
 }
 
 fn outcome(outcome: &Outcome) -> String {
     match outcome {
-        Outcome::Ok(answer) => found(&answer.found),
-        Outcome::Failed(trouble) => format!("failed: {}", trouble.error),
-        Outcome::Unknown(Some(trouble)) => format!("unknown: {}", trouble.error),
-        Outcome::Unknown(None) => "unknown: never came back".to_owned(),
+        Outcome::Ok(response) => op_result(&response.result),
+        Outcome::Failed(failure) => format!("failed: {}", failure.error),
+        Outcome::Unknown(Some(failure)) => format!("unknown: {}", failure.error),
+        Outcome::Unknown(None) => "unknown: never completed".to_owned(),
     }
 }
 
-/// An answer.
-pub(super) fn found(found: &Found) -> String {
-    match found {
-        Found::Attested => "attested".to_owned(),
-        Found::Conflict { held } => format!("conflict with {}", brief(held)),
-        Found::Hit {
+/// Formats a result.
+pub(super) fn op_result(result: &OpResult) -> String {
+    match result {
+        OpResult::Attested => "attested".to_owned(),
+        OpResult::Conflict { held } => format!("conflict with {}", brief(held)),
+        OpResult::Hit {
             output, version, ..
         } => format!("hit {} v{version}", brief(output)),
-        Found::Missed(Miss::Superseded(by)) => format!("miss superseded by {}", brief(by)),
-        Found::Missed(miss) => format!("miss {}", miss.as_str()),
-        Found::Proved => "proved".to_owned(),
-        Found::Refused { reason, .. } => format!("refused {reason}"),
-        Found::Reinstated { version } => format!("reinstated v{version}"),
-        Found::Revoked { version } => format!("revoked v{version}"),
-        Found::Superseded => "superseded".to_owned(),
-        Found::Written {
+        OpResult::Missed(Miss::Superseded(by)) => format!("miss superseded by {}", brief(by)),
+        OpResult::Missed(miss) => format!("miss {}", miss.as_str()),
+        OpResult::Proved => "proved".to_owned(),
+        OpResult::Refused { reason, .. } => format!("refused {reason}"),
+        OpResult::Reinstated { version } => format!("reinstated v{version}"),
+        OpResult::Revoked { version } => format!("revoked v{version}"),
+        OpResult::Superseded => "superseded".to_owned(),
+        OpResult::Written {
             version, renewed, ..
         } => format!(
             "{} v{version}",
@@ -81,15 +81,15 @@ pub(super) fn found(found: &Found) -> String {
     }
 }
 
-impl Life {
-    pub(super) fn in_words(&self) -> String {
-        let result = format!("({} v{})", brief(&self.output), self.version);
-        match &self.standing {
-            Standing::Absent => "ABSENT".to_owned(),
-            Standing::Active => format!("ACTIVE {result}"),
-            Standing::Expired => format!("EXPIRED {result}"),
-            Standing::Revoked => format!("REVOKED {result}"),
-            Standing::Superseded(by) => format!("SUPERSEDED by {}", brief(by)),
+impl ResultModel {
+    pub(super) fn describe(&self) -> String {
+        let output = format!("({} v{})", brief(&self.output), self.version);
+        match &self.status {
+            Status::Absent => "ABSENT".to_owned(),
+            Status::Active => format!("ACTIVE {output}"),
+            Status::Expired => format!("EXPIRED {output}"),
+            Status::Revoked => format!("REVOKED {output}"),
+            Status::Superseded(by) => format!("SUPERSEDED by {}", brief(by)),
         }
     }
 }

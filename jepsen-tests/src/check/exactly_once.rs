@@ -1,154 +1,158 @@
 //! L10, L11: a request takes effect once, and nothing takes effect without a request.
 //!
-//! 1. Of one id, a change stands in one entry, and every answer to it names that entry; a lookup has an
-//!    entry for each try. Every entry of an id is of what was asked under it, and answers no other question.
-//! 2. A call that failed has none.
-//! 3. Every entry that is not the log's own, or an operator's, is some call's of the run's actors: by its id,
-//!    or, because the SDK tells no ids of calls without an answer, as the one of a call that is unknown and
-//!    asked just this before. More such entries than such calls are entries that nobody asked for.
+//! 1. A change has one entry per request ID, and every response refers to that entry. A lookup has
+//!    one entry per attempt. Every entry matches the operation sent with its ID, and backs no other
+//!    operation.
+//! 2. A failed call has no entry.
+//! 3. Every entry that is not internal or an operator's belongs to a call by one of the run's
+//!    actors. It is matched by ID or, because the SDK does not report the IDs of calls without a
+//!    response, to an equal unknown call that was invoked earlier. Any remaining entries are
+//!    phantoms.
 //!
-//! Not seen: a change under a second id by a client that replaced the first in doubt, while other calls
-//! that ask the same are unknown.
+//! Not detected: a client that retries an uncertain change under a second ID while other equal
+//! calls are unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::describe;
-use super::prefix_max::Best;
+use super::prefix_max::PrefixMax;
 use super::record::Record;
-use super::{Judgement, Notes, Run};
-use crate::history::{Asked, F, Operation, Outcome};
+use super::{CheckResult, Findings, Run};
+use crate::history::{F, Invocation, Operation, Outcome};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "exactly_once";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
     if run.operations.is_err() {
-        return notes.close(NAME, "entries");
+        return findings.finish(NAME, "entries");
     }
-    let requests = requests(run, &mut notes);
+    let requests = requests(run, &mut findings);
     for (id, records) in &requests {
-        once(id, records, &mut notes);
+        check_single_effect(id, records, &mut findings);
     }
-    answers(run.all(), &mut notes);
-    entries(&run.once, &mut notes);
-    questions(run.all(), &requests, &mut notes);
-    failures(run.all(), &requests, &mut notes);
-    phantoms(run.all(), &requests, &mut notes);
-    notes.close(NAME, "entries")
+    responses(run.all(), &mut findings);
+    entries(&run.merged, &mut findings);
+    check_invocations(run.all(), &requests, &mut findings);
+    failures(run.all(), &requests, &mut findings);
+    phantoms(run.all(), &requests, &mut findings);
+    findings.finish(NAME, "entries")
 }
 
 type Requests<'a> = BTreeMap<&'a str, Vec<&'a Record>>;
 
-/// The entries of the run's actors, by id.
-fn requests<'a>(run: &'a Run, notes: &mut Notes) -> Requests<'a> {
+/// Groups the entries of the run's actors by request ID.
+fn requests<'a>(run: &'a Run, findings: &mut Findings) -> Requests<'a> {
     let mut requests = Requests::new();
     for record in run.ledger() {
         let (actor, op) = (record.str("actor").unwrap_or_default(), record.op());
-        let told = || format!("entry {:?}, `{op}` of `{actor}`", record.seq());
+        let description = || format!("entry {:?}, `{op}` of `{actor}`", record.seq());
         if record.is_of_the_log() {
             let is_own = matches!(op, "ledger.genesis" | "ledger.seal" | "cache.expire")
                 || op == "cache.supersede" && record.body_int("cause").is_some();
-            notes.demand(is_own, || {
-                format!("{}: the log does not do that by itself", told())
+            findings.require(is_own, || {
+                format!("{}: the log never appends this by itself", description())
             });
             continue;
         }
         if op.starts_with("ledger.") {
             continue;
         }
-        notes.saw();
+        findings.count_item();
         let is_known = run.plan.actors.iter().any(|known| known == actor);
-        notes.demand(is_known, || format!("{}: took no part in the run", told()));
+        findings.require(is_known, || {
+            format!("{}: the actor is not part of the run", description())
+        });
         match record.request() {
             Some(id) => requests.entry(id).or_default().push(record),
-            None => notes.violated(format!("{}: has no id", told())),
+            None => findings.violated(format!("{}: has no request ID", description())),
         }
     }
     requests
 }
 
-fn once(id: &str, records: &[&Record], notes: &mut Notes) {
-    let changes = records.iter().filter(|one| one.is_change()).count();
-    let places = || {
+fn check_single_effect(id: &str, records: &[&Record], findings: &mut Findings) {
+    let changes = records.iter().filter(|item| item.is_change()).count();
+    let seqs = || {
         records
             .iter()
-            .filter_map(|one| one.seq())
+            .filter_map(|item| item.seq())
             .collect::<Vec<_>>()
     };
-    notes.demand(changes <= 1, || {
+    findings.require(changes <= 1, || {
         format!(
             "request {id} took effect {changes} times, in entries {:?}",
-            places()
+            seqs()
         )
     });
-    let asked = |record: &&&Record| record.asked().map(|asked| likeness(&asked));
-    let mut questions: Vec<_> = records.iter().map(|record| asked(&record)).collect();
-    questions.dedup();
-    notes.demand(questions.len() == 1, || {
+    let match_key = |record: &&&Record| record.invocation().as_ref().map(match_key_of);
+    let mut distinct: Vec<_> = records.iter().map(|record| match_key(&record)).collect();
+    distinct.dedup();
+    findings.require(distinct.len() == 1, || {
         format!(
-            "request {id} stands for several questions, in entries {:?}",
-            places()
+            "request {id} was used for different operations, in entries {:?}",
+            seqs()
         )
     });
 }
 
-/// Equal ids of changes, equal entries.
-fn answers(all: &[Operation], notes: &mut Notes) {
-    let mut told: BTreeMap<&str, &Operation> = BTreeMap::new();
-    for operation in all.iter().filter(|one| one.asked.f().is_change()) {
-        let (Some(answer), Some(id)) = (operation.answer(), operation.request()) else {
+/// Checks that all responses to a change with one ID refer to the same entry.
+fn responses(all: &[Operation], findings: &mut Findings) {
+    let mut first_by_key: BTreeMap<&str, &Operation> = BTreeMap::new();
+    for operation in all.iter().filter(|one| one.invocation.f().is_change()) {
+        let (Some(response), Some(id)) = (operation.response(), operation.request()) else {
             continue;
         };
-        let first = *told.entry(id).or_insert(operation);
-        let same = first.answer().is_some_and(|one| one.seq == answer.seq);
-        notes.demand(same, || {
+        let first = *first_by_key.entry(id).or_insert(operation);
+        let same = first.response().is_some_and(|one| one.seq == response.seq);
+        findings.require(same, || {
             let (one, other) = (describe::operation(first), describe::operation(operation));
             format!("one request, two entries: {one} and {other}")
         });
     }
 }
 
-/// Each question has an entry of its own.
-fn entries(once: &[Operation], notes: &mut Notes) {
-    let mut told: BTreeMap<u64, &Operation> = BTreeMap::new();
-    for operation in once.iter().filter(|one| one.asked.f().makes_entry()) {
-        let Some(answer) = operation.answer() else {
+/// Checks that no two operations share an entry.
+fn entries(merged: &[Operation], findings: &mut Findings) {
+    let mut first_by_key: BTreeMap<u64, &Operation> = BTreeMap::new();
+    for operation in merged.iter().filter(|op| op.invocation.f().makes_entry()) {
+        let Some(response) = operation.response() else {
             continue;
         };
-        if let Some(first) = told.insert(answer.seq, operation) {
+        if let Some(first) = first_by_key.insert(response.seq, operation) {
             let (first, second) = (describe::operation(first), describe::operation(operation));
-            notes.violated(format!("two questions, one entry: {first} and {second}"));
+            findings.violated(format!("two operations, one entry: {first} and {second}"));
         }
     }
 }
 
-/// Equal ids, equal questions: a call that is unknown too has no entry but of what it asked.
-fn questions(all: &[Operation], requests: &Requests<'_>, notes: &mut Notes) {
-    let own = all.iter().filter(|one| one.asked.f().makes_entry());
-    for operation in own.filter(|one| !matches!(one.outcome, Outcome::Failed(_))) {
+/// Checks that every entry matches the operation with its ID, even if the outcome is unknown.
+fn check_invocations(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings) {
+    let own = all.iter().filter(|op| op.invocation.f().makes_entry());
+    for operation in own.filter(|op| !matches!(op.outcome, Outcome::Failed(_))) {
         let records = operation.request().and_then(|id| requests.get(id));
         let mut others = records.into_iter().flatten();
-        if let Some(other) = others.find(|record| !record.is_of(&operation.asked)) {
-            let told = describe::operation(operation);
-            notes.violated(format!(
-                "{told}: its id stands for something else: {}",
+        if let Some(other) = others.find(|record| !record.is_of(&operation.invocation)) {
+            let description = describe::operation(operation);
+            findings.violated(format!(
+                "{description}: its ID has an entry for another operation: {}",
                 other.line
             ));
         }
     }
 }
 
-fn failures(all: &[Operation], requests: &Requests<'_>, notes: &mut Notes) {
-    let own = all.iter().filter(|one| one.asked.f().makes_entry());
+fn failures(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings) {
+    let own = all.iter().filter(|op| op.invocation.f().makes_entry());
     let (failed, others): (Vec<&Operation>, Vec<_>) =
-        own.partition(|one| matches!(one.outcome, Outcome::Failed(_)));
-    // One id may have been sent twice, and refused only the second time.
-    let elsewhere: BTreeSet<&str> = others.iter().filter_map(|one| one.request()).collect();
+        own.partition(|op| matches!(op.outcome, Outcome::Failed(_)));
+    // An ID may have been sent twice and rejected only the second time.
+    let elsewhere: BTreeSet<&str> = others.iter().filter_map(|op| op.request()).collect();
     for operation in failed {
         let mut id = operation.request().into_iter();
-        notes.demand(
+        findings.require(
             id.all(|id| elsewhere.contains(id) || !requests.contains_key(id)),
             || {
                 format!(
@@ -160,22 +164,22 @@ fn failures(all: &[Operation], requests: &Requests<'_>, notes: &mut Notes) {
     }
 }
 
-/// What an entry says of the question, to match it with a call that knows no id.
-type Likeness = (F, String, String);
+/// The function, key and output, used to match an entry with a call that has no ID.
+type MatchKey = (F, String, String);
 
-/// Calls that know no id: the first place that each can have, after all that was answered before it was asked, and
-/// its index.
-type Calls = BTreeMap<Likeness, BTreeSet<(u64, u64)>>;
+/// The unknown calls without an ID. Each has its earliest possible sequence number (after
+/// everything that completed before its invocation) and its index.
+type Calls = BTreeMap<MatchKey, BTreeSet<(u64, u64)>>;
 
-fn phantoms(all: &[Operation], requests: &Requests<'_>, notes: &mut Notes) {
+fn phantoms(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings) {
     let mut unknown = Calls::new();
     let mut claimed: BTreeSet<&str> = BTreeSet::new();
-    // Who asks for the proof of an entry did not ask for the entry.
-    let own = || all.iter().filter(|one| one.asked.f().makes_entry());
-    let mut next: Best<u64> = Best::default();
+    // A receipt request does not create the entry that it refers to.
+    let own = || all.iter().filter(|op| op.invocation.f().makes_entry());
+    let mut next: PrefixMax<u64> = PrefixMax::default();
     for operation in own() {
-        if let (Some(answer), Some(completed)) = (operation.answer(), operation.completed_ns) {
-            next.put(completed, answer.seq + 1);
+        if let (Some(response), Some(completed)) = (operation.response(), operation.completed_ns) {
+            next.put(completed, response.seq + 1);
         }
     }
     for operation in own() {
@@ -183,35 +187,39 @@ fn phantoms(all: &[Operation], requests: &Requests<'_>, notes: &mut Notes) {
             Some(id) => {
                 claimed.insert(id);
             }
-            // Some answers name their entry and no id.
-            None if operation.answer().is_some() => {}
+            // Some responses have a sequence number but no ID.
+            None if operation.response().is_some() => {}
             None if operation.is_unknown() => {
                 let first = next.before(operation.invoked_ns).unwrap_or_default();
-                let calls = unknown.entry(likeness(&operation.asked)).or_default();
+                let calls = unknown
+                    .entry(match_key_of(&operation.invocation))
+                    .or_default();
                 calls.insert((first, operation.index));
             }
             None => {}
         }
     }
-    let places: BTreeSet<u64> = own().filter_map(|one| Some(one.answer()?.seq)).collect();
-    let answered = |record: &Record| record.seq().is_some_and(|seq| places.contains(&seq));
+    let seqs: BTreeSet<u64> = own().filter_map(|op| Some(op.response()?.seq)).collect();
+    let acknowledged = |record: &Record| record.seq().is_some_and(|seq| seqs.contains(&seq));
     let is_open = |(id, records): &(&&str, &Vec<&Record>)| {
-        !claimed.contains(**id) && !records.iter().any(|one| answered(one))
+        !claimed.contains(**id) && !records.iter().any(|op| acknowledged(op))
     };
     let open = requests.iter().filter(is_open);
     let open = open.filter_map(|(_, records)| records.first().copied());
-    // The entry of a refusal may not hold the output: those that do choose first.
+    // A refusal's entry may lack the output, so match the entries that have one first.
     let is_vague = |record: &&Record| {
-        let asked = record.asked().map(|asked| likeness(&asked));
-        asked.is_some_and(|(_, _, output)| output.is_empty())
+        let invocation = record
+            .invocation()
+            .map(|invocation| match_key_of(&invocation));
+        invocation.is_some_and(|(_, _, output)| output.is_empty())
     };
     let mut open: Vec<&Record> = open.collect();
     open.sort_by_key(|record| record.seq());
     let (vague, plain): (Vec<_>, Vec<_>) = open.into_iter().partition(is_vague);
     for record in plain.into_iter().chain(vague) {
         if !take_call(&mut unknown, record) {
-            notes.violated(format!(
-                "entry {:?}, `{}`: nobody asked for it: {}",
+            findings.violated(format!(
+                "entry {:?}, `{}`: no operation requested it: {}",
                 record.seq(),
                 record.op(),
                 record.line
@@ -220,18 +228,19 @@ fn phantoms(all: &[Operation], requests: &Requests<'_>, notes: &mut Notes) {
     }
 }
 
-/// Has an unknown call be the one that made an entry, if one is left that was asked in time.
+/// Assigns an entry to a remaining unknown call that was invoked early enough. Returns whether
+/// there was one.
 fn take_call(unknown: &mut Calls, record: &Record) -> bool {
-    let (Some(asked), Some(seq)) = (record.asked(), record.seq()) else {
+    let (Some(invocation), Some(seq)) = (record.invocation(), record.seq()) else {
         return false;
     };
-    let (f, key, output) = likeness(&asked);
-    // An entry that tells no output is that of any: they stand directly after it.
+    let (f, key, output) = match_key_of(&invocation);
+    // An entry without an output matches any output. Those keys sort directly after it.
     let any = output.is_empty();
     let from = unknown.range_mut((f, key.clone(), output.clone())..);
-    let like = |call: &Likeness| call.0 == f && call.1 == key && (any || call.2 == output);
+    let like = |call: &MatchKey| call.0 == f && call.1 == key && (any || call.2 == output);
     let calls = from.take_while(|(call, _)| like(call));
-    // The one that was asked last, which can be after the fewest others.
+    // Take the call invoked last, which can match the fewest other entries.
     let last = |calls: &BTreeSet<(u64, u64)>| calls.range(..=(seq, u64::MAX)).next_back().copied();
     let Some((_, calls)) = calls.max_by_key(|(_, calls)| last(calls)) else {
         return false;
@@ -239,16 +248,16 @@ fn take_call(unknown: &mut Calls, record: &Record) -> bool {
     last(calls).is_some_and(|call| calls.remove(&call))
 }
 
-fn likeness(asked: &Asked) -> Likeness {
-    let output = match asked {
-        Asked::Set { output, .. }
-        | Asked::Revoke { output, .. }
-        | Asked::Reinstate { output, .. } => output.clone(),
+fn match_key_of(invocation: &Invocation) -> MatchKey {
+    let output = match invocation {
+        Invocation::Set { output, .. }
+        | Invocation::Revoke { output, .. }
+        | Invocation::Reinstate { output, .. } => output.clone(),
         _ => String::new(),
     };
     (
-        asked.f(),
-        asked.key().unwrap_or_default().to_owned(),
+        invocation.f(),
+        invocation.key().unwrap_or_default().to_owned(),
         output,
     )
 }

@@ -1,17 +1,17 @@
-//! Which faults last, as the history of the nemesis goes by.
+//! Tracks the active faults while reading the nemesis's events.
 
 use std::collections::BTreeSet;
 
 use crate::history::{Fault, Step};
 
-/// Faults by name and node: of one name, one may be over on one node and last on another. `None`: a fault
-/// that names no node.
+/// The active faults by name and node, since a fault may end on one node and continue on another.
+/// `None` stands for a fault without nodes.
 #[derive(Debug, Default)]
-pub(super) struct Lasting<'a>(BTreeSet<(&'a str, Option<u64>)>);
+pub(super) struct ActiveFaults<'a>(BTreeSet<(&'a str, Option<u64>)>);
 
-impl<'a> Lasting<'a> {
-    /// Takes what the nemesis did next; whether it is something that it could do.
-    pub(super) fn take(&mut self, fault: &'a Fault) -> bool {
+impl<'a> ActiveFaults<'a> {
+    /// Applies the next fault event. Returns `false` if it stops a fault that is not active.
+    pub(super) fn apply(&mut self, fault: &'a Fault) -> bool {
         let nodes: Vec<Option<u64>> = match fault.nodes.as_slice() {
             [] => vec![None],
             nodes => nodes.iter().copied().map(Some).collect(),
@@ -24,14 +24,14 @@ impl<'a> Lasting<'a> {
             }
             Step::Stop => {
                 let over: BTreeSet<_> = all.collect();
-                let could = over.is_subset(&self.0);
+                let was_active = over.is_subset(&self.0);
                 self.0 = &self.0 - &over;
-                could
+                was_active
             }
         }
     }
 
-    /// Names of what lasts, each once.
+    /// Returns the distinct names of the active faults.
     pub(super) fn names(&self) -> impl Iterator<Item = &'a str> {
         let names: BTreeSet<&str> = self.0.iter().map(|(name, _)| *name).collect();
         names.into_iter()

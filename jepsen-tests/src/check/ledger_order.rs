@@ -1,263 +1,277 @@
-//! L1, L8, L12: the ledger is the witness of an order, and the order is a good one.
+//! L1, L8, L12: the ledger's order is a valid linearization of the history.
 //!
-//! Three parts, each O(n log n), so millions of operations are judged in seconds:
+//! The check has three parts, each O(n log n), so millions of operations take seconds:
 //!
-//! 1. every answer is the one that its entry holds;
-//! 2. along the ledger, every entry is the one that the model of a result's life allows there. The model
-//!    is this crate's own: the product's rules would agree with their own mistakes;
-//! 3. what was answered before something else was asked stands before it.
+//! 1. Every response matches its entry.
+//! 2. Every entry is allowed by the model of a result at that point in the ledger. The model is
+//!    independent, because the product's rules would agree with their own bugs.
+//! 3. An operation that completed before another was invoked precedes it in the ledger.
 //!
-//! Together they are a proof of strict serializability, given the order that the ledger claims; with
-//! `chain`, all nodes claim it. Unknown when the ledger holds what the model does not know: operations on
-//! models, and records that no lookup finds.
+//! Together they prove strict serializability for the ledger's order, and `chain` shows that all
+//! nodes have that order. The verdict is unknown if the ledger has entries that the model does not
+//! cover: operations on models, and result-only fingerprints.
 
 use std::collections::BTreeMap;
 
 use super::describe::{self, brief};
-use super::model::{Life, Standing, agrees};
+use super::model::{ResultModel, Status, agrees};
 use super::record::Record;
-use super::{Judgement, Notes, Run};
-use crate::history::{Answer, Asked, F, Found, Operation, Outcome};
+use super::{CheckResult, Findings, Run};
+use crate::history::{F, Invocation, OpResult, Operation, Outcome, Response};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "ledger_order";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
-    compare_answers(run, &mut notes);
-    replay(run.ledger(), &mut notes);
-    sweep(run, &mut notes);
-    notes.close(NAME, "answers")
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
+    compare_answers(run, &mut findings);
+    replay(run.ledger(), &mut findings);
+    sweep(run, &mut findings);
+    findings.finish(NAME, "responses")
 }
 
-fn compare_answers(run: &Run, notes: &mut Notes) {
+fn compare_answers(run: &Run, findings: &mut Findings) {
     let ledger = run.ledger();
     for operation in run.all() {
-        let Some(answer) = operation
-            .answer()
-            .filter(|_| operation.asked.f().makes_entry())
+        let Some(response) = operation
+            .response()
+            .filter(|_| operation.invocation.f().makes_entry())
         else {
             continue;
         };
-        notes.saw();
-        let record = usize::try_from(answer.seq)
+        findings.count_item();
+        let record = usize::try_from(response.seq)
             .ok()
             .and_then(|at| ledger.get(at));
-        let problem = match record {
+        let message = match record {
             None => Some("there is no such entry: lost".to_owned()),
-            Some(record) => difference(operation, answer, record),
+            Some(record) => difference(operation, response, record),
         };
-        if let Some(problem) = problem {
-            let told = describe::operation(operation);
-            notes.violated(format!("entry {} of {told}: {problem}", answer.seq));
+        if let Some(message) = message {
+            let description = describe::operation(operation);
+            findings.violated(format!(
+                "entry {} of {description}: {message}",
+                response.seq
+            ));
         }
     }
 }
 
-/// What an entry says otherwise than the answer that rests on it.
-fn difference(operation: &Operation, answer: &Answer, record: &Record) -> Option<String> {
-    let id = answer.request.as_deref();
+/// Describes how an entry differs from the response that refers to it.
+fn difference(operation: &Operation, response: &Response, record: &Record) -> Option<String> {
+    let id = response.request.as_deref();
     if id.is_some() && record.request() != id {
-        return Some("it is another request's".to_owned());
+        return Some("it belongs to another request".to_owned());
     }
-    let Some(found) = record.found() else {
+    let Some(result) = record.result() else {
         return Some(format!("it is a `{}`", record.op()));
     };
-    if !record.is_of(&operation.asked) {
-        return Some(format!("it answers another question: {}", record.line));
+    if !record.is_of(&operation.invocation) {
+        return Some(format!("it records another operation: {}", record.line));
     }
-    if !is_answer(&answer.found, &found) {
-        return Some(format!("it says {}", describe::found(&found)));
+    if !is_answer(&response.result, &result) {
+        return Some(format!("it records {}", describe::op_result(&result)));
     }
-    let time = answer.time_us.is_some() && answer.time_us != record.time_us();
+    let time = response.time_us.is_some() && response.time_us != record.time_us();
     time.then(|| "it has another time".to_owned())
 }
 
-fn is_answer(answer: &Found, held: &Found) -> bool {
-    match (answer, held) {
-        // An entry does not say whether it renews: its version does, and the replay sees that.
+fn is_answer(response: &OpResult, held: &OpResult) -> bool {
+    match (response, held) {
+        // An entry has no renewal flag. Its version implies it, and the replay checks that.
         (
-            Found::Written {
+            OpResult::Written {
                 version,
                 expires_us,
                 ..
             },
-            Found::Written {
+            OpResult::Written {
                 version: held_version,
                 expires_us: held_expires,
                 ..
             },
         ) => version == held_version && expires_us == held_expires,
-        _ => answer == held,
+        _ => response == held,
     }
 }
 
-/// A life, with the times and places that only the ledger tells.
+/// A result's model, with the times and sequence numbers that only the ledger has.
 #[derive(Default)]
-struct Kept {
-    life: Life,
-    /// Deadline and newest write of each version.
+struct TrackedResult {
+    model: ResultModel,
+    /// The expiry time and latest write of each version.
     written: BTreeMap<u64, (u64, u64)>,
 }
 
-fn replay(ledger: &[Record], notes: &mut Notes) {
-    let mut lives: BTreeMap<String, Kept> = BTreeMap::new();
+fn replay(ledger: &[Record], findings: &mut Findings) {
+    let mut models: BTreeMap<String, TrackedResult> = BTreeMap::new();
     for (seq, record) in (0_u64..).zip(ledger) {
         let op = record.op();
-        let strange = op == "model.supersede" || record.body_str("pattern") == Some("result-only");
-        if strange {
-            notes.doubted(format!(
-                "entry {seq}: `{op}` with models or without a lookup"
+        let is_unmodelled =
+            op == "model.supersede" || record.body_str("pattern") == Some("result-only");
+        if is_unmodelled {
+            findings.inconclusive(format!(
+                "entry {seq}: `{op}` is not modelled (model operation or result-only)"
             ));
             return;
         }
         let Some(key) = record.key() else { continue };
         if op == "cache.expire" {
-            let kept = lives.entry(key).or_default();
-            if let Some(problem) = kept.expire(record) {
-                notes.violated(format!("entry {seq}: {problem}"));
+            let tracked = models.entry(key).or_default();
+            if let Some(message) = tracked.expire(record) {
+                findings.violated(format!("entry {seq}: {message}"));
             }
             continue;
         }
         if op.starts_with("ledger.") || op == "cache.read_as_of" || op == "cache.verify" {
             continue;
         }
-        let (Some(asked), Some(found)) = (record.asked(), record.found()) else {
-            notes.doubted(format!("entry {seq}: `{op}` is not understood"));
+        let (Some(invocation), Some(result)) = (record.invocation(), record.result()) else {
+            findings.inconclusive(format!("entry {seq}: `{op}` is not understood"));
             return;
         };
-        if let Some(problem) = take(&mut lives, seq, record, &asked, &found) {
-            notes.violated(format!(
-                "entry {seq}, `{op}` of `{}`: {problem}",
+        if let Some(message) = take(&mut models, seq, record, &invocation, &result) {
+            findings.violated(format!(
+                "entry {seq}, `{op}` of `{}`: {message}",
                 brief(&key)
             ));
         }
     }
 }
 
-/// Takes an entry into the lives; says what is wrong with it, if anything is.
+/// Applies an entry to the models. Returns a description if it is invalid.
 fn take(
-    lives: &mut BTreeMap<String, Kept>,
+    models: &mut BTreeMap<String, TrackedResult>,
     seq: u64,
     record: &Record,
-    asked: &Asked,
-    found: &Found,
+    invocation: &Invocation,
+    result: &OpResult,
 ) -> Option<String> {
-    let key = asked.key()?.to_owned();
+    let key = invocation.key()?.to_owned();
     let now_us = record.time_us()?;
-    let hindrance = match asked {
-        Asked::Supersede { successor, .. } => hindrance(lives, &key, successor),
+    let successor_error = match invocation {
+        Invocation::Supersede { successor, .. } => successor_error(models, &key, successor),
         _ => None,
     };
-    let kept = lives.entry(key).or_default();
-    let met = kept.met_at(now_us);
-    let before = met.in_words();
-    let (demanded, after) = met.decide(asked, hindrance);
-    // A deadline alone leaves no trace in the ledger: a lookup that finds it passed does, and so does what
-    // changes the result. After anything else the log itself may still expire it.
-    if asked.f() == F::Get || after != met {
-        kept.life = after;
+    let tracked = models.entry(key).or_default();
+    let current = tracked.state_at(now_us);
+    let before = current.describe();
+    let (expected, after) = current.decide(invocation, successor_error);
+    // Expiry alone leaves no trace in the ledger; only a lookup or a change that observes it does.
+    // After any other operation, the log may still expire the result itself.
+    if invocation.f() == F::Get || after != current {
+        tracked.model = after;
     }
-    let held = match (found, &demanded) {
+    let held = match (result, &expected) {
         (
-            Found::Written {
+            OpResult::Written {
                 version,
                 expires_us,
                 ..
             },
-            Found::Written { renewed, .. },
+            OpResult::Written { renewed, .. },
         ) => {
-            kept.written.insert(*version, (*expires_us, seq));
-            Found::Written {
+            tracked.written.insert(*version, (*expires_us, seq));
+            OpResult::Written {
                 version: *version,
                 renewed: *renewed,
                 expires_us: *expires_us,
             }
         }
-        _ => found.clone(),
+        _ => result.clone(),
     };
-    if !agrees(&demanded, &held) {
-        let (demanded, found) = (describe::found(&demanded), describe::found(found));
+    if !agrees(&expected, &held) {
+        let (expected, result) = (describe::op_result(&expected), describe::op_result(result));
         return Some(format!(
-            "it says {found}, but the result is {before}: {demanded}"
+            "it records {result}, but the result is {before}: {expected}"
         ));
     }
-    match found {
-        Found::Hit { write_seq, .. } if kept.write_seq() != Some(*write_seq) => Some(format!(
-            "its write is {:?}, not {write_seq}",
-            kept.write_seq()
-        )),
+    match result {
+        OpResult::Hit { write_seq, .. } if tracked.write_seq() != Some(*write_seq) => Some(
+            format!("its write is {:?}, not {write_seq}", tracked.write_seq()),
+        ),
         _ => None,
     }
 }
 
-/// Why a result cannot take another's place, by the lives before.
-fn hindrance(lives: &BTreeMap<String, Kept>, key: &str, successor: &str) -> Option<&'static str> {
-    const LOOKED_AT_MAX: usize = 64;
+/// Returns the reason why `successor` cannot replace `key`, if any.
+fn successor_error(
+    models: &BTreeMap<String, TrackedResult>,
+    key: &str,
+    successor: &str,
+) -> Option<&'static str> {
+    const CHAIN_LEN_MAX: usize = 64;
     let mut at = successor;
-    for step in 0..LOOKED_AT_MAX {
+    for step in 0..CHAIN_LEN_MAX {
         if at == key {
             return Some("successor_circular");
         }
-        match lives.get(at).map(|kept| &kept.life.standing) {
-            None | Some(Standing::Absent) if step == 0 => return Some("successor_absent"),
-            Some(Standing::Superseded(next)) => at = next,
+        match models.get(at).map(|tracked| &tracked.model.status) {
+            None | Some(Status::Absent) if step == 0 => return Some("successor_absent"),
+            Some(Status::Superseded(next)) => at = next,
             _ => return None,
         }
     }
     Some("successor_chain_too_long")
 }
 
-impl Kept {
+impl TrackedResult {
     fn deadline_us(&self) -> Option<u64> {
         self.written
-            .get(&self.life.version)
+            .get(&self.model.version)
             .map(|(deadline, _)| *deadline)
     }
 
     fn write_seq(&self) -> Option<u64> {
-        self.written.get(&self.life.version).map(|(_, seq)| *seq)
+        self.written.get(&self.model.version).map(|(_, seq)| *seq)
     }
 
-    /// The life that an operation at this time meets.
-    fn met_at(&self, now_us: u64) -> Life {
+    /// Returns the state that an operation at this time sees.
+    fn state_at(&self, now_us: u64) -> ResultModel {
         let overdue = self
             .deadline_us()
             .is_some_and(|deadline| deadline <= now_us);
-        let expired = self.life.expired().filter(|_| overdue);
-        expired.unwrap_or_else(|| self.life.clone())
+        let expired = self.model.expired().filter(|_| overdue);
+        expired.unwrap_or_else(|| self.model.clone())
     }
 
     fn expire(&mut self, record: &Record) -> Option<String> {
         let due = self.deadline_us() <= record.time_us() && self.deadline_us().is_some();
-        match self.life.expired() {
+        match self.model.expired() {
             Some(_) if !due => Some("it expires before its deadline".to_owned()),
             Some(_) if self.write_seq() != record.body_int("write_seq") => {
-                Some("it names another write".to_owned())
+                Some("it refers to another write".to_owned())
             }
             Some(expired) => {
-                self.life = expired;
+                self.model = expired;
                 None
             }
-            None => Some(format!("it expires what is {}", self.life.in_words())),
+            None => Some(format!(
+                "it expires a result that is {}",
+                self.model.describe()
+            )),
         }
     }
 }
 
-/// By invocation, keeping the greatest place that was answered before. What was sent more than once under
-/// one id was asked when it was first sent; what was not answered stands where its id does, if it does.
-fn sweep(run: &Run, notes: &mut Notes) {
-    let ids = places(run.ledger());
-    let own = run.once.iter().filter(|one| one.asked.f().makes_entry());
-    let place = |one: &Operation| match &one.outcome {
-        Outcome::Ok(answer) => Some(answer.seq),
-        Outcome::Unknown(_) => ids.get(one.request()?).copied(),
+/// Checks real-time order. Sweeps the operations by invocation, tracking the highest sequence
+/// number completed so far. A retried operation counts from its first attempt; an unknown one is
+/// placed at its ID's entry, if there is one.
+fn sweep(run: &Run, findings: &mut Findings) {
+    let ids = positions(run.ledger());
+    let own = run
+        .merged
+        .iter()
+        .filter(|op| op.invocation.f().makes_entry());
+    let position = |op: &Operation| match &op.outcome {
+        Outcome::Ok(response) => Some(response.seq),
+        Outcome::Unknown(_) => ids.get(op.request()?).copied(),
         Outcome::Failed(_) => None,
     };
     let mut ends: Vec<(u64, u64, u64)> = own
         .clone()
-        .filter_map(|one| Some((one.completed_ns?, one.answer()?.seq, one.index)))
+        .filter_map(|op| Some((op.completed_ns?, op.response()?.seq, op.index)))
         .collect();
     ends.sort_unstable();
     let mut ends = ends.into_iter().peekable();
@@ -270,9 +284,9 @@ fn sweep(run: &Run, notes: &mut Notes) {
                 (greatest, of) = (Some(seq), index);
             }
         }
-        if let Some(place) = place(operation).filter(|place| Some(*place) <= greatest) {
-            notes.violated(format!(
-                "{} stands at {place}, though [{of}] was answered before with {}",
+        if let Some(position) = position(operation).filter(|position| Some(*position) <= greatest) {
+            findings.violated(format!(
+                "{} is at {position}, although [{of}] completed earlier at {}",
                 describe::operation(operation),
                 greatest.unwrap_or_default()
             ));
@@ -280,13 +294,13 @@ fn sweep(run: &Run, notes: &mut Notes) {
     }
 }
 
-/// Where the first change of each id stands.
-fn places(ledger: &[Record]) -> BTreeMap<&str, u64> {
-    let mut places = BTreeMap::new();
+/// Maps each request ID to the sequence number of its first change.
+fn positions(ledger: &[Record]) -> BTreeMap<&str, u64> {
+    let mut positions = BTreeMap::new();
     for (seq, record) in (0_u64..).zip(ledger).filter(|(_, one)| one.is_change()) {
         if let Some(id) = record.request() {
-            places.entry(id).or_insert(seq);
+            positions.entry(id).or_insert(seq);
         }
     }
-    places
+    positions
 }

@@ -1,64 +1,65 @@
-//! L18, L19: every call ends in time; and after the last fault, the cluster serves again.
+//! L18, L19: every call completes in time, and the cluster recovers after the last fault.
 //!
-//! A call may take its timeout and a second. After the last fault ended a change must be answered within the
-//! plan's bound; without faults, after the history begins. Nothing is said about the time while a fault lasts.
+//! A call may take its timeout plus one second. A change must be acknowledged within the plan's
+//! bound after the last fault ends or, without faults, after the history begins. Availability
+//! during faults is not checked.
 
 use super::describe;
-use super::faults::Lasting;
-use super::{Judgement, Notes, Run};
-use crate::history::{Outcome, What};
+use super::faults::ActiveFaults;
+use super::{CheckResult, Findings, Run};
+use crate::history::{EventKind, Outcome};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "liveness";
 
-/// What a call may take beyond its timeout: to notice it, and to be scheduled.
+/// The time allowed beyond a call's timeout, for detecting it and for scheduling.
 const GRACE_MS: u64 = 1_000;
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
     for operation in run.all() {
-        notes.saw();
+        findings.count_item();
         let millis = run.plan.timeout_ms.saturating_add(GRACE_MS);
         let allowed_ns = millis.saturating_mul(1_000_000);
         let took = operation.completed_ns.map(|at| at - operation.invoked_ns);
-        notes.demand(took.is_some_and(|took| took <= allowed_ns), || {
+        findings.require(took.is_some_and(|took| took <= allowed_ns), || {
             format!("{}: not within {millis} ms", describe::operation(operation))
         });
-        if let Outcome::Failed(trouble) | Outcome::Unknown(Some(trouble)) = &operation.outcome {
-            notes.demand(!trouble.error.is_empty(), || {
-                format!("{}: has no reason", describe::operation(operation))
+        if let Outcome::Failed(failure) | Outcome::Unknown(Some(failure)) = &operation.outcome {
+            findings.require(!failure.error.is_empty(), || {
+                format!("{}: has no error code", describe::operation(operation))
             });
         }
     }
-    recovers(run, &mut notes);
-    notes.close(NAME, "operations")
+    recovers(run, &mut findings);
+    findings.finish(NAME, "operations")
 }
 
-fn recovers(run: &Run, notes: &mut Notes) {
-    let mut lasting = Lasting::default();
+fn recovers(run: &Run, findings: &mut Findings) {
+    let mut active = ActiveFaults::default();
     let first = run.history.events.first();
     let mut healed_ns = first.map_or(0, |event| event.time_ns);
     for event in &run.history.events {
-        let What::Fault(fault) = &event.what else {
+        let EventKind::Fault(fault) = &event.kind else {
             continue;
         };
         healed_ns = event.time_ns;
-        lasting.take(fault);
+        active.apply(fault);
     }
-    let lasting: Vec<&str> = lasting.names().collect();
-    if !lasting.is_empty() {
-        notes.doubted(format!("faults {lasting:?} never ended"));
+    let active: Vec<&str> = active.names().collect();
+    if !active.is_empty() {
+        findings.inconclusive(format!("faults {active:?} never ended"));
         return;
     }
-    let after = run.all().iter().filter(|one| one.invoked_ns >= healed_ns);
-    let changes = after.filter(|one| one.asked.f().is_change() && one.answer().is_some());
-    let first = changes.filter_map(|one| one.completed_ns).min();
+    let after = run.all().iter().filter(|op| op.invoked_ns >= healed_ns);
+    let changes = after.filter(|op| op.invocation.f().is_change() && op.response().is_some());
+    let first = changes.filter_map(|op| op.completed_ns).min();
     let bound_ns = run.plan.recovery_ms.saturating_mul(1_000_000);
     let bound_ns = bound_ns.saturating_add(healed_ns);
-    notes.demand(first.is_some_and(|first| first <= bound_ns), || {
+    findings.require(first.is_some_and(|first| first <= bound_ns), || {
         format!(
-            "no change was answered within {} ms of the last fault's end at {} ms",
+            "no change was acknowledged within {} ms of the last fault's end at {} ms",
             run.plan.recovery_ms,
             describe::millis(healed_ns)
         )

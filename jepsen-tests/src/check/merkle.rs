@@ -1,4 +1,4 @@
-//! RFC 6962 section 2.1, a second time: the product's own tree is what is on trial.
+//! An independent implementation of RFC 6962 section 2.1, since the product's tree is under test.
 
 use candor_ledger::digest::sha256_parts;
 
@@ -12,10 +12,10 @@ fn inner(left: &Hash, right: &Hash) -> Hash {
     sha256_parts(&[&[1], left, right])
 }
 
-/// Roots of a growing tree.
+/// Computes the root of a growing tree.
 #[derive(Default)]
 pub(super) struct Tree {
-    /// Roots of complete subtrees from the left, greatest first, each with its number of leaves.
+    /// The roots of the complete subtrees, largest first, each with its number of leaves.
     complete: Vec<(u64, Hash)>,
 }
 
@@ -29,7 +29,7 @@ impl Tree {
         self.complete.push((width, hash));
     }
 
-    /// `None` of no leaves: nothing signs that.
+    /// Returns the root, or `None` for the empty tree, which is never signed.
     pub(super) fn root(&self) -> Option<Hash> {
         let (_, last) = self.complete.last()?;
         let left = self.complete.iter().rev().skip(1);
@@ -37,8 +37,8 @@ impl Tree {
     }
 }
 
-/// The root that an inclusion path leads to (RFC 9162 section 2.1.3.2); `None` when its length is not
-/// that of this place.
+/// Computes the root from an inclusion path (RFC 9162 section 2.1.3.2). Returns `None` if the path
+/// has the wrong length.
 pub(super) fn root_of_path(leaf: Hash, index: u64, size: u64, path: &[Hash]) -> Option<Hash> {
     let mut last = size.checked_sub(1)?;
     let (mut at, mut hash) = (index, leaf);
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roots_and_paths_are_those_of_the_products_tree() {
+    fn roots_and_paths_match_the_products_tree() {
         let (mut tree, mut nodes) = (Tree::default(), MemoryNodes::new());
         let entry = |at: u64| at.to_be_bytes();
         for size in 1..=70 {

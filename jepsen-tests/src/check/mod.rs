@@ -1,26 +1,26 @@
-//! Checkers: what a stored run must have kept, one property a file.
+//! The checkers, one property per file. Each examines a stored run.
 //!
-//! | checker | property | witness |
+//! | checker | property | input |
 //! | --- | --- | --- |
-//! | `well_formed` | the history is one that processes and a nemesis can have made | history |
+//! | `well_formed` | processes and a nemesis could have produced the history | history |
 //! | `chain` | L2, L3: one gap-free chain, the same on all nodes | ledgers |
-//! | `ledger_order` | L1, L8: the ledger's order explains every answer, and respects real time | history, ledger |
-//! | `wgl` | L8: some order explains what clients were told | history alone |
-//! | `set_full` | L1, L12: what was answered is on every node; what is unknown is on all or none | history, ledgers |
+//! | `ledger_order` | L1, L8: the ledger's order explains every response and respects real time | history, ledger |
+//! | `wgl` | L8: the history is linearizable | history |
+//! | `set_full` | L1, L12: acknowledged operations are on every node; unknown ones on all or none | history, ledgers |
 //! | `exactly_once` | L10, L11: a request takes effect once, and nothing without a request | history, ledger |
-//! | `receipts` | L6: a receipt holds for ever | receipts, ledger |
+//! | `receipts` | L6: a receipt stays valid | receipts, ledger |
 //! | `checkpoints` | L5: checkpoints contradict neither each other nor the ledger | checkpoints, ledger |
-//! | `signatures` | L4: every note that was seen verifies under the trust policy | checkpoints, receipts |
-//! | `cache_validity` | L9: nothing is served after it was withdrawn | history alone |
-//! | `ttl` | L9: nothing is served after its deadline, or missed as expired before it; the ledger's time is the right one | history alone |
-//! | `session` | L13: what a client is shown does not go back | history alone |
-//! | `liveness` | L18, L19: every call ends in time; after the last fault the cluster serves | history |
-//! | `coverage` | the run did what it was planned to do | history |
-//! | `alarms` | no error was met, and no answer given, that no fault explains | history, clients |
+//! | `signatures` | L4: every observed note verifies under the trust policy | checkpoints, receipts |
+//! | `cache_validity` | L9: nothing is served after it was revoked or superseded | history |
+//! | `ttl` | L9: results expire neither late nor early, and the ledger's time is accurate | history |
+//! | `session` | L13: a client's view is monotonic | history |
+//! | `liveness` | L18, L19: every call completes in time; the cluster recovers after the last fault | history |
+//! | `coverage` | the run did what was planned | history |
+//! | `alarms` | every error and unverifiable response is explained by a fault | history, clients |
 //!
-//! A verdict is `true`, `false` or `unknown`; a run is good only if all are `true`. A checker that saw
-//! nothing says `unknown`, so that no run passes in which nothing happened. The letters are those of
-//! `README.md`, which also says what each outcome claims.
+//! A verdict is `true`, `false` or `unknown`, and a run is valid only if all are `true`. A checker
+//! with nothing to check returns `unknown`, so an empty run cannot pass. `README.md` defines the
+//! properties L1 to L20.
 
 mod alarms;
 mod cache_validity;
@@ -50,55 +50,55 @@ mod verdict;
 mod well_formed;
 mod wgl;
 
-pub use coverage_matrix::Covered;
+pub use coverage_matrix::Coverage;
 pub use record::Record;
-pub use register::{Register, Touch};
-pub use run::{Blamed, Demands, Given, Plan, Run, RunError, Seen};
-pub use search::{Call, Search, Stuck, search};
-pub use verdict::{FINDINGS_MAX, Judgement, Verdict};
+pub use register::{Register, RegisterOp};
+pub use run::{Blamed, IssuedReceipt, ObservedCheckpoint, Plan, Requirements, Run, RunError};
+pub use search::{Call, LongestPrefix, Search, search};
+pub use verdict::{CheckResult, FINDINGS_MAX, Verdict};
 
-use verdict::Notes;
+use verdict::Findings;
 
-/// One property.
+/// A checker for one property.
 #[derive(Clone, Copy, Debug)]
 pub struct Checker {
-    /// As in results.
+    /// The checker's name in results.
     pub name: &'static str,
-    /// Judges a run.
-    pub judge: fn(&Run) -> Judgement,
+    /// Checks a run.
+    pub check: fn(&Run) -> CheckResult,
 }
 
 /// Every checker.
 pub const ALL: [Checker; 15] = [
-    Checker::new(alarms::NAME, alarms::judge),
-    Checker::new(cache_validity::NAME, cache_validity::judge),
-    Checker::new(chain::NAME, chain::judge),
-    Checker::new(checkpoints::NAME, checkpoints::judge),
-    Checker::new(coverage::NAME, coverage::judge),
-    Checker::new(exactly_once::NAME, exactly_once::judge),
-    Checker::new(ledger_order::NAME, ledger_order::judge),
-    Checker::new(liveness::NAME, liveness::judge),
-    Checker::new(receipts::NAME, receipts::judge),
-    Checker::new(session::NAME, session::judge),
-    Checker::new(set_full::NAME, set_full::judge),
-    Checker::new(signatures::NAME, signatures::judge),
-    Checker::new(ttl::NAME, ttl::judge),
-    Checker::new(well_formed::NAME, well_formed::judge),
-    Checker::new(wgl::NAME, wgl::judge),
+    Checker::new(alarms::NAME, alarms::check),
+    Checker::new(cache_validity::NAME, cache_validity::check),
+    Checker::new(chain::NAME, chain::check),
+    Checker::new(checkpoints::NAME, checkpoints::check),
+    Checker::new(coverage::NAME, coverage::check),
+    Checker::new(exactly_once::NAME, exactly_once::check),
+    Checker::new(ledger_order::NAME, ledger_order::check),
+    Checker::new(liveness::NAME, liveness::check),
+    Checker::new(receipts::NAME, receipts::check),
+    Checker::new(session::NAME, session::check),
+    Checker::new(set_full::NAME, set_full::check),
+    Checker::new(signatures::NAME, signatures::check),
+    Checker::new(ttl::NAME, ttl::check),
+    Checker::new(well_formed::NAME, well_formed::check),
+    Checker::new(wgl::NAME, wgl::check),
 ];
 
 impl Checker {
-    const fn new(name: &'static str, judge: fn(&Run) -> Judgement) -> Self {
-        Self { name, judge }
+    const fn new(name: &'static str, check: fn(&Run) -> CheckResult) -> Self {
+        Self { name, check }
     }
 }
 
-/// Judges a run by every checker.
-pub fn judge(run: &Run) -> Vec<Judgement> {
-    ALL.iter().map(|checker| (checker.judge)(run)).collect()
+/// Runs every checker.
+pub fn check_all(run: &Run) -> Vec<CheckResult> {
+    ALL.iter().map(|checker| (checker.check)(run)).collect()
 }
 
-/// The search for an order as the checker `wgl` makes it, for whoever compares it with another.
+/// The model and input of the `wgl` checker, for comparing its search with other implementations.
 pub mod orders {
-    pub use super::wgl::{Ask, Lives, by_key, start, step};
+    pub use super::wgl::{ModelStates, SearchOp, by_key, start, step};
 }

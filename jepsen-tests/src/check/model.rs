@@ -1,85 +1,89 @@
-//! The life of one result, as small as it can be said.
+//! A minimal sequential model of one cached result.
 //!
-//! Written from `ledger/FORMAT.md` alone and sharing no line with the product's own rules, because a
-//! checker that asked the code under test what is right would agree with every mistake of it.
+//! It is written from `ledger/FORMAT.md` and shares no code with the product's rules, because a
+//! checker that relied on the code under test would agree with its bugs.
 //!
-//! Time is not in it: whoever uses it says when a deadline has passed ([`Life::expired`]). What concerns
-//! two results at once is not in it either: whether a successor may take over is told from outside.
+//! The model has no clock: the caller decides when a result expires ([`ResultModel::expired`]). It covers
+//! a single key, so the caller also decides whether a successor is eligible.
 
 use std::collections::BTreeMap;
 
-use crate::history::{Asked, Found, Miss};
+use crate::history::{Invocation, Miss, OpResult};
 
-/// More revoked outputs than these a result cannot have (`revoked_limit`).
+/// The maximum number of revoked outputs per result (`revoked_limit`).
 const REVOKED_MAX: usize = 32;
 
-/// Where a result stands.
+/// The state of a result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Standing {
+pub(super) enum Status {
     #[default]
     Absent,
     Active,
     Expired,
     Revoked,
-    /// To which key.
+    /// Holds the successor's key.
     Superseded(String),
 }
 
-/// Everything about one key that an answer can depend on.
+/// All of the state of one key that a response can depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Life {
-    pub(super) standing: Standing,
-    /// The newest result's output and version; meaningless while ABSENT.
+pub(super) struct ResultModel {
+    pub(super) status: Status,
+    /// The latest output and version; meaningless while ABSENT.
     pub(super) output: String,
     pub(super) version: u64,
-    /// The greatest version ever given.
+    /// The highest version ever assigned.
     version_max: u64,
     /// Revoked outputs with their versions.
     revoked: BTreeMap<String, u64>,
 }
 
-impl Life {
-    /// What an ACTIVE result is once its deadline has passed; `None` for others, which time leaves alone.
+impl ResultModel {
+    /// Returns the state after expiry, or `None` unless the result is ACTIVE.
     pub(super) fn expired(&self) -> Option<Self> {
-        (self.standing == Standing::Active).then(|| Self {
-            standing: Standing::Expired,
+        (self.status == Status::Active).then(|| Self {
+            status: Status::Expired,
             ..self.clone()
         })
     }
 
-    /// What is answered here, and what is so from then on. What the model does not know is left at
-    /// zero: compare with [`agrees`].
+    /// Returns the expected result and the next state. Fields that the model does not know are
+    /// zero, so compare results with [`agrees`].
     ///
-    /// `hindrance` is why the successor that is asked for cannot take over, if so.
-    pub(super) fn decide(&self, asked: &Asked, hindrance: Option<&str>) -> (Found, Self) {
-        match asked {
-            Asked::Attest { .. } => (Found::Attested, self.clone()),
-            Asked::Receipt { .. } => (Found::Proved, self.clone()),
-            Asked::Get { .. } => (self.get(), self.clone()),
-            Asked::Set { output, .. } => self.set(output),
-            Asked::Revoke { output, .. } => self.revoke(output),
-            Asked::Reinstate { output, .. } => self.reinstate(output),
-            Asked::Supersede { successor, .. } => self.supersede(successor, hindrance),
+    /// `successor_error` is the reason why the requested successor is not eligible, if any.
+    pub(super) fn decide(
+        &self,
+        invocation: &Invocation,
+        successor_error: Option<&str>,
+    ) -> (OpResult, Self) {
+        match invocation {
+            Invocation::Attest { .. } => (OpResult::Attested, self.clone()),
+            Invocation::Receipt { .. } => (OpResult::Proved, self.clone()),
+            Invocation::Get { .. } => (self.get(), self.clone()),
+            Invocation::Set { output, .. } => self.set(output),
+            Invocation::Revoke { output, .. } => self.revoke(output),
+            Invocation::Reinstate { output, .. } => self.reinstate(output),
+            Invocation::Supersede { successor, .. } => self.supersede(successor, successor_error),
         }
     }
 
-    fn get(&self) -> Found {
-        match &self.standing {
-            Standing::Active => Found::Hit {
+    fn get(&self) -> OpResult {
+        match &self.status {
+            Status::Active => OpResult::Hit {
                 output: self.output.clone(),
                 version: self.version,
                 write_seq: 0,
             },
-            Standing::Absent => Found::Missed(Miss::Absent),
-            Standing::Expired => Found::Missed(Miss::Expired),
-            Standing::Revoked => Found::Missed(Miss::Revoked),
-            Standing::Superseded(to) => Found::Missed(Miss::Superseded(to.clone())),
+            Status::Absent => OpResult::Missed(Miss::Absent),
+            Status::Expired => OpResult::Missed(Miss::Expired),
+            Status::Revoked => OpResult::Missed(Miss::Revoked),
+            Status::Superseded(to) => OpResult::Missed(Miss::Superseded(to.clone())),
         }
     }
 
-    fn set(&self, output: &str) -> (Found, Self) {
-        let active = self.standing == Standing::Active;
-        if matches!(self.standing, Standing::Superseded(_)) {
+    fn set(&self, output: &str) -> (OpResult, Self) {
+        let active = self.status == Status::Active;
+        if matches!(self.status, Status::Superseded(_)) {
             return self.refuse();
         }
         if self.revoked.contains_key(output) {
@@ -90,14 +94,14 @@ impl Life {
         }
         if active {
             let held = self.output.clone();
-            return (Found::Conflict { held }, self.clone());
+            return (OpResult::Conflict { held }, self.clone());
         }
         if self.revoked.len() == REVOKED_MAX {
             return self.refuse_with("revoked_limit");
         }
         let version = self.version_max + 1;
         let next = Self {
-            standing: Standing::Active,
+            status: Status::Active,
             output: output.to_owned(),
             version,
             version_max: version,
@@ -106,112 +110,112 @@ impl Life {
         (written(version, false), next)
     }
 
-    fn revoke(&self, output: &str) -> (Found, Self) {
-        match self.standing {
-            Standing::Active | Standing::Expired if self.output == output => {
+    fn revoke(&self, output: &str) -> (OpResult, Self) {
+        match self.status {
+            Status::Active | Status::Expired if self.output == output => {
                 let mut next = self.clone();
-                next.standing = Standing::Revoked;
+                next.status = Status::Revoked;
                 next.revoked.insert(output.to_owned(), self.version);
                 let version = self.version;
-                (Found::Revoked { version }, next)
+                (OpResult::Revoked { version }, next)
             }
-            Standing::Active | Standing::Expired => self.refuse_with("output_mismatch"),
+            Status::Active | Status::Expired => self.refuse_with("output_mismatch"),
             _ => self.refuse(),
         }
     }
 
-    fn reinstate(&self, output: &str) -> (Found, Self) {
-        if matches!(self.standing, Standing::Absent | Standing::Superseded(_)) {
+    fn reinstate(&self, output: &str) -> (OpResult, Self) {
+        if matches!(self.status, Status::Absent | Status::Superseded(_)) {
             return self.refuse();
         }
         match self.revoked.get(output) {
             None => self.refuse_with("not_revoked"),
-            Some(_) if self.standing == Standing::Active => self.refuse_with("version_active"),
+            Some(_) if self.status == Status::Active => self.refuse_with("version_active"),
             Some(version) => {
                 let version = *version;
                 let mut next = self.clone();
-                next.standing = Standing::Active;
+                next.status = Status::Active;
                 output.clone_into(&mut next.output);
                 next.version = version;
                 next.revoked.remove(output);
-                (Found::Reinstated { version }, next)
+                (OpResult::Reinstated { version }, next)
             }
         }
     }
 
-    fn supersede(&self, successor: &str, hindrance: Option<&str>) -> (Found, Self) {
-        match (&self.standing, hindrance) {
-            (Standing::Active | Standing::Expired, Some(reason)) => {
+    fn supersede(&self, successor: &str, successor_error: Option<&str>) -> (OpResult, Self) {
+        match (&self.status, successor_error) {
+            (Status::Active | Status::Expired, Some(reason)) => {
                 let (reason, successor) = (reason.to_owned(), Some(successor.to_owned()));
-                (Found::Refused { reason, successor }, self.clone())
+                (OpResult::Refused { reason, successor }, self.clone())
             }
-            (Standing::Active | Standing::Expired, None) => {
+            (Status::Active | Status::Expired, None) => {
                 let mut next = self.clone();
-                next.standing = Standing::Superseded(successor.to_owned());
-                (Found::Superseded, next)
+                next.status = Status::Superseded(successor.to_owned());
+                (OpResult::Superseded, next)
             }
             _ => self.refuse(),
         }
     }
 
-    /// Refuses because of the standing.
-    fn refuse(&self) -> (Found, Self) {
-        match &self.standing {
-            Standing::Absent => self.refuse_with("absent"),
-            Standing::Active => self.refuse_with("active"),
-            Standing::Expired => self.refuse_with("expired"),
-            Standing::Revoked => self.refuse_with("revoked"),
-            Standing::Superseded(to) => {
+    /// Refuses with the current state as the reason.
+    fn refuse(&self) -> (OpResult, Self) {
+        match &self.status {
+            Status::Absent => self.refuse_with("absent"),
+            Status::Active => self.refuse_with("active"),
+            Status::Expired => self.refuse_with("expired"),
+            Status::Revoked => self.refuse_with("revoked"),
+            Status::Superseded(to) => {
                 let (reason, successor) = ("superseded".to_owned(), Some(to.clone()));
-                (Found::Refused { reason, successor }, self.clone())
+                (OpResult::Refused { reason, successor }, self.clone())
             }
         }
     }
 
-    fn refuse_with(&self, reason: &str) -> (Found, Self) {
+    fn refuse_with(&self, reason: &str) -> (OpResult, Self) {
         let reason = reason.to_owned();
         let successor = None;
-        (Found::Refused { reason, successor }, self.clone())
+        (OpResult::Refused { reason, successor }, self.clone())
     }
 }
 
-/// Whether an answer is the one that the model demands, as far as the model knows.
-pub(super) fn agrees(demanded: &Found, got: &Found) -> bool {
-    match (demanded, got) {
+/// Whether a result matches the expected one in all fields that the model knows.
+pub(super) fn agrees(expected: &OpResult, got: &OpResult) -> bool {
+    match (expected, got) {
         (
-            Found::Hit {
+            OpResult::Hit {
                 output, version, ..
             },
-            Found::Hit {
+            OpResult::Hit {
                 output: got_output,
                 version: got_version,
                 ..
             },
         ) => output == got_output && version == got_version,
         (
-            Found::Written {
+            OpResult::Written {
                 version, renewed, ..
             },
-            Found::Written {
+            OpResult::Written {
                 version: got_version,
                 renewed: got_renewed,
                 ..
             },
         ) => version == got_version && renewed == got_renewed,
-        _ => demanded == got,
+        _ => expected == got,
     }
 }
 
-/// Refusals of a supersession that depend on other results.
-pub(super) fn is_about_successor(found: &Found) -> Option<&str> {
-    match found {
-        Found::Refused { reason, .. } if reason.starts_with("successor_") => Some(reason),
+/// Returns the reason of a refused supersession if it depends on other results.
+pub(super) fn is_about_successor(result: &OpResult) -> Option<&str> {
+    match result {
+        OpResult::Refused { reason, .. } if reason.starts_with("successor_") => Some(reason),
         _ => None,
     }
 }
 
-fn written(version: u64, renewed: bool) -> Found {
-    Found::Written {
+fn written(version: u64, renewed: bool) -> OpResult {
+    OpResult::Written {
         version,
         renewed,
         expires_us: 0,

@@ -1,13 +1,13 @@
-//! The text of a checkpoint and a receipt, read line by line without the product's reader.
+//! Parses checkpoints and receipts without the product's parser.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 use super::merkle::Hash;
 
-/// What a note states. Its signatures are looked at by `signatures`.
+/// The contents of a checkpoint note. `signatures` checks its signatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Stated {
-    /// All that is signed.
+pub(super) struct ParsedCheckpoint {
+    /// The signed text.
     pub(super) text: String,
     pub(super) origin: String,
     pub(super) size: u64,
@@ -20,14 +20,14 @@ pub(super) struct Stated {
 
 /// An entry with its proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Shown {
+pub(super) struct ParsedReceipt {
     pub(super) entry: String,
     pub(super) index: u64,
     pub(super) path: Vec<Hash>,
     pub(super) note: String,
 }
 
-impl Stated {
+impl ParsedCheckpoint {
     pub(super) fn read(note: &str) -> Option<Self> {
         let (text, _) = note.split_once("\n\n").unwrap_or((note.trim_end(), ""));
         let mut lines = text.lines();
@@ -52,7 +52,7 @@ impl Stated {
     }
 }
 
-impl Shown {
+impl ParsedReceipt {
     pub(super) fn read(receipt: &str) -> Option<Self> {
         let (entry, rest) = receipt.split_once('\n')?;
         let rest = rest.strip_prefix("c2sp.org/tlog-proof@v1\nindex ")?;

@@ -1,21 +1,21 @@
-//! The best of what lies before a place, in the logarithm of its number.
+//! Prefix-maximum queries in logarithmic time.
 
 use std::collections::BTreeMap;
 
-/// Values at places, of which only those are kept that are greater than all before them.
+/// Values by position. Only values greater than all earlier ones are stored.
 #[derive(Debug)]
-pub(super) struct Best<V> {
+pub(super) struct PrefixMax<V> {
     steps: BTreeMap<u64, V>,
 }
 
-impl<V> Default for Best<V> {
+impl<V> Default for PrefixMax<V> {
     fn default() -> Self {
         let steps = BTreeMap::new();
         Self { steps }
     }
 }
 
-impl<V: Copy + Ord> Best<V> {
+impl<V: Copy + Ord> PrefixMax<V> {
     pub(super) fn put(&mut self, at: u64, value: V) {
         let before = self.steps.range(..=at).next_back();
         if before.is_some_and(|(_, before)| *before >= value) {
@@ -32,12 +32,12 @@ impl<V: Copy + Ord> Best<V> {
         self.steps.insert(at, value);
     }
 
-    /// The greatest value at this place or before it.
+    /// Returns the greatest value at or before `at`.
     pub(super) fn upto(&self, at: u64) -> Option<V> {
         self.steps.range(..=at).next_back().map(|(_, value)| *value)
     }
 
-    /// The greatest value at a place before this one.
+    /// Returns the greatest value strictly before `at`.
     pub(super) fn before(&self, at: u64) -> Option<V> {
         self.steps.range(..at).next_back().map(|(_, value)| *value)
     }
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_greatest_of_all_that_were_put_before() {
+    fn queries_match_a_linear_scan() {
         let mut state = 7_u64;
         let mut next = |below: u64| {
             state = state
@@ -56,27 +56,27 @@ mod tests {
                 .wrapping_add(1);
             (state >> 33) % below
         };
-        let (mut best, mut all) = (Best::default(), Vec::new());
+        let (mut maxima, mut all) = (PrefixMax::default(), Vec::new());
         for _ in 0..2_000 {
-            let (at, value, asked) = (next(50), next(1_000), next(52));
-            best.put(at, value);
+            let (at, value, query) = (next(50), next(1_000), next(52));
+            maxima.put(at, value);
             all.push((at, value));
             if all.len() % 40 == 0 {
-                (best, all) = (Best::default(), Vec::new());
+                (maxima, all) = (PrefixMax::default(), Vec::new());
             }
             let greatest = |upto: u64| {
                 let before = all.iter().filter(|(at, _)| *at < upto);
                 before.map(|(_, value)| *value).max()
             };
             assert_eq!(
-                best.before(asked),
-                greatest(asked),
-                "before {asked} of {all:?}"
+                maxima.before(query),
+                greatest(query),
+                "before {query} of {all:?}"
             );
             assert_eq!(
-                best.upto(asked),
-                greatest(asked + 1),
-                "up to {asked} of {all:?}"
+                maxima.upto(query),
+                greatest(query + 1),
+                "up to {query} of {all:?}"
             );
         }
     }

@@ -1,90 +1,91 @@
-//! L6: a receipt, once given, holds for ever.
+//! L6: a receipt stays valid forever.
 //!
-//! Each is checked against the ledger as it is at the end, after everything that the run did: its entry
-//! is still the one at its place, which is the one asked for, and its path leads to the root of its checkpoint. That this root is the
-//! ledger's is `checkpoints`; that it is signed is `signatures`. Unknown when a receipt that was asked for and
-//! given was not kept.
+//! Each receipt is checked against the final ledger: it is for the requested entry, that entry is
+//! unchanged, and its path leads to its checkpoint's root. `checkpoints` checks that root against
+//! the ledger, and `signatures` checks that it is signed. The verdict is unknown if a requested
+//! receipt was not stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::describe;
 use super::merkle::{leaf, root_of_path};
-use super::note::{Shown, Stated};
-use super::{Given, Judgement, Notes, Run};
-use crate::history::{Answer, Asked, F, Operation};
+use super::note::{ParsedCheckpoint, ParsedReceipt};
+use super::{CheckResult, Findings, IssuedReceipt, Run};
+use crate::history::{F, Invocation, Operation, Response};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "receipts";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
-    let mut given_to: BTreeSet<u64> = BTreeSet::new();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
+    let mut with_receipt: BTreeSet<u64> = BTreeSet::new();
     let by_index: BTreeMap<u64, &Operation> =
         run.all().iter().map(|one| (one.index, one)).collect();
-    for given in &run.receipts {
-        notes.saw();
-        given_to.insert(given.index);
-        let answer = by_index.get(&given.index).and_then(|one| one.answer());
-        match answer.map(|answer| problem(run, answer, given)) {
-            None => notes.doubted(format!(
-                "the receipt of [{}]: nothing was answered there",
-                given.index
+    for issued in &run.receipts {
+        findings.count_item();
+        with_receipt.insert(issued.index);
+        let response = by_index.get(&issued.index).and_then(|one| one.response());
+        match response.map(|response| violation(run, response, issued)) {
+            None => findings.inconclusive(format!(
+                "the receipt of [{}]: that operation has no response",
+                issued.index
             )),
             Some(None) => {}
-            Some(Some(problem)) => {
-                notes.violated(format!("the receipt of [{}]: {problem}", given.index));
+            Some(Some(violation)) => {
+                findings.violated(format!("the receipt of [{}]: {violation}", issued.index));
             }
         }
     }
     for operation in run.all() {
-        if let (Asked::Receipt { seq }, Some(answer)) = (&operation.asked, operation.answer()) {
-            let told = || describe::operation(operation);
-            notes.demand(*seq == answer.seq, || {
-                format!("{}: it was shown entry {}", told(), answer.seq)
+        if let (Invocation::Receipt { seq }, Some(response)) =
+            (&operation.invocation, operation.response())
+        {
+            let description = || describe::operation(operation);
+            findings.require(*seq == response.seq, || {
+                format!("{}: it received entry {}", description(), response.seq)
             });
         }
-        let is_kept = operation.asked.f() != F::Receipt
-            || operation.answer().is_none()
-            || given_to.contains(&operation.index);
-        if !is_kept {
-            let told = describe::operation(operation);
-            notes.doubted(format!("{told}: the receipt was not kept"));
+        let is_stored = operation.invocation.f() != F::Receipt
+            || operation.response().is_none()
+            || with_receipt.contains(&operation.index);
+        if !is_stored {
+            let description = describe::operation(operation);
+            findings.inconclusive(format!("{description}: the receipt was not stored"));
         }
     }
-    notes.close(NAME, "receipts")
+    findings.finish(NAME, "receipts")
 }
 
-fn problem(run: &Run, answer: &Answer, given: &Given) -> Option<String> {
-    let Some(shown) = Shown::read(&given.receipt) else {
+fn violation(run: &Run, response: &Response, issued: &IssuedReceipt) -> Option<String> {
+    let Some(parsed) = ParsedReceipt::read(&issued.receipt) else {
         return Some("it cannot be read".to_owned());
     };
-    let Some(checkpoint) = Stated::read(&shown.note) else {
+    let Some(checkpoint) = ParsedCheckpoint::read(&parsed.note) else {
         return Some("its checkpoint cannot be read".to_owned());
     };
-    if answer.seq != shown.index {
+    if response.seq != parsed.index {
         return Some(format!(
-            "it is of entry {}, which was not asked for",
-            shown.index
+            "it is for entry {}, which was not requested",
+            parsed.index
         ));
     }
-    let leaf = leaf(shown.entry.as_bytes());
-    let root = root_of_path(leaf, shown.index, checkpoint.size, &shown.path);
+    let leaf = leaf(parsed.entry.as_bytes());
+    let root = root_of_path(leaf, parsed.index, checkpoint.size, &parsed.path);
     if root != Some(checkpoint.root) {
         return Some("its path does not lead to the root of its checkpoint".to_owned());
     }
-    let now = usize::try_from(shown.index)
+    let now = usize::try_from(parsed.index)
         .ok()
         .and_then(|at| run.ledger().get(at));
     match now {
         None => Some(format!(
             "entry {} is not in the ledger any more",
-            shown.index
+            parsed.index
         )),
-        Some(record) if record.line != shown.entry => Some(format!(
-            "entry {} of the ledger is another one now",
-            shown.index
-        )),
+        Some(record) if record.line != parsed.entry => {
+            Some(format!("entry {} of the ledger has changed", parsed.index))
+        }
         Some(_) => None,
     }
 }

@@ -1,25 +1,24 @@
-//! One line of the ledger, read without the product's own reader.
+//! One ledger entry, parsed without the product's parser.
 //!
-//! The members that checkers ask for are read one by one from plain JSON; what is missing is found by the
-//! checker that needs it.
+//! Fields are read from plain JSON on demand. The checker that needs a missing field reports it.
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
 use serde_json::Value;
 
-use crate::history::{Asked, Found, Miss, hex_of, key_of};
+use crate::history::{Invocation, Miss, OpResult, hex_of, key_of};
 
 /// An entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// Its bytes, without LF.
     pub line: String,
-    /// The JSON, [`Value::Null`] when it is none.
+    /// The parsed JSON, or [`Value::Null`] if the line is invalid.
     json: Value,
 }
 
 impl Record {
-    /// Takes a line as it is.
+    /// Wraps a line without validating it.
     pub fn read(line: &str) -> Self {
         Self {
             line: line.to_owned(),
@@ -27,22 +26,22 @@ impl Record {
         }
     }
 
-    /// `sha3-256:` of its bytes: the next entry's `prev`.
+    /// Returns the tagged SHA3-256 of the line, which is the next entry's `prev`.
     pub fn digest(&self) -> String {
         format!("sha3-256:{}", hex::encode(sha3_256(self.line.as_bytes())))
     }
 
-    /// A member that is a string.
+    /// Returns a string field.
     pub fn str(&self, key: &str) -> Option<&str> {
         self.json.get(key)?.as_str()
     }
 
-    /// A member that is a whole number.
+    /// Returns an integer field.
     pub fn int(&self, key: &str) -> Option<u64> {
         self.json.get(key)?.as_u64()
     }
 
-    /// A member that is a whole number or null; the outer `None` for anything else.
+    /// Returns a nullable integer field. The outer `None` means that it is neither.
     pub fn int_or_null(&self, key: &str) -> Option<Option<u64>> {
         match self.json.get(key)? {
             Value::Null => Some(None),
@@ -50,83 +49,85 @@ impl Record {
         }
     }
 
-    /// A member of the body that is a string.
+    /// Returns a string field of the body.
     pub fn body_str(&self, key: &str) -> Option<&str> {
         self.json.get("body")?.get(key)?.as_str()
     }
 
-    /// A member of the body that is a whole number.
+    /// Returns an integer field of the body.
     pub fn body_int(&self, key: &str) -> Option<u64> {
         self.json.get("body")?.get(key)?.as_u64()
     }
 
-    /// What it says happened.
+    /// Returns the operation's name.
     pub fn op(&self) -> &str {
         self.str("op").unwrap_or_default()
     }
 
-    /// Its place.
+    /// Returns the sequence number.
     pub fn seq(&self) -> Option<u64> {
         self.int("seq")
     }
 
-    /// Its time, microseconds since the Unix epoch.
+    /// Returns the time in microseconds since the Unix epoch.
     pub fn time_us(&self) -> Option<u64> {
         Micros::parse(self.str("time")?).ok().map(|time| time.0)
     }
 
-    /// Whose lifecycle it belongs to.
+    /// Returns the tenant and subject.
     pub fn lifecycle(&self) -> Option<(&str, &str)> {
         Some((self.str("tenant")?, self.str("subject")?))
     }
 
-    /// The client's id of the request.
+    /// Returns the client's request ID.
     pub fn request(&self) -> Option<&str> {
         self.str("request_id")
     }
 
-    /// Whether it is the log's own doing.
+    /// Whether the log appended the entry by itself.
     pub fn is_of_the_log(&self) -> bool {
         self.str("actor") == Some("log")
     }
 
-    /// Whether the request that made it takes effect at most once: then it holds the request's digest.
+    /// Whether the entry's request takes effect at most once. Such entries contain the request's
+    /// digest.
     pub fn is_change(&self) -> bool {
         self.body_str("request").is_some()
     }
 
-    /// The key of the result it is about, as a history spells it.
+    /// Returns the result's key, as written in histories.
     pub fn key(&self) -> Option<String> {
         let (tenant, subject) = self.lifecycle()?;
         Some(key_of(tenant, subject))
     }
 
-    /// The question that it answers, as far as the entry tells; `None` for what no operation of a history asks.
-    pub fn asked(&self) -> Option<Asked> {
+    /// Reconstructs the invocation as far as possible. Returns `None` for operations that histories
+    /// do not have.
+    pub fn invocation(&self) -> Option<Invocation> {
         let key = self.key()?;
         let output = |name| self.body_str(name).map(hex_of);
         Some(match self.op() {
-            "cache.read_hit" | "cache.read_miss" => Asked::Get { key },
-            "cache.verify" => Asked::Attest { key },
-            "cache.write" => Asked::Set {
+            "cache.read_hit" | "cache.read_miss" => Invocation::Get { key },
+            "cache.verify" => Invocation::Attest { key },
+            "cache.write" => Invocation::Set {
                 key,
                 output: output("output_hash")?,
                 ttl_ms: self.body_int("ttl_ms")?,
             },
-            "cache.write_conflict" => Asked::Set {
+            "cache.write_conflict" => Invocation::Set {
                 key,
                 output: output("offered")?,
                 ttl_ms: 0,
             },
-            "cache.revoke" => Asked::Revoke {
+            "cache.revoke" => Invocation::Revoke {
                 key,
                 output: output("output_hash")?,
             },
-            "cache.reinstate" => Asked::Reinstate {
+            "cache.reinstate" => Invocation::Reinstate {
                 key,
                 output: output("output_hash")?,
             },
-            "cache.supersede" => Asked::Supersede {
+            "cache.supersede" => Invocation::Supersede {
                 successor: key_of(self.str("tenant")?, self.body_str("successor")?),
                 key,
             },
@@ -135,61 +136,61 @@ impl Record {
         })
     }
 
-    /// A refusal repeats of the question only what it rests on; the rest is left empty.
-    fn refused(&self, key: String) -> Option<Asked> {
+    /// A refusal records only the arguments that caused it; the others are left empty.
+    fn refused(&self, key: String) -> Option<Invocation> {
         let output = self.body_str("output_hash").map(hex_of).unwrap_or_default();
         Some(match self.body_str("asked")? {
-            "cache.write" => Asked::Set {
+            "cache.write" => Invocation::Set {
                 key,
                 output,
                 ttl_ms: 0,
             },
-            "cache.revoke" => Asked::Revoke { key, output },
-            "cache.reinstate" => Asked::Reinstate { key, output },
-            "cache.supersede" => Asked::Supersede {
+            "cache.revoke" => Invocation::Revoke { key, output },
+            "cache.reinstate" => Invocation::Reinstate { key, output },
+            "cache.supersede" => Invocation::Supersede {
                 successor: self.successor().unwrap_or_default(),
                 key,
             },
-            "cache.verify" => Asked::Attest { key },
+            "cache.verify" => Invocation::Attest { key },
             _ => return None,
         })
     }
 
-    /// Whether it answers this question. It holds of it what its kind has room for.
-    pub fn is_of(&self, asked: &Asked) -> bool {
-        let Some(held) = self.asked() else {
+    /// Whether the entry matches this invocation, in all arguments that its kind records.
+    pub fn is_of(&self, invocation: &Invocation) -> bool {
+        let Some(held) = self.invocation() else {
             return false;
         };
-        // A refusal tells the output only where that is the reason.
-        let told = |held: &String, output| {
+        // A refusal records the output only if that is the reason.
+        let output_matches = |held: &String, output| {
             held == output || (held.is_empty() && self.op() == "cache.refused")
         };
-        let same = match (asked, &held) {
+        let same = match (invocation, &held) {
             (
-                Asked::Set { output, ttl_ms, .. },
-                Asked::Set {
+                Invocation::Set { output, ttl_ms, .. },
+                Invocation::Set {
                     output: held,
                     ttl_ms: held_ttl,
                     ..
                 },
-            ) => told(held, output) && (self.op() != "cache.write" || ttl_ms == held_ttl),
-            (Asked::Revoke { output, .. }, Asked::Revoke { output: held, .. })
-            | (Asked::Reinstate { output, .. }, Asked::Reinstate { output: held, .. }) => {
-                told(held, output)
+            ) => output_matches(held, output) && (self.op() != "cache.write" || ttl_ms == held_ttl),
+            (Invocation::Revoke { output, .. }, Invocation::Revoke { output: held, .. })
+            | (Invocation::Reinstate { output, .. }, Invocation::Reinstate { output: held, .. }) => {
+                output_matches(held, output)
             }
-            // A refusal because of the state names the successor that stands, not the one asked for.
+            // A refusal due to the state records the existing successor, not the requested one.
             (
-                Asked::Supersede { successor, .. },
-                Asked::Supersede {
+                Invocation::Supersede { successor, .. },
+                Invocation::Supersede {
                     successor: held, ..
                 },
             ) => {
                 let of_state = self.op() == "cache.refused" && !self.is_about_successor();
                 of_state || held == successor
             }
-            _ => asked.f() == held.f(),
+            _ => invocation.f() == held.f(),
         };
-        same && asked.key() == held.key()
+        same && invocation.key() == held.key()
     }
 
     fn is_about_successor(&self) -> bool {
@@ -197,17 +198,17 @@ impl Record {
         reason.starts_with("successor_")
     }
 
-    /// What was answered, as far as the entry tells.
-    pub fn found(&self) -> Option<Found> {
+    /// Reconstructs the result as far as possible.
+    pub fn result(&self) -> Option<OpResult> {
         let version = || self.body_int("version");
         Some(match self.op() {
-            "cache.read_hit" => Found::Hit {
+            "cache.read_hit" => OpResult::Hit {
                 output: hex_of(self.body_str("output_hash")?),
                 version: version()?,
                 write_seq: self.body_int("write_seq")?,
             },
-            "cache.read_miss" => Found::Missed(self.miss()?),
-            "cache.write" => Found::Written {
+            "cache.read_miss" => OpResult::Missed(self.miss()?),
+            "cache.write" => OpResult::Written {
                 version: version()?,
                 renewed: false,
                 expires_us: self
@@ -215,18 +216,18 @@ impl Record {
                     .checked_mul(1_000)?
                     .checked_add(self.time_us()?)?,
             },
-            "cache.write_conflict" => Found::Conflict {
+            "cache.write_conflict" => OpResult::Conflict {
                 held: hex_of(self.body_str("held")?),
             },
-            "cache.revoke" => Found::Revoked {
+            "cache.revoke" => OpResult::Revoked {
                 version: version()?,
             },
-            "cache.reinstate" => Found::Reinstated {
+            "cache.reinstate" => OpResult::Reinstated {
                 version: version()?,
             },
-            "cache.supersede" => Found::Superseded,
-            "cache.verify" => Found::Attested,
-            "cache.refused" => Found::Refused {
+            "cache.supersede" => OpResult::Superseded,
+            "cache.verify" => OpResult::Attested,
+            "cache.refused" => OpResult::Refused {
                 reason: self.body_str("reason")?.to_owned(),
                 successor: self.successor(),
             },

@@ -1,47 +1,48 @@
-//! A key as a plain register, for checkers that know nothing else.
+//! Projects each key onto a plain register, for general-purpose linearizability checkers.
 //!
-//! The value is the output that is served, or none. What an answer says about versions, reasons and
-//! successors is lost, so every history that is possible for a result is possible for its register, and not
-//! the other way round. Time makes a register empty, so an expired miss is a write of nothing.
+//! The register's value is the served output, or none. Versions, reasons and successors are
+//! dropped, so every valid history of a result is valid for its register, but not the reverse.
+//! Expiry empties the register, so an expired miss is a write of none.
 //!
-//! `candor-jepsen check --write` stores it as `porcupine.jsonl`, for a search by others:
+//! `candor-jepsen check --write` stores the projection as `porcupine.jsonl`:
 //!
 //! ```text
 //! {"key": "acme/9f..", "index": 4, "call": 1203944, "return": 1904100, "touch": "is", "value": "51.."}
 //! ```
 //!
-//! A line is an operation of Porcupine: `call` and `return` are nanoseconds, and a return of null is never; such
-//! an operation may also be left out. Each key is a register by itself, null at first. It is possible that it `is` the value;
-//! `maybe` becomes it or stays; `nothing` stays; `start` becomes it, if it was null; `write` becomes it.
+//! Each line is a Porcupine operation. `call` and `return` are nanoseconds; a null `return` means
+//! that the operation never completed and may be omitted. Each key is a separate register,
+//! initially null. `is` requires the value; `maybe` may write it; `nothing` has no effect; `start`
+//! writes it and requires null; `write` writes it.
 
 use std::collections::BTreeMap;
 
 use serde_json::json;
 
 use super::search::Call;
-use super::wgl::{Ask, by_key};
-use crate::history::{Asked, Found, Miss, Operation};
+use super::wgl::{SearchOp, by_key};
+use crate::history::{Invocation, Miss, OpResult, Operation};
 
-/// The value of a register: the output that is served, if one is.
+/// The value of a register: the served output, if any.
 pub type Register = Option<String>;
 
-/// What an operation does to a register.
+/// An operation on a register.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Touch {
-    /// It is this, and stays so.
+pub enum RegisterOp {
+    /// Reads this value.
     Is(Register),
-    /// It may have become this, or stayed.
+    /// May or may not write this value.
     Maybe(Register),
-    /// It stays what it is.
+    /// Has no effect.
     Nothing,
-    /// It was none, and is this output.
+    /// Writes this output to an empty register.
     Start(String),
-    /// It becomes this, whatever it was.
+    /// Writes this value unconditionally.
     Write(Register),
 }
 
-impl Touch {
-    /// What a register may be afterwards; nothing when the operation was impossible.
+impl RegisterOp {
+    /// Returns the possible next values; none if the operation is impossible.
     pub fn step(&self, register: &Register) -> Vec<Register> {
         match self {
             Self::Is(value) if value != register => Vec::new(),
@@ -53,18 +54,18 @@ impl Touch {
         }
     }
 
-    /// The touches of each key as `porcupine.jsonl` has them, a line an operation.
+    /// Renders the operations as `porcupine.jsonl`, one per line.
     pub fn to_jsonl(all: &[Operation]) -> String {
         let mut lines = String::new();
         for (key, calls) in by_key(all) {
             for call in calls {
-                let (touch, value) = Self::of(&call.op).parts();
+                let (name, value) = Self::of(&call.op).parts();
                 let line = json!({
                     "key": key,
                     "index": call.op.index,
                     "call": call.invoked,
                     "return": call.completed,
-                    "touch": touch,
+                    "touch": name,
                     "value": value,
                 });
                 lines += &(line.to_string() + "\n");
@@ -83,48 +84,53 @@ impl Touch {
         }
     }
 
-    /// The touches of each key.
+    /// Groups the register operations by key.
     pub fn by_key(all: &[Operation]) -> BTreeMap<String, Vec<Call<Self>>> {
-        let calls = |(key, calls): (String, Vec<Call<Ask>>)| {
-            let touch = |call: &Call<Ask>| Call {
+        let calls = |(key, calls): (String, Vec<Call<SearchOp>>)| {
+            let project = |call: &Call<SearchOp>| Call {
                 op: Self::of(&call.op),
                 invoked: call.invoked,
                 completed: call.completed,
             };
-            (key, calls.iter().map(touch).collect())
+            (key, calls.iter().map(project).collect())
         };
         by_key(all).into_iter().map(calls).collect()
     }
 
-    fn of(ask: &Ask) -> Self {
-        match (&ask.found, &ask.asked) {
-            (None, Asked::Set { output, .. } | Asked::Reinstate { output, .. }) => {
+    fn of(op: &SearchOp) -> Self {
+        match (&op.result, &op.invocation) {
+            (None, Invocation::Set { output, .. } | Invocation::Reinstate { output, .. }) => {
                 Self::Maybe(Some(output.clone()))
             }
             (None, _) => Self::Maybe(None),
-            (Some(Found::Hit { output, .. } | Found::Conflict { held: output }), _) => {
+            (Some(OpResult::Hit { output, .. } | OpResult::Conflict { held: output }), _) => {
                 Self::Is(Some(output.clone()))
             }
             (
-                Some(Found::Written {
+                Some(OpResult::Written {
                     version, renewed, ..
                 }),
-                Asked::Set { output, .. },
+                Invocation::Set { output, .. },
             ) => {
                 match (renewed, version) {
                     (true, _) => Self::Is(Some(output.clone())),
                     (false, 1) => Self::Start(output.clone()),
-                    // What was there may have expired unnoticed.
+                    // The previous value may have expired unnoticed.
                     (false, _) => Self::Write(Some(output.clone())),
                 }
             }
-            (Some(Found::Reinstated { .. }), Asked::Reinstate { output, .. }) => {
+            (Some(OpResult::Reinstated { .. }), Invocation::Reinstate { output, .. }) => {
                 Self::Write(Some(output.clone()))
             }
-            (Some(Found::Missed(Miss::Expired) | Found::Revoked { .. } | Found::Superseded), _) => {
-                Self::Write(None)
-            }
-            (Some(Found::Missed(_)), _) => Self::Is(None),
+            (
+                Some(
+                    OpResult::Missed(Miss::Expired)
+                    | OpResult::Revoked { .. }
+                    | OpResult::Superseded,
+                ),
+                _,
+            ) => Self::Write(None),
+            (Some(OpResult::Missed(_)), _) => Self::Is(None),
             (Some(_), _) => Self::Nothing,
         }
     }

@@ -1,14 +1,14 @@
-//! A stored run: everything that the checkers look at, read from a folder.
+//! Reads a stored run, the input of all checkers, from a directory.
 //!
 //! ```text
-//! run.json            what was planned: Plan
-//! history.edn         the history in Jepsen's form
-//! history.jsonl       the same; where both are there, they must be equal
-//! chain-<node>.jsonl  the ledger's entries as the node's files held them at the end, a line each
-//! checkpoints.jsonl   every checkpoint that anybody saw: {"node": .., "time": .., "note": ".."}
-//! left-<node>.jsonl   the same of a node that left before the end
-//! receipts.jsonl      every receipt that was given: {"index": of the operation, "receipt": ".."}
-//! blamed.jsonl        who gave answers that a client did not believe: Blamed
+//! run.json            the plan (Plan)
+//! history.edn         the history in Jepsen's format
+//! history.jsonl       the same as JSON; if both exist, they must be equal
+//! chain-<node>.jsonl  the node's final ledger, one entry per line
+//! checkpoints.jsonl   every observed checkpoint: {"node": .., "time": .., "note": ".."}
+//! left-<node>.jsonl   the last ledger of a removed node
+//! receipts.jsonl      every issued receipt: {"index": of the operation, "receipt": ".."}
+//! blamed.jsonl        endpoints that returned unverifiable responses (Blamed)
 //! policy              the trust policy, under which all signatures must verify
 //! ```
 
@@ -20,137 +20,137 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::record::Record;
-use crate::history::{F, History, Malformed, Operation, once_each};
+use crate::history::{F, History, Malformed, Operation, merge_retries};
 
-/// What a run did, and what was meant to happen in it.
+/// A stored run and its plan.
 #[derive(Debug)]
 pub struct Run {
-    /// What was planned.
+    /// The plan.
     pub plan: Plan,
-    /// What happened.
+    /// The history.
     pub history: History,
-    /// The same as questions with answers, or why that cannot be.
+    /// The history as operations, or the reason why it is malformed.
     pub operations: Result<Vec<Operation>, Malformed>,
-    /// The same, each change once however often it was sent under one id.
-    pub once: Vec<Operation>,
+    /// The operations, with retries of each change merged.
+    pub merged: Vec<Operation>,
     /// Each node's ledger at the end, by node.
     pub chains: BTreeMap<u64, Vec<Record>>,
-    /// The ledger of each node that left, as it was then.
+    /// The ledger of each removed node at the time of its removal.
     pub left: BTreeMap<u64, Vec<Record>>,
-    /// Checkpoints that were seen.
-    pub checkpoints: Vec<Seen>,
-    /// Receipts that were given.
-    pub receipts: Vec<Given>,
-    /// Who gave answers that were not proved.
+    /// The observed checkpoints.
+    pub checkpoints: Vec<ObservedCheckpoint>,
+    /// The issued receipts.
+    pub receipts: Vec<IssuedReceipt>,
+    /// The endpoints that returned unverifiable responses.
     pub blamed: Vec<Blamed>,
     /// The trust policy's text.
     pub policy: Option<String>,
 }
 
-/// What was planned, and what it takes to be satisfied.
+/// The parameters of a run and the requirements for it to pass.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// Of all random choices.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// Whose ledgers must be there.
+    /// The nodes whose final ledgers must be present.
     pub nodes: Vec<u64>,
-    /// Members that left before the end, whose ledgers of then must be there.
+    /// The removed members, whose last ledgers must be present.
     #[serde(default)]
     pub left: Vec<u64>,
-    /// Threads of clients: a process that got `:info` goes on as its number plus this.
+    /// The number of client threads. After `:info`, a process continues as its number plus this.
     pub concurrency: u64,
-    /// How long a call may take.
+    /// The time limit for one call.
     pub timeout_ms: u64,
-    /// How far the ledger's time may be from the harness's clock, in length: a deadline may come so
+    /// The allowed drift between the ledger's time and the harness's clock. Results may expire this
     /// much early or late.
     pub clock_error_ms: u64,
-    /// How soon after the last fault a change must be answered.
+    /// The time limit from the last fault until a change is acknowledged.
     pub recovery_ms: u64,
-    /// States that the search for an order may try, for each key.
+    /// The state budget of the linearizability search, per key.
     pub states_max: usize,
-    /// The actors whose requests are in the history. Others, such as who founded the cluster, are not
-    /// looked for there.
+    /// The actors whose requests are in the history. Others, such as the operator who initialized
+    /// the cluster, are not expected there.
     pub actors: Vec<String>,
-    /// What a run must have shown to say anything.
-    pub demands: Demands,
+    /// The minimum activity for the run to be meaningful.
+    pub demands: Requirements,
 }
 
 impl Plan {
-    /// What [`Plan::states_max`] is unless somebody says otherwise.
+    /// The default for [`Plan::states_max`].
     pub const STATES_MAX: usize = 5_000_000;
 }
 
-/// What must have happened, lest a run pass in which nothing did.
+/// The minimum activity, so that an empty run cannot pass.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Demands {
-    /// Verified answers.
+pub struct Requirements {
+    /// Verified responses.
     pub ok: u64,
-    /// Verified answers by operation.
+    /// Verified responses by function.
     pub ok_of: BTreeMap<String, u64>,
-    /// Verified answers of requests that were sent while the fault lasted, by fault.
+    /// Verified responses to requests sent during a fault, by fault.
     pub ok_during: BTreeMap<String, u64>,
 }
 
-/// A checkpoint that somebody saw.
+/// A checkpoint that a node served.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Seen {
-    /// Who showed it.
+pub struct ObservedCheckpoint {
+    /// The node's ID.
     pub node: u64,
-    /// When, nanoseconds of the harness's clock.
+    /// The time in nanoseconds on the harness's clock.
     pub time: u64,
     /// The note.
     pub note: String,
 }
 
-/// A receipt that somebody was given.
+/// A receipt that a client received.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Given {
-    /// `:index` of the operation that brought it.
+pub struct IssuedReceipt {
+    /// The `:index` of the operation that returned it.
     pub index: u64,
     /// Its text.
     pub receipt: String,
 }
 
-/// An endpoint that gave answers without a good proof, by one client's word.
+/// An endpoint that returned responses without a valid proof, as reported by one client.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Blamed {
-    /// The endpoint, where the client knows.
+    /// The endpoint, if the client knows it.
     pub endpoint: Option<String>,
-    /// How many answers.
+    /// The number of such responses.
     pub answers: u64,
-    /// What was wrong with the last.
+    /// The last verification error.
     pub last: String,
 }
 
-/// A folder that holds no run.
+/// An error reading a stored run.
 #[derive(Debug, thiserror::Error)]
-#[error("{}: {problem}", path.display())]
+#[error("{}: {message}", path.display())]
 pub struct RunError {
-    /// Which file.
+    /// The file.
     pub path: PathBuf,
-    /// What is wrong with it.
-    pub problem: String,
+    /// A description of the error.
+    pub message: String,
 }
 
 impl Run {
     /// Reads a stored run.
     ///
     /// # Errors
-    /// [`RunError`] when a file is missing that every run has, or one cannot be read.
+    /// Fails if a required file is missing or any file is invalid.
     pub fn read(folder: &Path) -> Result<Self, RunError> {
         let folder = Folder(folder);
         let plan: Plan = folder.parse("run.json", |text| {
             serde_json::from_str(text).map_err(|error| error.to_string())
         })?;
         let history = folder.history()?;
-        let ledgers = |what: &str, nodes: &[u64]| {
+        let ledgers = |prefix: &str, nodes: &[u64]| {
             let ledger = |node: &u64| {
-                let name = format!("{what}-{node}.jsonl");
+                let name = format!("{prefix}-{node}.jsonl");
                 let read = |text: &str| Ok(lines(text).map(Record::read).collect());
                 Ok((*node, folder.parse(&name, read)?))
             };
@@ -158,7 +158,7 @@ impl Run {
         };
         let operations = history.operations();
         Ok(Self {
-            once: once_each(operations.as_deref().unwrap_or_default()),
+            merged: merge_retries(operations.as_deref().unwrap_or_default()),
             operations,
             history,
             chains: ledgers("chain", &plan.nodes)?,
@@ -171,32 +171,32 @@ impl Run {
         })
     }
 
-    /// The longest ledger: all others must be beginnings of it, which `chain` checks.
+    /// Returns the longest ledger. `chain` checks that all others are prefixes of it.
     pub fn ledger(&self) -> &[Record] {
-        // Of several, that of the lowest node: the last that `rev` brings.
+        // On a tie, choose the lowest node, which `rev` yields last.
         let longest = self.chains.values().rev().max_by_key(|chain| chain.len());
         longest.map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The operations, none when the history is malformed.
+    /// Returns the operations, or none if the history is malformed.
     pub fn all(&self) -> &[Operation] {
         self.operations.as_deref().unwrap_or_default()
     }
 
-    /// The thread that a process belongs to.
+    /// Returns the thread that a process belongs to.
     pub fn thread(&self, process: u64) -> u64 {
         process % self.plan.concurrency.max(1)
     }
 }
 
-impl Demands {
-    /// How many verified answers of an operation there must be.
+impl Requirements {
+    /// Returns the required number of verified responses for a function.
     pub fn of(&self, f: F) -> u64 {
         self.ok_of.get(f.as_str()).copied().unwrap_or_default()
     }
 }
 
-/// What ends in LF; a CR before it belongs to the line.
+/// Splits at LF. A preceding CR is part of the line.
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.split_terminator('\n')
 }
@@ -207,7 +207,7 @@ impl Folder<'_> {
     fn history(&self) -> Result<History, RunError> {
         let edn = self.text("history.edn")?;
         let jsonl = self.text("history.jsonl")?;
-        let read = |error: crate::history::PastError| error.to_string();
+        let read = |error: crate::history::ParseError| error.to_string();
         let parsed = match (edn, jsonl) {
             (None, None) => Err("there is no history".to_owned()),
             (Some(edn), None) => History::parse_edn(&edn).map_err(read),
@@ -220,15 +220,15 @@ impl Folder<'_> {
                     same.ok_or_else(|| "history.edn and history.jsonl differ".to_owned())
                 }),
         };
-        parsed.map_err(|problem| self.wrong("history.edn", problem))
+        parsed.map_err(|message| self.invalid("history.edn", message))
     }
 
-    /// `None` when there is no such file.
+    /// Reads a file. Returns `None` if it does not exist.
     fn text(&self, name: &str) -> Result<Option<String>, RunError> {
         match fs::read_to_string(self.0.join(name)) {
             Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.wrong(name, error.to_string())),
+            Err(error) => Err(self.invalid(name, error.to_string())),
         }
     }
 
@@ -238,22 +238,22 @@ impl Folder<'_> {
         read: impl Fn(&str) -> Result<T, String>,
     ) -> Result<T, RunError> {
         let text = self.text(name)?;
-        let text = text.ok_or_else(|| self.wrong(name, "is missing".to_owned()))?;
-        read(&text).map_err(|problem| self.wrong(name, problem))
+        let text = text.ok_or_else(|| self.invalid(name, "is missing".to_owned()))?;
+        read(&text).map_err(|message| self.invalid(name, message))
     }
 
-    /// A JSON value on each line; no file is no lines.
+    /// Parses one JSON value per line. A missing file counts as empty.
     fn lines<T: for<'de> Deserialize<'de>>(&self, name: &str) -> Result<Vec<T>, RunError> {
         let text = self.text(name)?.unwrap_or_default();
         let read = |(at, line): (usize, &str)| {
             let value: Result<T, _> = serde_json::from_str::<Value>(line).and_then(T::deserialize);
-            value.map_err(|error| self.wrong(name, format!("line {}: {error}", at + 1)))
+            value.map_err(|error| self.invalid(name, format!("line {}: {error}", at + 1)))
         };
         lines(&text).enumerate().map(read).collect()
     }
 
-    fn wrong(&self, name: &str, problem: String) -> RunError {
+    fn invalid(&self, name: &str, message: String) -> RunError {
         let path = self.0.join(name);
-        RunError { path, problem }
+        RunError { path, message }
     }
 }

@@ -1,55 +1,55 @@
-//! Is there an order? Wing and Gong's search with Lowe's memory.
+//! Linearizability search: Wing and Gong's algorithm with Lowe's memoization.
 //!
-//! Calls and returns lie in one list by time. The search takes the first call that the model allows, lifts
-//! it and its return out of the list, and starts again at the front; where it meets a return, the call
-//! it belongs to should have come before, so it takes back its last choice. A set of what was lifted,
-//! together with the state it led to, is tried once only.
+//! Calls and returns are kept in one list ordered by time. The search picks the first call that the
+//! model allows, removes it and its return from the list, and restarts at the front. On reaching a
+//! return, whose call should have been placed already, it backtracks. Each pair of a set of placed
+//! calls and a state is tried only once.
 //!
 //! J. Wing, C. Gong: Testing and verifying concurrent objects (1993). G. Lowe: Testing for linearizability
 //! (2017). A. Horn, D. Kroening: Faster linearizability checking via P-compositionality (2015).
 #![expect(
     clippy::indexing_slicing,
-    reason = "all positions are those of lists made here, and every step of the search has several"
+    reason = "all indices refer to lists built here, and every step of the search uses several"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One call, for the search.
+/// One operation as input to the search.
 #[derive(Clone, Debug)]
 pub struct Call<O> {
-    /// What the model steps with.
+    /// The operation that is applied to the model.
     pub op: O,
-    /// When it began.
+    /// The invocation time.
     pub invoked: u64,
-    /// When it was answered. `None`: it may take effect at any time from its beginning on, or never.
+    /// The completion time. With `None`, it may take effect at any later time, or never.
     pub completed: Option<u64>,
 }
 
-/// What the search came to.
+/// The outcome of the search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Search<S> {
-    /// The budget was spent before there was an answer.
+    /// The budget ran out first.
     Exhausted,
-    /// There is an order; this is one, as positions of calls.
+    /// The calls are linearizable in this order of indices.
     Linearizable(Vec<usize>),
-    /// There is none.
-    Violated(Stuck<S>),
+    /// The calls are not linearizable.
+    Violated(LongestPrefix<S>),
 }
 
-/// The farthest that any order came.
+/// The longest linearizable prefix that the search found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stuck<S> {
+pub struct LongestPrefix<S> {
     /// The calls that could be placed, in their order.
     pub placed: Vec<usize>,
     /// The state after them.
     pub state: S,
 }
 
-/// Looks for an order of the calls in which `step` allows each, and none comes before one that was answered
-/// before it began. A call that was not answered may be left out.
+/// Searches for an order of the calls in which `step` allows each one, and no call precedes another
+/// that completed before it was invoked. Calls that never completed may be omitted.
 ///
-/// Cost: at most `budget` pairs of a set of calls and a state, each kept; of the states, which are few and
-/// large, one copy.
+/// It stores at most `budget` pairs of a call set and a state. States are few and large, so each is
+/// stored once.
 pub fn search<O, S: Clone + Ord>(
     calls: &[Call<O>],
     init: S,
@@ -62,13 +62,13 @@ pub fn search<O, S: Clone + Ord>(
     let mut placed = Bits::new(calls.len());
     let mut order: Vec<(usize, S)> = Vec::new();
     let mut state = init.clone();
-    let mut left = calls.iter().filter(|call| call.completed.is_some()).count();
-    let mut farthest = Stuck {
+    let mut remaining = calls.iter().filter(|call| call.completed.is_some()).count();
+    let mut longest = LongestPrefix {
         placed: Vec::new(),
         state: init,
     };
     let mut at = list.first();
-    while left > 0 {
+    while remaining > 0 {
         if let Some(Point::Call(call)) = list.point(at) {
             if let Some(next) = step(&state, &calls[call].op) {
                 placed.insert(call);
@@ -78,7 +78,7 @@ pub fn search<O, S: Clone + Ord>(
                     if tried.len() > budget {
                         return Search::Exhausted;
                     }
-                    left -= usize::from(calls[call].completed.is_some());
+                    remaining -= usize::from(calls[call].completed.is_some());
                     order.push((call, std::mem::replace(&mut state, next)));
                     list.lift(call);
                     at = list.first();
@@ -89,15 +89,15 @@ pub fn search<O, S: Clone + Ord>(
             at = list.after(at);
             continue;
         }
-        // A return, or the end: what was placed last was placed wrongly.
-        if order.len() > farthest.placed.len() {
-            farthest.placed = order.iter().map(|(call, _)| *call).collect();
-            farthest.state = state.clone();
+        // A return or the end of the list: backtrack.
+        if order.len() > longest.placed.len() {
+            longest.placed = order.iter().map(|(call, _)| *call).collect();
+            longest.state = state.clone();
         }
         let Some((call, before)) = order.pop() else {
-            return Search::Violated(farthest);
+            return Search::Violated(longest);
         };
-        left += usize::from(calls[call].completed.is_some());
+        remaining += usize::from(calls[call].completed.is_some());
         state = before;
         placed.remove(call);
         list.put_back(call);
@@ -130,19 +130,19 @@ enum Point {
     Return,
 }
 
-/// Calls and returns by time, linked both ways. Position 0 is before all, the last one after all.
+/// A doubly linked list of calls and returns by time. The first and last positions are sentinels.
 struct List {
     points: Vec<Point>,
     next: Vec<usize>,
     prev: Vec<usize>,
-    /// Where each call lies, and its return.
+    /// The position of each call and of its return.
     call_at: Vec<usize>,
     return_at: Vec<usize>,
 }
 
 impl List {
     fn new<O>(calls: &[Call<O>]) -> Self {
-        // Of one instant, calls come first: then they are concurrent with what returns there.
+        // At equal times, calls sort before returns, which makes them concurrent.
         let mut all: Vec<(u64, bool, usize)> = Vec::with_capacity(calls.len() * 2);
         for (at, call) in calls.iter().enumerate() {
             all.push((call.invoked, false, at));
@@ -176,7 +176,7 @@ impl List {
         self.next[at]
     }
 
-    /// `None` after the end.
+    /// Returns `None` past the end.
     fn point(&self, at: usize) -> Option<Point> {
         (at + 1 < self.points.len()).then(|| self.points[at])
     }
@@ -189,7 +189,7 @@ impl List {
         }
     }
 
-    /// Only the call that was lifted last.
+    /// Reinserts a call, which must be the one removed last.
     fn put_back(&mut self, call: usize) {
         for at in [self.return_at[call], self.call_at[call]] {
             let (prev, next) = (self.prev[at], self.next[at]);

@@ -1,73 +1,73 @@
-//! L13: what a client is shown does not go back, whichever nodes it asks.
+//! L13: a client's view is monotonic, whichever nodes it uses.
 //!
-//! A session is a thread of the harness, with one client of the SDK: one question after the other, over all
-//! processes that it goes on as. Places and times of entries of its own grow; sizes of checkpoints do not
-//! shrink, for the SDK remembers the newest it has verified. What an earlier operation had asked under the
-//! same id stands where that put it.
+//! A session is one harness thread with one SDK client, across all of its processes. The sequence
+//! numbers and times of its own entries must increase. Checkpoint sizes must not decrease, because
+//! the SDK remembers the latest one that it has verified. A retry with an earlier request ID keeps
+//! the original position.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::describe;
-use super::{Judgement, Notes, Run};
-use crate::history::Answer;
+use super::{CheckResult, Findings, Run};
+use crate::history::Response;
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "session";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
-    let mut sessions: BTreeMap<u64, Shown> = BTreeMap::new();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
+    let mut sessions: BTreeMap<u64, SessionState> = BTreeMap::new();
     let mut known: BTreeSet<&str> = BTreeSet::new();
     for operation in run.all() {
-        let is_again = operation.request().is_some_and(|id| !known.insert(id));
-        let Some(answer) = operation.answer() else {
+        let is_retry = operation.request().is_some_and(|id| !known.insert(id));
+        let Some(response) = operation.response() else {
             continue;
         };
-        notes.saw();
-        let shown = sessions.entry(run.thread(operation.process)).or_default();
-        let is_own = operation.asked.f().makes_entry() && !is_again;
-        if let Some(problem) = shown.take(is_own, answer) {
-            notes.violated(format!("{}: {problem}", describe::operation(operation)));
+        findings.count_item();
+        let session = sessions.entry(run.thread(operation.process)).or_default();
+        let is_own = operation.invocation.f().makes_entry() && !is_retry;
+        if let Some(message) = session.observe(is_own, response) {
+            findings.violated(format!("{}: {message}", describe::operation(operation)));
         }
     }
-    notes.close(NAME, "answers")
+    findings.finish(NAME, "responses")
 }
 
-/// The newest that a session was shown.
+/// The latest values that a session has observed.
 #[derive(Default)]
-struct Shown {
+struct SessionState {
     seq: Option<u64>,
     time_us: Option<u64>,
     size: Option<u64>,
 }
 
-impl Shown {
-    fn take(&mut self, own: bool, answer: &Answer) -> Option<String> {
+impl SessionState {
+    fn observe(&mut self, own: bool, response: &Response) -> Option<String> {
         let (seq, time, size) = (self.seq, self.time_us, self.size);
-        let problem = if own && Some(answer.seq) <= seq {
+        let message = if own && Some(response.seq) <= seq {
             Some(format!(
-                "it stands at {}, the one before at {seq:?}",
-                answer.seq
+                "its entry is {}, after the previous {seq:?}",
+                response.seq
             ))
-        } else if own && answer.time_us.is_some() && answer.time_us < time {
+        } else if own && response.time_us.is_some() && response.time_us < time {
             Some(format!(
-                "its time is {:?}, the one before has {time:?}",
-                answer.time_us
+                "its time is {:?}, after the previous {time:?}",
+                response.time_us
             ))
-        } else if answer.size.is_some() && answer.size < size {
+        } else if response.size.is_some() && response.size < size {
             Some(format!(
-                "it shows {:?} entries, {size:?} were shown before",
-                answer.size
+                "its checkpoint has {:?} entries, after the previous {size:?}",
+                response.size
             ))
         } else {
             None
         };
         if own {
-            self.seq = seq.max(Some(answer.seq));
-            self.time_us = time.max(answer.time_us);
+            self.seq = seq.max(Some(response.seq));
+            self.time_us = time.max(response.time_us);
         }
-        self.size = size.max(answer.size);
-        problem
+        self.size = size.max(response.size);
+        message
     }
 }

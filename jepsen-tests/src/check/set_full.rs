@@ -1,36 +1,42 @@
-//! L1, L12: what was answered is on every node at the end; what is unknown is on all or on none.
+//! L1, L12: at the end, every acknowledged operation is on all nodes, and every unknown one is on
+//! all or none.
 //!
-//! By ids and not by places, so that it does not depend on `ledger_order`. Lost: answered, and not on some
-//! node. Recovered: unknown, and there. Whether an answer was visible to others in time is `wgl`'s question.
+//! It matches by request ID rather than position, so it is independent of `ledger_order`. An
+//! operation is lost if it was acknowledged but is missing on some node, and recovered if it is
+//! unknown but present. `wgl` checks whether it became visible in time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::describe;
-use super::{Judgement, Notes, Record, Run};
+use super::{CheckResult, Findings, Record, Run};
 use crate::history::Operation;
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "set_full";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
     let (mut recovered, mut lost_unknown) = (0_u64, 0_u64);
     let held = held(run);
-    for operation in run.all().iter().filter(|one| one.asked.f().makes_entry()) {
+    for operation in run
+        .all()
+        .iter()
+        .filter(|op| op.invocation.f().makes_entry())
+    {
         let missing = missing(&held, operation);
-        let told = || describe::operation(operation);
-        match (operation.answer(), operation.request()) {
+        let description = || describe::operation(operation);
+        match (operation.response(), operation.request()) {
             (Some(_), _) => {
-                notes.saw();
-                notes.demand(missing.is_empty(), || {
-                    format!("{} is lost on nodes {missing:?}", told())
+                findings.count_item();
+                findings.require(missing.is_empty(), || {
+                    format!("{} is lost on nodes {missing:?}", description())
                 });
             }
             (None, Some(_)) if operation.is_unknown() => {
                 let known = missing.is_empty() || missing.len() == held.len();
-                notes.demand(known, || {
-                    format!("{} is on some nodes and not on {missing:?}", told())
+                findings.require(known, || {
+                    format!("{} is on some nodes and not on {missing:?}", description())
                 });
                 recovered += u64::from(missing.is_empty());
                 lost_unknown += u64::from(!missing.is_empty());
@@ -38,31 +44,31 @@ pub(super) fn judge(run: &Run) -> Judgement {
             _ => {}
         }
     }
-    let of = format!("answers ({recovered} unknown were recorded, {lost_unknown} not)");
-    notes.close(NAME, &of)
+    let of = format!("responses ({recovered} unknown were recorded, {lost_unknown} not)");
+    findings.finish(NAME, &of)
 }
 
-/// What each node holds: ids of requests, and places.
-struct Held<'a> {
+/// The request IDs and the length of one node's ledger.
+struct NodeContents<'a> {
     ids: BTreeSet<&'a str>,
     len: u64,
 }
 
-fn held<'a>(run: &'a Run) -> BTreeMap<u64, Held<'a>> {
+fn held<'a>(run: &'a Run) -> BTreeMap<u64, NodeContents<'a>> {
     let of = |(node, chain): (&u64, &'a Vec<Record>)| {
         let ids = chain.iter().filter_map(Record::request).collect();
         let len = u64::try_from(chain.len()).unwrap_or(u64::MAX);
-        (*node, Held { ids, len })
+        (*node, NodeContents { ids, len })
     };
     run.chains.iter().map(of).collect()
 }
 
-/// The nodes that do not hold an operation's entry. Without an id, a node that ends before its place
-/// cannot.
-fn missing(nodes: &BTreeMap<u64, Held<'_>>, operation: &Operation) -> Vec<u64> {
-    let lacks = |held: &Held<'_>| match (operation.request(), operation.answer()) {
+/// Returns the nodes that lack an operation's entry. Without an ID, those are the nodes whose
+/// ledger is too short.
+fn missing(nodes: &BTreeMap<u64, NodeContents<'_>>, operation: &Operation) -> Vec<u64> {
+    let lacks = |held: &NodeContents<'_>| match (operation.request(), operation.response()) {
         (Some(id), _) => !held.ids.contains(id),
-        (None, Some(answer)) => answer.seq >= held.len,
+        (None, Some(response)) => response.seq >= held.len,
         (None, None) => true,
     };
     let lacking = nodes.iter().filter(|(_, held)| lacks(held));

@@ -1,47 +1,47 @@
-//! L4: every note that anybody saw verifies under the trust policy.
+//! L4: every observed note verifies under the trust policy.
 //!
-//! By the product's own verifier, which other programs are held against elsewhere; a run without a policy
-//! is unknown.
+//! It uses the product's verifier, which other tests compare with independent implementations.
+//! Without a policy, the verdict is unknown.
 
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 
-use super::note::Shown;
-use super::{Judgement, Notes, Run};
+use super::note::ParsedReceipt;
+use super::{CheckResult, Findings, Run};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "signatures";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
     let policy = run.policy.as_deref().map(Policy::parse);
     match policy {
-        None => notes.doubted("there is no policy".to_owned()),
-        Some(Err(error)) => notes.doubted(format!("the policy cannot be read: {error}")),
-        Some(Ok(policy)) => all(run, &policy, &mut notes),
+        None => findings.inconclusive("there is no policy".to_owned()),
+        Some(Err(error)) => findings.inconclusive(format!("the policy cannot be read: {error}")),
+        Some(Ok(policy)) => all(run, &policy, &mut findings),
     }
-    notes.close(NAME, "notes")
+    findings.finish(NAME, "notes")
 }
 
-fn all(run: &Run, policy: &Policy, notes: &mut Notes) {
+fn all(run: &Run, policy: &Policy, findings: &mut Findings) {
     let seen = run.checkpoints.iter().map(|seen| seen.note.clone());
     let given = run
         .receipts
         .iter()
-        .filter_map(|given| Some(Shown::read(&given.receipt)?.note));
-    // One note is often shown many times, and costs milliseconds.
+        .filter_map(|given| Some(ParsedReceipt::read(&given.receipt)?.note));
+    // Deduplicate, since notes repeat often and each takes milliseconds to verify.
     let distinct: std::collections::BTreeSet<String> = seen.chain(given).collect();
     for note in distinct {
-        notes.saw();
+        findings.count_item();
         let size = note.lines().nth(1).unwrap_or_default().to_owned();
         match Note::parse(note.as_bytes()) {
-            Err(error) => notes.violated(format!("the note of size {size}: {error}")),
+            Err(error) => findings.violated(format!("the note of size {size}: {error}")),
             Ok(note) => {
                 let verdict = policy.check(&note);
-                notes.demand(verdict.accepted().is_some(), || {
-                    let why: Vec<_> = verdict.refusals.iter().map(ToString::to_string).collect();
-                    format!("the note of size {size}: {}", why.join("; "))
+                findings.require(verdict.accepted().is_some(), || {
+                    let reason: Vec<_> = verdict.refusals.iter().map(ToString::to_string).collect();
+                    format!("the note of size {size}: {}", reason.join("; "))
                 });
             }
         }

@@ -1,179 +1,187 @@
-//! L9: nothing is served after its deadline, and nothing is missed as expired before it.
+//! L9: no result is served after it expires, and none is reported as expired too early.
 //!
-//! By the harness's own monotonic clock, whatever the clocks of the nodes say: the plan tells how far the
-//! ledger's time may be from it (`clock_error_ms`). A result's deadline is at the latest the last answer
-//! to a set of that output + its time to live, at the earliest the asking of it + its time to live.
-//! A reinstated result has its old deadline, so where a reinstatement may have come between set and miss, no
-//! miss is called early. Whether deadlines hold exactly, by the ledger's time, is part of `ledger_order`.
-//! And so that this says something of clocks that are off, the entries that were answered must have times within that
-//! of it. All in O(n log n).
+//! It uses the harness's monotonic clock, regardless of the nodes' clocks; the plan's
+//! `clock_error_ms` bounds the drift from the ledger's time. A result expires no later than the
+//! last completion of a set of that output plus its TTL, and no earlier than the set's invocation
+//! plus its TTL. A reinstated result keeps its old expiry time, so a miss is never called early if
+//! a reinstatement may lie between it and the set. `ledger_order` checks exact expiry by the
+//! ledger's time. To detect skewed clocks, the times of acknowledged entries must also stay within
+//! the drift bound. Runs in O(n log n).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::describe;
-use super::prefix_max::Best;
-use super::{Judgement, Notes, Run};
-use crate::history::{Asked, Found, Miss, Operation, Outcome};
+use super::prefix_max::PrefixMax;
+use super::{CheckResult, Findings, Run};
+use crate::history::{Invocation, Miss, OpResult, Operation, Outcome};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "ttl";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
     let error_ns = run.plan.clock_error_ms.saturating_mul(1_000_000);
-    let mut keys: BTreeMap<&str, Facts<'_>> = BTreeMap::new();
-    for operation in &run.once {
-        if let Some(key) = operation.asked.key() {
-            keys.entry(key).or_default().learn(operation);
+    let mut keys: BTreeMap<&str, KeyHistory<'_>> = BTreeMap::new();
+    for operation in &run.merged {
+        if let Some(key) = operation.invocation.key() {
+            keys.entry(key).or_default().add(operation);
         }
     }
     for operation in run.all() {
-        let (Some(key), Some(answer)) = (operation.asked.key(), operation.answer()) else {
+        let (Some(key), Some(response)) = (operation.invocation.key(), operation.response()) else {
             continue;
         };
-        let facts = keys.entry(key).or_default();
-        match &answer.found {
-            Found::Hit { output, .. } => {
-                notes.saw();
-                if let Some(problem) = facts.late(operation, output, error_ns) {
-                    notes.violated(format!("{}: {problem}", describe::operation(operation)));
+        let history = keys.entry(key).or_default();
+        match &response.result {
+            OpResult::Hit { output, .. } => {
+                findings.count_item();
+                if let Some(message) = history.late(operation, output, error_ns) {
+                    findings.violated(format!("{}: {message}", describe::operation(operation)));
                 }
             }
-            Found::Missed(Miss::Expired) => facts.missed.push(operation),
+            OpResult::Missed(Miss::Expired) => history.missed.push(operation),
             _ => {}
         }
     }
-    for facts in keys.values_mut() {
-        facts.early(error_ns, &mut notes);
+    for history in keys.values_mut() {
+        history.early(error_ns, &mut findings);
     }
-    clocks(run, error_ns, &mut notes);
-    notes.close(NAME, "hits and expired misses")
+    clocks(run, error_ns, &mut findings);
+    findings.finish(NAME, "hits and expired misses")
 }
 
-/// Between its asking and its answer an entry got its time. The harness's clock counts from another moment, so only
-/// the difference between the fastest and the slowest is known.
-fn clocks(run: &Run, error_ns: u64, notes: &mut Notes) {
+/// Checks the drift of the ledger's time. Each entry was timestamped between its invocation and
+/// completion. The harness's clock has another origin, so only the spread between the largest and
+/// smallest offset is known.
+fn clocks(run: &Run, error_ns: u64, findings: &mut Findings) {
     let mut ahead: Option<(i128, &Operation)> = None;
     let mut late: Option<(i128, &Operation)> = None;
-    for operation in run.once.iter().filter(|one| one.asked.f().makes_entry()) {
-        let time_us = operation.answer().and_then(|answer| answer.time_us);
+    for operation in run
+        .merged
+        .iter()
+        .filter(|op| op.invocation.f().makes_entry())
+    {
+        let time_us = operation.response().and_then(|response| response.time_us);
         let (Some(time_us), Some(completed)) = (time_us, operation.completed_ns) else {
             continue;
         };
         let time = i128::from(time_us) * 1_000;
-        let (least, most) = (
+        let (min, max) = (
             time - i128::from(completed),
             time - i128::from(operation.invoked_ns),
         );
-        if ahead.is_none_or(|(before, _)| before < least) {
-            ahead = Some((least, operation));
+        if ahead.is_none_or(|(before, _)| before < min) {
+            ahead = Some((min, operation));
         }
-        if late.is_none_or(|(before, _)| before > most) {
-            late = Some((most, operation));
+        if late.is_none_or(|(before, _)| before > max) {
+            late = Some((max, operation));
         }
     }
-    if let (Some((least, first)), Some((most, last))) = (ahead, late) {
-        notes.demand(least - most <= i128::from(error_ns), || {
+    if let (Some((min, first)), Some((max, last))) = (ahead, late) {
+        findings.require(min - max <= i128::from(error_ns), || {
             let (first, last) = (describe::operation(first), describe::operation(last));
             format!(
                 "the ledger's time is {} ms further at {first} than at {last}",
-                (least - most) / 1_000_000
+                (min - max) / 1_000_000
             )
         });
     }
 }
 
-/// What happened to one key.
+/// The operations on one key, indexed by time.
 #[derive(Default)]
-struct Facts<'a> {
+struct KeyHistory<'a> {
     sets: Vec<Write>,
-    /// By output: the latest deadline, at when its set was asked for, without the clock's error.
-    deadlines: BTreeMap<&'a str, Best<u64>>,
-    /// Sets that were answered: when each was asked for, at when it was answered.
-    done: Best<u64>,
-    /// Reinstatements that may have taken effect: when each was answered, at when it was asked for.
-    reinstated: Best<u64>,
-    /// Misses because of the deadline.
+    /// By output: the latest expiry time, ignoring drift, indexed by its set's invocation time.
+    deadlines: BTreeMap<&'a str, PrefixMax<u64>>,
+    /// The invocation times of acknowledged sets, indexed by completion time.
+    done: PrefixMax<u64>,
+    /// The completion times of possibly successful reinstatements, indexed by invocation time.
+    reinstated: PrefixMax<u64>,
+    /// The misses with the reason `expired`.
     missed: Vec<&'a Operation>,
 }
 
-/// A set that made or renewed a result, or may have.
+/// A set that created or renewed a result, or may have.
 struct Write {
     ttl_ns: u64,
-    asked: u64,
-    /// The end of time, if nobody knows whether, or when.
-    answered: u64,
+    invoked_at: u64,
+    /// The completion time, or `u64::MAX` if the outcome is unknown.
+    completed_ns: u64,
 }
 
-impl<'a> Facts<'a> {
-    fn learn(&mut self, operation: &'a Operation) {
-        let asked = operation.invoked_ns;
-        let answered = match &operation.outcome {
+impl<'a> KeyHistory<'a> {
+    fn add(&mut self, operation: &'a Operation) {
+        let invoked_at = operation.invoked_ns;
+        let completed_ns = match &operation.outcome {
             Outcome::Failed(_) => return,
             Outcome::Unknown(_) => u64::MAX,
             Outcome::Ok(_) => operation.completed_ns.unwrap_or(u64::MAX),
         };
-        match (&operation.asked, operation.answer().map(|one| &one.found)) {
-            (Asked::Set { output, ttl_ms, .. }, None | Some(Found::Written { .. })) => {
+        match (
+            &operation.invocation,
+            operation.response().map(|item| &item.result),
+        ) {
+            (Invocation::Set { output, ttl_ms, .. }, None | Some(OpResult::Written { .. })) => {
                 let ttl_ns = ttl_ms.saturating_mul(1_000_000);
                 let deadlines = self.deadlines.entry(output).or_default();
-                deadlines.put(asked, answered.saturating_add(ttl_ns));
-                if answered < u64::MAX {
-                    self.done.put(answered, asked);
+                deadlines.put(invoked_at, completed_ns.saturating_add(ttl_ns));
+                if completed_ns < u64::MAX {
+                    self.done.put(completed_ns, invoked_at);
                 }
                 self.sets.push(Write {
                     ttl_ns,
-                    asked,
-                    answered,
+                    invoked_at,
+                    completed_ns,
                 });
             }
-            (Asked::Reinstate { .. }, None | Some(Found::Reinstated { .. })) => {
-                self.reinstated.put(asked, answered);
+            (Invocation::Reinstate { .. }, None | Some(OpResult::Reinstated { .. })) => {
+                self.reinstated.put(invoked_at, completed_ns);
             }
             _ => {}
         }
     }
 
-    /// A hit that was asked for after every deadline that its output may have had.
+    /// Reports a hit that was invoked after every possible expiry time of its output.
     fn late(&self, hit: &Operation, output: &str, error_ns: u64) -> Option<String> {
-        let answered = hit.completed_ns.unwrap_or(u64::MAX);
-        // Without any set, `cache_validity` has it.
-        let last = self.deadlines.get(output)?.upto(answered)?;
+        let completed_ns = hit.completed_ns.unwrap_or(u64::MAX);
+        // `cache_validity` reports a hit without any set.
+        let last = self.deadlines.get(output)?.upto(completed_ns)?;
         let last = last.saturating_add(error_ns);
-        let told = || {
+        let description = || {
             format!(
                 "its deadline was {} ms at the latest",
                 describe::millis(last)
             )
         };
-        (last < hit.invoked_ns).then(told)
+        (last < hit.invoked_ns).then(description)
     }
 
-    /// Expired misses that were answered before the only deadline that can have counted: that of the last
-    /// set answered before the miss was asked for, or of one that can have come after it.
-    fn early(&mut self, error_ns: u64, notes: &mut Notes) {
+    /// Reports expired misses that completed before the earliest applicable expiry time: that of
+    /// the last set completed before the miss was invoked, or of any set that may have followed it.
+    fn early(&mut self, error_ns: u64, findings: &mut Findings) {
         let done = &self.done;
         let last = |miss: &Operation| done.before(miss.invoked_ns);
         self.missed.sort_by_key(|miss| Reverse(last(miss)));
-        self.sets.sort_by_key(|set| Reverse(set.answered));
+        self.sets.sort_by_key(|set| Reverse(set.completed_ns));
         let mut sets = self.sets.iter().peekable();
-        // The shortest time to live of those sets, at when each was asked for.
-        let mut shortest: Best<Reverse<u64>> = Best::default();
+        // The shortest TTL of those sets, indexed by invocation time.
+        let mut shortest: PrefixMax<Reverse<u64>> = PrefixMax::default();
         for miss in &self.missed {
-            notes.saw();
+            findings.count_item();
             let Some(last) = last(miss) else { continue };
-            while let Some(set) = sets.next_if(|set| set.answered >= last) {
-                shortest.put(set.asked, Reverse(set.ttl_ns));
+            while let Some(set) = sets.next_if(|set| set.completed_ns >= last) {
+                shortest.put(set.invoked_at, Reverse(set.ttl_ns));
             }
-            let answered = miss.completed_ns.unwrap_or(u64::MAX);
-            let Some(Reverse(ttl_ns)) = shortest.upto(answered) else {
+            let completed_ns = miss.completed_ns.unwrap_or(u64::MAX);
+            let Some(Reverse(ttl_ns)) = shortest.upto(completed_ns) else {
                 continue;
             };
             let first = last.saturating_add(ttl_ns).saturating_sub(error_ns);
-            let is_back = self.reinstated.upto(answered) >= Some(last);
-            notes.demand(answered >= first || is_back, || {
+            let is_back = self.reinstated.upto(completed_ns) >= Some(last);
+            findings.require(completed_ns >= first || is_back, || {
                 let (miss, first) = (describe::operation(miss), describe::millis(first));
                 format!("{miss}: its deadline was {first} ms at the earliest")
             });

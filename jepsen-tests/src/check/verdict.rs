@@ -1,103 +1,104 @@
-//! What a checker says, and how it comes to say it.
+//! Verdicts, and the accumulator that checkers use to reach them.
 
 use std::fmt;
 
-/// The three answers. Only [`Verdict::True`] passes.
+/// A checker's verdict. Only [`Verdict::True`] passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     /// A violation was found.
     False,
-    /// Nothing was violated, and there was something to violate.
+    /// At least one item was checked, and no violation was found.
     True,
-    /// It could not be judged. Counts as failed.
+    /// The check was inconclusive, which counts as a failure.
     Unknown,
 }
 
-/// A checker's answer.
+/// The result of one checker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judgement {
-    /// Which checker.
+pub struct CheckResult {
+    /// The checker's name.
     pub checker: &'static str,
-    /// The answer.
+    /// The verdict.
     pub verdict: Verdict,
-    /// How much was looked at.
+    /// The number of items checked.
     pub looked_at: u64,
-    /// The same in words.
+    /// That number with its unit, for display.
     pub seen: String,
-    /// Violations or doubts in words, at most [`FINDINGS_MAX`].
+    /// Descriptions of the violations or inconclusive items, at most [`FINDINGS_MAX`].
     pub findings: Vec<String>,
-    /// How many there were.
-    pub found: usize,
+    /// The total number of findings.
+    pub finding_count: usize,
 }
 
-/// What a reader looks at; the rest is counted.
+/// The maximum number of findings that are described. The rest are only counted.
 pub const FINDINGS_MAX: usize = 10;
 
-/// A checker at work: it notes what it looks at, and what is wrong or in doubt.
+/// Accumulates the items checked, the violations and the inconclusive items.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct Findings {
     seen: u64,
     violations: Vec<String>,
     violated: usize,
-    doubts: Vec<String>,
+    inconclusive_items: Vec<String>,
 }
 
-impl Notes {
-    /// One more thing was looked at.
-    pub(super) fn saw(&mut self) {
+impl Findings {
+    /// Counts one checked item.
+    pub(super) fn count_item(&mut self) {
         self.seen += 1;
     }
 
-    /// A violation.
-    pub(super) fn violated(&mut self, what: String) {
+    /// Records a violation.
+    pub(super) fn violated(&mut self, description: String) {
         self.violated += 1;
         if self.violations.len() < FINDINGS_MAX {
-            self.violations.push(what);
+            self.violations.push(description);
         }
     }
 
-    /// A violation, unless this holds.
-    pub(super) fn demand(&mut self, holds: bool, what: impl FnOnce() -> String) {
+    /// Records a violation unless `holds`.
+    pub(super) fn require(&mut self, holds: bool, description: impl FnOnce() -> String) {
         if !holds {
-            self.violated(what());
+            self.violated(description());
         }
     }
 
-    /// Something that could not be judged.
-    pub(super) fn doubted(&mut self, what: String) {
-        if self.doubts.len() < FINDINGS_MAX {
-            self.doubts.push(what);
+    /// Records an item that could not be checked.
+    pub(super) fn inconclusive(&mut self, description: String) {
+        if self.inconclusive_items.len() < FINDINGS_MAX {
+            self.inconclusive_items.push(description);
         }
     }
 
-    /// The judgement: false with a violation, else unknown with a doubt or with nothing seen.
-    pub(super) fn close(self, checker: &'static str, of: &str) -> Judgement {
-        let seen = format!("{} {of}", self.seen);
-        let (verdict, findings, found) = if self.violated > 0 {
+    /// Returns the result: `false` with any violation, otherwise `unknown` if anything was
+    /// inconclusive or nothing was checked.
+    pub(super) fn finish(self, checker: &'static str, unit: &str) -> CheckResult {
+        let seen = format!("{} {unit}", self.seen);
+        let (verdict, findings, finding_count) = if self.violated > 0 {
             (Verdict::False, self.violations, self.violated)
-        } else if self.doubts.is_empty() && self.seen > 0 {
+        } else if self.inconclusive_items.is_empty() && self.seen > 0 {
             (Verdict::True, Vec::new(), 0)
         } else {
-            let mut doubts = self.doubts;
-            if self.seen == 0 && doubts.is_empty() {
-                doubts.push("there was nothing to judge".to_owned());
+            let mut inconclusive_items = self.inconclusive_items;
+            if self.seen == 0 && inconclusive_items.is_empty() {
+                inconclusive_items.push("there was nothing to check".to_owned());
             }
-            let found = doubts.len();
-            (Verdict::Unknown, doubts, found)
+            let finding_count = inconclusive_items.len();
+            (Verdict::Unknown, inconclusive_items, finding_count)
         };
-        Judgement {
+        CheckResult {
             checker,
             verdict,
             looked_at: self.seen,
             seen,
             findings,
-            found,
+            finding_count,
         }
     }
 }
 
 impl Verdict {
-    /// The word in results.
+    /// Returns the name used in results.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::False => "false",

@@ -1,32 +1,32 @@
-//! The history is one that processes and a nemesis can have made.
+//! Checks that processes and a nemesis could have produced the history.
 //!
-//! When it is not one of processes, the other checkers see no operations, and say that there was nothing to
-//! judge.
+//! If the clients' events are malformed, the other checkers see no operations and report that there
+//! was nothing to check.
 
-use super::faults::Lasting;
-use super::{Judgement, Notes, Run};
-use crate::history::What;
+use super::faults::ActiveFaults;
+use super::{CheckResult, Findings, Run};
+use crate::history::EventKind;
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "well_formed";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
-    let mut lasting = Lasting::default();
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
+    let mut active = ActiveFaults::default();
     for event in &run.history.events {
-        notes.saw();
-        if let What::Fault(fault) = &event.what {
-            notes.demand(lasting.take(fault), || {
+        findings.count_item();
+        if let EventKind::Fault(fault) = &event.kind {
+            findings.require(active.apply(fault), || {
                 format!(
-                    "event {}: fault `{}` of nodes {:?} stops and did not last",
+                    "event {}: fault `{}` of nodes {:?} stops but was not active",
                     event.index, fault.name, fault.nodes
                 )
             });
         }
     }
     if let Err(malformed) = &run.operations {
-        notes.violated(malformed.to_string());
+        findings.violated(malformed.to_string());
     }
-    notes.close(NAME, "events")
+    findings.finish(NAME, "events")
 }

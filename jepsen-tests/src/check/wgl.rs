@@ -1,145 +1,159 @@
-//! L8: what clients were told is possible in some order that real time allows.
+//! L8: the history is linearizable.
 //!
-//! From client data alone: no sequence number, no ledger. So it does not believe the cluster about the
-//! order, as `ledger_order` does. Each key is searched by itself ([`search`]), with the model of a
-//! result's life; where a deadline may have passed, both lives are followed.
+//! It uses only the history, not sequence numbers or the ledger, so unlike `ledger_order` it does
+//! not trust the cluster's order. Each key is searched separately ([`search`]) with the model of a
+//! result. Where a result may have expired, both states are tracked.
 //!
-//! Sound: what it calls violated is. Not complete about time: a result may expire as early as it
-//! likes here (`ttl` judges that), and may have any successor. A key that needs more states than the plan
-//! allows is unknown.
+//! The check is sound but incomplete: a result may expire arbitrarily early (`ttl` checks that) and
+//! may have any successor. A key that exceeds the plan's state budget is unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::describe::{brief, operation};
-use super::model::{Life, agrees, is_about_successor};
-use super::search::{Call, Search, Stuck, search};
-use super::{Judgement, Notes, Run};
-use crate::history::{Asked, F, Found, Operation, Outcome, once_each};
+use super::model::{ResultModel, agrees, is_about_successor};
+use super::search::{Call, LongestPrefix, Search, search};
+use super::{CheckResult, Findings, Run};
+use crate::history::{F, Invocation, OpResult, Operation, Outcome, merge_retries};
 
-/// As named in results.
+/// The checker's name in results.
 pub(super) const NAME: &str = "wgl";
 
-/// Judges a run.
-pub(super) fn judge(run: &Run) -> Judgement {
-    let mut notes = Notes::default();
-    for (key, asks) in by_key(run.all()) {
-        notes.saw();
-        match search(&asks, start(), step, run.plan.states_max) {
+/// Checks a run.
+pub(super) fn check(run: &Run) -> CheckResult {
+    let mut findings = Findings::default();
+    for (key, calls) in by_key(run.all()) {
+        findings.count_item();
+        match search(&calls, start(), step, run.plan.states_max) {
             Search::Linearizable(_) => {}
-            Search::Violated(stuck) => notes.violated(counterexample(run, &key, &asks, &stuck)),
-            Search::Exhausted => notes.doubted(format!(
+            Search::Violated(prefix) => {
+                findings.violated(counterexample(run, &key, &calls, &prefix));
+            }
+            Search::Exhausted => findings.inconclusive(format!(
                 "key `{}`: {} operations need more than {} states",
                 brief(&key),
-                asks.len(),
+                calls.len(),
                 run.plan.states_max
             )),
         }
     }
-    notes.close(NAME, "keys")
+    findings.finish(NAME, "keys")
 }
 
-/// One operation, for the search: what was asked, what was answered, and where it is in the history.
+/// One operation as input to the search.
 #[derive(Clone, Debug)]
-pub struct Ask {
-    /// What was asked.
-    pub asked: Asked,
-    /// What was answered; `None` when nobody knows.
-    pub found: Option<Found>,
+pub struct SearchOp {
+    /// The function and arguments.
+    pub invocation: Invocation,
+    /// The result, or `None` if the outcome is unknown.
+    pub result: Option<OpResult>,
     /// `:index` of the invocation.
     pub index: u64,
 }
 
-/// The lives that a key may have led so far.
-pub type Lives = BTreeSet<LifeState>;
+/// The states that a key may be in.
+pub type ModelStates = BTreeSet<ModelState>;
 
-/// One of them.
+/// One state of the model.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct LifeState(Life);
+pub struct ModelState(ResultModel);
 
-/// Before anything was asked.
-pub fn start() -> Lives {
-    BTreeSet::from([LifeState(Life::default())])
+/// Returns the initial states.
+pub fn start() -> ModelStates {
+    BTreeSet::from([ModelState(ResultModel::default())])
 }
 
-/// What a key may have become by one more operation; `None` when the answer was impossible.
-pub fn step(lives: &Lives, ask: &Ask) -> Option<Lives> {
-    let hindrance = ask.found.as_ref().and_then(is_about_successor);
-    let mut next = Lives::new();
-    for LifeState(life) in lives {
-        // Time passes by itself.
-        for life in life.expired().iter().chain([life]) {
-            let (demanded, after) = life.decide(&ask.asked, hindrance);
-            if ask
-                .found
+/// Applies an operation to all states. Returns `None` if its result is impossible in each.
+pub fn step(models: &ModelStates, op: &SearchOp) -> Option<ModelStates> {
+    let successor_error = op.result.as_ref().and_then(is_about_successor);
+    let mut next = ModelStates::new();
+    for ModelState(model) in models {
+        // The result may have expired since the last operation.
+        for model in model.expired().iter().chain([model]) {
+            let (expected, after) = model.decide(&op.invocation, successor_error);
+            if op
+                .result
                 .as_ref()
-                .is_none_or(|found| agrees(&demanded, found))
+                .is_none_or(|result| agrees(&expected, result))
             {
-                next.insert(LifeState(after));
+                next.insert(ModelState(after));
             }
         }
     }
     (!next.is_empty()).then_some(next)
 }
 
-/// The operations of each key as the search wants them.
-pub fn by_key(all: &[Operation]) -> BTreeMap<String, Vec<Call<Ask>>> {
-    let mut keys: BTreeMap<String, Vec<Call<Ask>>> = BTreeMap::new();
-    for operation in once_each(all) {
-        if let (Some(key), Some(call)) = (operation.asked.key(), call(&operation)) {
+/// Groups the operations by key, as input to the search.
+pub fn by_key(all: &[Operation]) -> BTreeMap<String, Vec<Call<SearchOp>>> {
+    let mut keys: BTreeMap<String, Vec<Call<SearchOp>>> = BTreeMap::new();
+    for operation in merge_retries(all) {
+        if let (Some(key), Some(call)) = (operation.invocation.key(), call(&operation)) {
             keys.entry(key.to_owned()).or_default().push(call);
         }
     }
     keys
 }
 
-/// What did nothing, or nothing that can be known, is left out.
-fn call(operation: &Operation) -> Option<Call<Ask>> {
-    let found = match &operation.outcome {
+/// Converts an operation. Omits failures, and unknown operations that have no observable effect.
+fn call(operation: &Operation) -> Option<Call<SearchOp>> {
+    let result = match &operation.outcome {
         Outcome::Failed(_) => return None,
-        Outcome::Ok(answer) => Some(answer.found.clone()),
-        Outcome::Unknown(_) if matches!(operation.asked.f(), F::Get | F::Attest) => return None,
+        Outcome::Ok(response) => Some(response.result.clone()),
+        Outcome::Unknown(_) if matches!(operation.invocation.f(), F::Get | F::Attest) => {
+            return None;
+        }
         Outcome::Unknown(_) => None,
     };
-    let completed = found.as_ref().and(operation.completed_ns);
+    let completed = result.as_ref().and(operation.completed_ns);
     Some(Call {
         invoked: operation.invoked_ns,
         completed,
-        op: Ask {
-            asked: operation.asked.clone(),
-            found,
+        op: SearchOp {
+            invocation: operation.invocation.clone(),
+            result,
             index: operation.index,
         },
     })
 }
 
-/// The farthest that any order came, and what could not follow.
-fn counterexample(run: &Run, key: &str, asks: &[Call<Ask>], stuck: &Stuck<Lives>) -> String {
-    const SHOWN: usize = 4;
-    let tell = |call: &Call<Ask>| {
-        let found = run.all().iter().find(|one| one.index == call.op.index);
-        found.map(operation).unwrap_or_default()
+/// Describes the longest linearizable prefix and the operations that could not follow it.
+fn counterexample(
+    run: &Run,
+    key: &str,
+    calls: &[Call<SearchOp>],
+    prefix: &LongestPrefix<ModelStates>,
+) -> String {
+    const EXAMPLES_MAX: usize = 4;
+    let format_call = |call: &Call<SearchOp>| {
+        let result = run.all().iter().find(|item| item.index == call.op.index);
+        result.map(operation).unwrap_or_default()
     };
-    let placed: BTreeSet<usize> = stuck.placed.iter().copied().collect();
-    let left = asks
+    let placed: BTreeSet<usize> = prefix.placed.iter().copied().collect();
+    let left = calls
         .iter()
         .enumerate()
         .filter(|(at, _)| !placed.contains(at));
-    let left: Vec<&Call<Ask>> = left.map(|(_, call)| call).collect();
+    let left: Vec<&Call<SearchOp>> = left.map(|(_, call)| call).collect();
     let ends = left.iter().filter_map(|call| call.completed).min();
     let next = left.iter().filter(|call| Some(call.invoked) <= ends);
-    let next: Vec<String> = next.take(SHOWN).map(|call| tell(call)).collect();
-    let before = stuck.placed.iter().rev().take(SHOWN).rev();
-    let before: Vec<String> = before.filter_map(|at| asks.get(*at)).map(tell).collect();
-    let states: Vec<String> = stuck
+    let next: Vec<String> = next
+        .take(EXAMPLES_MAX)
+        .map(|call| format_call(call))
+        .collect();
+    let before = prefix.placed.iter().rev().take(EXAMPLES_MAX).rev();
+    let before: Vec<String> = before
+        .filter_map(|at| calls.get(*at))
+        .map(format_call)
+        .collect();
+    let states: Vec<String> = prefix
         .state
         .iter()
-        .map(|LifeState(life)| life.in_words())
+        .map(|ModelState(model)| model.describe())
         .collect();
     format!(
-        "key `{}`: no order of its {} operations is possible. The farthest places {}, lastly [{}]; the result is then {}; \
-         what has to come next cannot: [{}]",
+        "key `{}`: its {} operations are not linearizable. The longest prefix has {}, \
+             ending with [{}]; the state is then {}; none of these can follow: [{}]",
         brief(key),
-        asks.len(),
+        calls.len(),
         placed.len(),
         before.join("; "),
         states.join(" or "),

@@ -1,41 +1,42 @@
-//! `candor-jepsen long`: the figures of one run, as `docs/internals/benchmarks.md` has them.
+//! `candor-jepsen catch-up`: the arguments and the report.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use candor_jepsen::faults::catch_up::{self, CaughtUp, NODES, Plan, Report, SECTIONS};
 use candor_jepsen::harness::Setup;
-use candor_jepsen::sustained::{Asks, Pace, Strain, mib, print_spreads};
+use candor_jepsen::sustained::{GetMix, LoadPlan, Pace, mib, print_usage};
 use clap::Args;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Least minutes of sustained load.
+    /// Minimum duration of the load, in minutes.
     #[arg(long, default_value_t = 30)]
     minutes: u64,
-    /// Least entries in the ledger before nodes catch up; four files of 65,536 and more.
+    /// Minimum number of ledger entries before the nodes catch up. Must fill at least four files of
+    /// 65,536 entries.
     #[arg(long, default_value_t = 2_000_000)]
     entries: u64,
-    /// What gets ask for until nodes catch up.
-    #[arg(long, default_value = "known")]
-    asks: Asks,
-    /// Entries at which one node goes away.
+    /// The kind of gets to send until the nodes catch up.
+    #[arg(long, alias = "asks", default_value = "known")]
+    workload: GetMix,
+    /// Ledger size at which one node is killed.
     #[arg(long, default_value_t = 100_000)]
     absent_after: u64,
     /// `raft.purge_bytes` of every node, in MiB.
     #[arg(long, default_value_t = 32)]
     purge_mib: u64,
-    /// Clients that ask at once.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 16)]
     workers: usize,
-    /// Gets of one call. Each has its own entry, and its value is verified by itself.
+    /// Gets per call. Each appends an entry and is verified separately.
     #[arg(long, default_value_t = 64)]
     batch: usize,
-    /// Leaders killed during each of the two fetches.
+    /// Number of leaders to kill during each of the two catch-ups.
     #[arg(long, default_value_t = 2)]
     kills: usize,
-    /// Where the nodes' folders are made: about 1 KB an entry and node. The system's temporary folder
-    /// when not said.
+    /// Parent of the nodes' directories, which need about 1 KB per entry and node. Default: the
+    /// system's temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
 }
@@ -47,84 +48,88 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         .raft(&format!("purge_bytes = {purge_bytes}"))
         .sections(SECTIONS);
     if let Some(dir) = &arguments.dir {
-        setup = setup.below(dir);
+        setup = setup.temp_dir_in(dir);
     }
-    let mut cluster = setup.found().await?;
+    let mut cluster = setup.bootstrap().await?;
     let plan = Plan {
-        strain: Strain {
+        load_plan: LoadPlan {
             duration: Duration::from_mins(arguments.minutes),
             entries: arguments.entries,
             workers: arguments.workers,
             pace: Pace {
-                asks: arguments.asks,
+                mix: arguments.workload,
                 batch: arguments.batch,
                 rest: Duration::ZERO,
             },
             purge_bytes,
-            patience: Duration::from_hours(2),
+            timeout: Duration::from_hours(2),
         },
         absent_after: arguments.absent_after,
         kills: arguments.kills,
     };
-    let ran = catch_up::run(&mut cluster, &plan).await;
-    let report = ran.inspect_err(|problem| {
-        eprintln!("{problem:#}");
-        cluster.keep();
+    let outcome = catch_up::run(&mut cluster, &plan).await;
+    let report = outcome.inspect_err(|error| {
+        eprintln!("{error:#}");
+        cluster.keep_for_debugging();
     })?;
     print(&plan, &report);
     cluster.stop_all().await
 }
 
 fn print(plan: &Plan, report: &Report) {
-    println!("\n| what | seen |\n| --- | --- |");
+    println!("\n| measurement | result |\n| --- | --- |");
     println!(
-        "| sustained load | {:.0?}: {} hits, {} misses and {} sealed sets acknowledged, {} unanswered; {} entries, {} a second |",
+        "| sustained load | {:.0?}: {} hits, {} misses and {} sealed sets acknowledged, {} failed; {} entries, {} per second |",
         report.sustained,
         report.counts.gets,
         report.counts.misses,
         report.counts.sets,
-        report.counts.unanswered,
+        report.counts.failed,
         report.entries,
         report.entries / report.sustained.as_secs().max(1)
     );
-    print_spreads(&report.nodes);
+    print_usage(&report.nodes);
     println!(
-        "| bound of the Raft log, 2 x {} MiB, a segment of 64 and 4 between two looks | {} MiB, over {} purges of the leader; later, held for fetches, at most {} MiB |",
-        mib(plan.strain.purge_bytes),
+        "| Raft log bound: 2 x {} MiB, a 64 MiB segment and 4 MiB between checks | {} MiB, \
+             over {} purges on the leader; at most {} MiB while retained for the catch-ups |",
+        mib(plan.load_plan.purge_bytes),
         mib(report.bound_bytes),
         report.purges,
         mib(report.log_max_later)
     );
-    for lie in &report.lies {
-        println!("| a lie | {lie}: refused by both, named in their logs |");
+    for forgery in &report.forgeries {
+        println!("| forgery | {forgery}: rejected and logged by both nodes |");
     }
     for (name, caught) in ["long absent", "new"].iter().zip(&report.caught_up) {
         print_caught_up(name, caught);
     }
     let all = &report.counts_in_all;
     println!(
-        "| acknowledged and present | {} hits, {} misses and {} sets, {} entries found, one each, and {} more of gets sent again; {} entries of {} requests without an answer, {} of the log itself; {} in all |",
+        "| acknowledged and present | {} hits, {} misses and {} sets: {} entries, one per \
+             request, plus {} from retried gets; {} entries from {} requests without a response, \
+             {} internal; {} in total |",
         all.gets,
         all.misses,
         all.sets,
-        report.counted.acknowledged,
-        report.counted.again,
-        report.counted.unanswered,
-        all.unanswered,
-        report.counted.of_the_log,
-        report.counted.entries
+        report.reconciliation.acknowledged,
+        report.reconciliation.again,
+        report.reconciliation.failed,
+        all.failed,
+        report.reconciliation.internal,
+        report.reconciliation.entries
     );
     println!(
-        "| equal ledgers of {} nodes | {} files, {} bytes each |",
+        "| identical ledgers of {} nodes | {} files, {} bytes each |",
         NODES + 1,
-        report.same.files,
-        report.same.bytes
+        report.ledgers.files,
+        report.ledgers.bytes
     );
 }
 
 fn print_caught_up(name: &str, caught: &CaughtUp) {
     println!(
-        "| {name} node {}: from {} to {} entries | all fetched after {:.1?}, up with it after {:.1?}, at the tip ({}) and ready after {:.1?} |",
+        "| {name} node {}: from {} to {} entries | fetched after {:.1?}, installed after \
+             {:.1?}, current ({}) and ready after {:.1?} |",
         caught.node,
         caught.base,
         caught.total,
@@ -134,7 +139,7 @@ fn print_caught_up(name: &str, caught: &CaughtUp) {
         caught.ready
     );
     println!(
-        "| its bytes | {} fetched; {} are the entries and notes it then had more |",
+        "| its bytes | {} fetched; its entries and notes grew by {} |",
         caught.fetched_bytes, caught.needed_bytes
     );
     let kills = caught.kills.iter().map(|kill| {
@@ -145,7 +150,7 @@ fn print_caught_up(name: &str, caught: &CaughtUp) {
         )
     });
     println!(
-        "| leaders killed during its fetch | {}; each offer found it at {:?}; {} refusals |",
+        "| leaders killed during its fetch | {}; resumed at {:?}; {} rejected responses |",
         kills.collect::<Vec<_>>().join(", "),
         caught.begun_at,
         caught.refused

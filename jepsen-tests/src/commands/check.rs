@@ -1,20 +1,20 @@
-//! `candor-jepsen check`: a stored run, judged again.
+//! `candor-jepsen check`: runs the checkers on stored runs.
 
 use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use candor_jepsen::check::{self, Judgement, Run, Touch, Verdict};
+use candor_jepsen::check::{self, CheckResult, RegisterOp, Run, Verdict};
 use candor_jepsen::history::Term;
 
-/// What to judge.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Folders of stored runs.
+    /// Directories of stored runs.
     #[arg(required = true, value_name = "DIR")]
     folders: Vec<PathBuf>,
-    /// Also write to each folder the verdicts as `results.edn`, and `porcupine.jsonl`, in which each key
-    /// is a plain register, for other checkers.
+    /// Also write two files to each directory: `results.edn` with the verdicts, and
+    /// `porcupine.jsonl`, which models each key as a plain register for other linearizability
+    /// checkers.
     #[arg(long)]
     write: bool,
 }
@@ -23,7 +23,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let mut bad = Vec::new();
     for folder in &arguments.folders {
         let run = Run::read(folder)?;
-        let judgements = check::judge(&run);
+        let check_results = check::check_all(&run);
         println!(
             "{}: {} events, {} operations, seed {}",
             folder.display(),
@@ -31,68 +31,71 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
             run.all().len(),
             run.plan.seed
         );
-        for judgement in &judgements {
-            print(judgement);
+        for check_result in &check_results {
+            print(check_result);
         }
         if arguments.write {
-            let touches = Touch::to_jsonl(run.all());
+            let touches = RegisterOp::to_jsonl(run.all());
             for (name, text) in [
-                ("results.edn", results(&judgements)),
+                ("results.edn", results(&check_results)),
                 ("porcupine.jsonl", touches),
             ] {
                 let path = folder.join(name);
                 fs::write(&path, text).with_context(|| format!("`{}`", path.display()))?;
             }
         }
-        let good = judgements.iter().all(|one| one.verdict == Verdict::True);
+        let good = check_results
+            .iter()
+            .all(|result| result.verdict == Verdict::True);
         if !good {
             bad.push(folder.display().to_string());
         }
     }
-    ensure!(bad.is_empty(), "not good: {}", bad.join(", "));
+    ensure!(bad.is_empty(), "invalid runs: {}", bad.join(", "));
     Ok(())
 }
 
-pub(super) fn print(judgement: &Judgement) {
-    let Judgement {
+pub(super) fn print(check_result: &CheckResult) {
+    let CheckResult {
         checker,
         verdict,
         seen,
         ..
-    } = judgement;
+    } = check_result;
     println!("  {verdict:<8} {checker:<15} {seen}");
-    for finding in &judgement.findings {
+    for finding in &check_result.findings {
         println!("           - {finding}");
     }
-    let hidden = judgement.found - judgement.findings.len();
+    let hidden = check_result.finding_count - check_result.findings.len();
     if hidden > 0 {
         println!("           - and {hidden} more");
     }
 }
 
-/// Jepsen's form: whatever is not `true` under `:valid?` must not be taken for true, as a keyword would be.
-fn results(judgements: &[Judgement]) -> String {
+/// Renders the results in Jepsen's format. A failed `:valid?` must be the boolean `false`, because
+/// a keyword would be truthy.
+fn results(check_results: &[CheckResult]) -> String {
     let word = |verdict| match verdict {
         Verdict::True => Term::Bool(true),
         Verdict::False => Term::Bool(false),
         Verdict::Unknown => Term::word(Verdict::Unknown.as_str()),
     };
-    let entry = |judgement: &Judgement| {
-        let findings = judgement.findings.iter().map(|text| Term::text(text));
+    let entry = |check_result: &CheckResult| {
+        let findings = check_result.findings.iter().map(|text| Term::text(text));
         let members = [
-            ("valid?", word(judgement.verdict)),
-            ("seen", Term::text(&judgement.seen)),
+            ("valid?", word(check_result.verdict)),
+            ("seen", Term::text(&check_result.seen)),
             ("findings", Term::List(findings.collect())),
         ];
         let members = members.map(|(key, value)| (key.to_owned(), value));
-        (judgement.checker.to_owned(), Term::Map(members.into()))
+        (check_result.checker.to_owned(), Term::Map(members.into()))
     };
-    let mut members: Vec<_> = judgements.iter().map(entry).collect();
-    let verdicts = || judgements.iter().map(|one| one.verdict);
-    let whole = match verdicts().find(|one| *one == Verdict::False) {
+    let mut members: Vec<_> = check_results.iter().map(entry).collect();
+    let verdicts = || check_results.iter().map(|result| result.verdict);
+    let overall = match verdicts().find(|result| *result == Verdict::False) {
         None => verdicts().max().unwrap_or(Verdict::Unknown),
-        Some(wrong) => wrong,
+        Some(failed) => failed,
     };
-    members.insert(0, ("valid?".to_owned(), word(whole)));
+    members.insert(0, ("valid?".to_owned(), word(overall)));
     Term::Map(members).to_edn() + "\n"
 }

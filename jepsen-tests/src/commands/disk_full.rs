@@ -1,4 +1,4 @@
-//! `candor-jepsen full`: the figures of one run.
+//! `candor-jepsen disk-full`: the arguments and the report.
 
 use anyhow::{Context as _, ensure};
 use candor_jepsen::faults::disk_full::{self, Plan, Round};
@@ -8,7 +8,7 @@ use super::Seed;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// How often the disk runs full.
+    /// Number of times to fill the disk.
     #[arg(long, default_value_t = 10)]
     rounds: u32,
     #[command(flatten)]
@@ -30,22 +30,25 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             checked,
             took,
         } = round;
-        println!("{took:.1?}: {now} nodes ended, {refused} of them could not start; {checked:?}");
+        println!(
+            "{took:.1?}: {now} nodes exited, {refused} of them could not restart; {checked:?}"
+        );
         ended += now;
         not_started += refused;
         last = Some(*checked);
     });
     done.await.with_context(|| format!("seed {}", plan.seed))?;
     println!(
-        "{} times nearly full, each refused by type; {ended} nodes ended when nothing was left, {not_started} \
-         starts ended on the full disk; all said why",
+        "nearly full {} times, each reported as STORAGE_FULL; on the full disk {ended} \
+             nodes exited and {not_started} restarts failed, all with the cause",
         plan.rounds
     );
-    let last = last.context("no round")?;
+    let last = last.context("no round was run")?;
     println!(
-        "{} requests acknowledged, each found; {} entries, {} checkpoints, equal ledgers of {} files",
+        "{} requests acknowledged, all found; {} entries, {} checkpoints, identical ledgers \
+             of {} files",
         last.acknowledged, last.entries, last.checkpoints, last.files
     );
-    ensure!(ended > 0, "no write has met a full disk: nothing was shown");
+    ensure!(ended > 0, "inconclusive: no write hit the full disk");
     Ok(())
 }

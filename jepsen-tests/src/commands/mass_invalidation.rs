@@ -1,4 +1,4 @@
-//! `candor-jepsen volume`: the figures of one run.
+//! `candor-jepsen mass-invalidation`: the arguments and the report.
 
 use std::time::Duration;
 
@@ -9,54 +9,54 @@ use clap::Args;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// What ends them.
+    /// How the results are invalidated.
     #[arg(long, default_value = "supersession")]
     by: By,
-    /// Results that end.
+    /// Number of results to invalidate.
     #[arg(long, default_value_t = 100_000)]
     results: u64,
-    /// Seconds that results live when their deadlines end them; all must be made before.
-    #[arg(long, default_value_t = 180)]
-    life_seconds: u64,
-    /// Clients that get and set results of another model meanwhile.
+    /// TTL in seconds with `--by expiry`. All results must be created within it.
+    #[arg(long, alias = "life-seconds", default_value_t = 180)]
+    ttl_seconds: u64,
+    /// Number of clients that get and set another model's results in the meantime.
     #[arg(long, default_value_t = 16)]
     workers: usize,
-    /// Seconds that these work alone, before and after.
-    #[arg(long, default_value_t = 15)]
-    calm_seconds: u64,
+    /// Seconds that those clients run before and after the invalidation.
+    #[arg(long, alias = "calm-seconds", default_value_t = 15)]
+    quiet_seconds: u64,
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let mut cluster = Setup::new(std::env::current_exe()?).found().await?;
+    let mut cluster = Setup::new(std::env::current_exe()?).bootstrap().await?;
     let plan = Plan {
         by: arguments.by,
         results: arguments.results,
-        life: Duration::from_secs(arguments.life_seconds),
+        life: Duration::from_secs(arguments.ttl_seconds),
         workers: arguments.workers,
-        calm: Duration::from_secs(arguments.calm_seconds),
-        patience: Duration::from_hours(1),
+        quiet: Duration::from_secs(arguments.quiet_seconds),
+        timeout: Duration::from_hours(1),
     };
     let report = mass_invalidation::run(&mut cluster, &plan).await?;
     println!(
-        "{} results ended by {:?}, by exactly one entry each, the last {:.1?} after the first; the leader \
-         killed after {}; {} lookups of them after it, none served",
+        "{} results invalidated by {:?}, with exactly one entry each, within {:.1?}; leader \
+             killed after {}; {} later lookups, none served",
         plan.results, plan.by, report.took, report.at_kill, report.misses
     );
     println!(
-        "{} other clients, 7 gets to a sealed set; longest without an answer {:.1?}",
+        "{} other clients, 7 gets per sealed set; longest gap between responses {:.1?}",
         plan.workers, report.longest
     );
-    for (name, lap) in ["before", "during", "after"].iter().zip(&report.others) {
-        let [p50, p99] = [50, 99].map(|at| percentile(lap, at));
-        let most = lap.last().copied().unwrap_or_default();
+    for (name, latencies) in ["before", "during", "after"].iter().zip(&report.others) {
+        let [p50, p99] = [50, 99].map(|at| percentile(latencies, at));
+        let most = latencies.last().copied().unwrap_or_default();
         println!(
-            "{name:>8}: {:>7} operations, p50 {p50:.1?}, p99 {p99:.1?}, most {most:.1?}",
-            lap.len()
+            "{name:>8}: {:>7} operations, p50 {p50:.1?}, p99 {p99:.1?}, max {most:.1?}",
+            latencies.len()
         );
     }
     println!(
-        "three equal ledgers of {} files, {} bytes",
-        report.same.files, report.same.bytes
+        "three identical ledgers of {} files, {} bytes",
+        report.ledgers.files, report.ledgers.bytes
     );
     Ok(())
 }

@@ -10,7 +10,7 @@ mod smoke;
 mod upgrade;
 
 use candor_jepsen::block_on;
-use candor_jepsen::harness::namespaces::{self, Own};
+use candor_jepsen::harness::namespaces::{self, Namespaces};
 use clap::{Args, Subcommand};
 
 #[derive(Subcommand)]
@@ -63,16 +63,16 @@ impl FaultTest {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         match self {
             Self::Smoke(arguments) => {
-                namespaces::enter(Own::MountsAndNetwork)?;
+                namespaces::enter(Namespaces::MountsAndNetwork)?;
                 block_on(smoke::run(arguments))
             }
             Self::Check(arguments) => check::run(arguments),
             Self::PowerLoss(arguments) => {
-                namespaces::enter(Own::Mounts)?;
+                namespaces::enter(Namespaces::Mounts)?;
                 block_on(power_loss::run(arguments))
             }
             Self::DiskFull(arguments) => {
-                namespaces::enter(Own::Mounts)?;
+                namespaces::enter(Namespaces::Mounts)?;
                 block_on(disk_full::run(arguments))
             }
             Self::CatchUp(arguments) => block_on(catch_up::run(arguments)),

@@ -1,7 +1,8 @@
-//! `candor-jepsen mutants`: what finds nothing may be blind, so bugs are planted on purpose, and each must be found.
+//! `candor-jepsen mutants`: mutation testing. Plants known bugs to show that the tests can detect
+//! them.
 //!
-//! The patches of `jepsen-tests/mutants` go onto a copy of the sources. What is built there holds all bugs, and has
-//! the one at work that its environment names.
+//! The patches in `jepsen-tests/mutants` are applied to a copy of the sources. The resulting
+//! programs contain all bugs, and an environment variable enables one of them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,59 +14,60 @@ use std::time::Instant;
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 
-/// All bugs, a line each.
+/// The list of mutants, one per line.
 const LIST: &str = include_str!("../../mutants/list.txt");
-/// Names the bug that is at work.
+/// The environment variable that selects the mutant.
 const VARIABLE: &str = "CANDOR_MUTANT";
-/// In front of how often it was so far.
+/// The prefix of the line that counts how often the mutant's code has run.
 const REACHED: &str = "mutant reached: ";
-/// A cluster that breaks its rules may leave a history in which nearly nothing is known, and no order of it is found.
+/// The state budget of the linearizability search. A broken cluster may leave a history of mostly
+/// unknown outcomes, on which the search would not finish.
 const STATES: &str = "100000";
-/// A seed that takes more seconds does not end.
-const TOO_LONG: &str = "300";
-/// What `timeout` exits with then.
+/// The timeout for one seed, in seconds.
+const SEED_TIMEOUT_S: &str = "300";
+/// The exit status of `timeout` when it kills the seed.
 const KILLED: i32 = 137;
-/// What was wrong is shown so far.
-const SHOWN_CHARS: usize = 110;
+/// The maximum length of a finding in the table.
+const CELL_CHARS_MAX: usize = 110;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// These alone.
+    /// Run only these mutants.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
-    /// The first seed of each; chosen at random, and printed, when not said.
+    /// The first seed for each mutant. Random by default, and printed.
     #[arg(long)]
     from: Option<u64>,
-    /// How many seeds may miss it.
+    /// Maximum number of seeds per mutant.
     #[arg(long, default_value_t = 20)]
     seeds: u64,
-    /// Simulated seconds during which faults come, in each seed.
+    /// Simulated seconds of faults per seed.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-    /// Processes at once.
+    /// Number of parallel processes.
     #[arg(long, default_value_t = 2)]
     jobs: u64,
-    /// Run the tests too that find what no seed does.
+    /// Also run the tests for the mutants that the simulation cannot detect.
     #[arg(long)]
     tests: bool,
-    /// Name them, with what each does, and run nothing. Fails if a patch no longer applies.
+    /// List the mutants without running them. Fails if a patch no longer applies.
     #[arg(long)]
     list: bool,
 }
 
 struct Mutant {
     name: &'static str,
-    /// The invariant.
+    /// The invariant that it violates.
     breaks: &'static str,
-    by: By,
-    does: &'static str,
+    by: Detection,
+    description: &'static str,
 }
 
-/// What finds a bug.
-enum By {
-    /// A seed of the simulation, in which these faults exist and no others; where none is named, those of the seed.
+/// The way in which a mutant is detected.
+enum Detection {
+    /// Simulation seeds with only these faults, or with the seed's own faults if none are listed.
     Seeds(&'static str),
-    /// A test, by arguments of `cargo test --workspace`.
+    /// A test, given as arguments to `cargo test --workspace`.
     Test(&'static str),
 }
 
@@ -74,23 +76,26 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let patches = patches(&mutants)?;
     for name in &arguments.only {
         let is_listed = mutants.iter().any(|mutant| mutant.name == name);
-        ensure!(is_listed, "there is no mutant `{name}`");
+        ensure!(is_listed, "unknown mutant `{name}`: see `--list`");
     }
     if !arguments.only.is_empty() {
         mutants.retain(|mutant| arguments.only.iter().any(|name| name == mutant.name));
     }
     if arguments.list {
         for Mutant {
-            name, breaks, does, ..
+            name,
+            breaks,
+            description,
+            ..
         } in mutants
         {
-            println!("{name:24}{breaks:5}{does}");
+            println!("{name:24}{breaks:5}{description}");
         }
         return Ok(());
     }
-    let (began, copy) = (Instant::now(), Copy::plant(&patches)?);
+    let (started_at, copy) = (Instant::now(), PatchedTree::plant(&patches)?);
     let missed = by_seeds(&mutants, &copy, arguments)? + by_tests(&mutants, &copy, arguments)?;
-    let took = began.elapsed().as_secs();
+    let took = started_at.elapsed().as_secs();
     println!("{missed} not caught, {took} s");
     ensure!(missed == 0, "not every bug was caught");
     Ok(())
@@ -104,29 +109,32 @@ fn listed() -> anyhow::Result<Vec<Mutant>> {
         let mut next = || {
             fields
                 .next()
-                .with_context(|| format!("too short: `{line}`"))
+                .with_context(|| format!("missing field in `list.txt`: `{line}`"))
         };
-        let (name, breaks, by, does) = (next()?, next()?, next()?, next()?);
+        let (name, breaks, by, description) = (next()?, next()?, next()?, next()?);
         let by = match by.strip_prefix("test ") {
-            Some(test) => By::Test(test),
-            None => By::Seeds(by.strip_prefix("seeds").context(by)?.trim()),
+            Some(test) => Detection::Test(test),
+            None => Detection::Seeds(by.strip_prefix("seeds").context(by)?.trim()),
         };
         Ok(Mutant {
             name,
             breaks,
             by,
-            does,
+            description,
         })
     };
     lines.map(mutant).collect()
 }
 
-/// The patches, if they apply and plant what is listed.
+/// Returns the patches, after checking that they apply and match the list.
 fn patches(mutants: &[Mutant]) -> anyhow::Result<Vec<String>> {
     let (mut patches, mut planted) = (Vec::new(), BTreeSet::new());
     for patch in git(&["ls-files", "--", "jepsen-tests/mutants/*.patch"], &[])?.lines() {
         git(&["apply", "--check", patch], &[]).with_context(|| {
-            format!("renew `{patch}` as `jepsen-tests/mutants/README` says: it no longer applies")
+            format!(
+                "`{patch}` no longer applies: refresh it as described in \
+                 `jepsen-tests/mutants/README`"
+            )
         })?;
         let text = fs::read_to_string(sources().join(patch))?;
         let calls = text.split("planted(\"").skip(1);
@@ -135,28 +143,29 @@ fn patches(mutants: &[Mutant]) -> anyhow::Result<Vec<String>> {
     }
     let names = mutants.iter().map(|mutant| mutant.name.to_owned());
     let listed: BTreeSet<_> = names.collect();
-    let odd: Vec<_> = planted.symmetric_difference(&listed).collect();
+    let mismatched: Vec<_> = planted.symmetric_difference(&listed).collect();
     ensure!(
-        odd.is_empty(),
-        "in the patches alone or in `list.txt` alone: {odd:?}"
+        mismatched.is_empty(),
+        "mutants that are only in the patches or only in `list.txt`: {mismatched:?}"
     );
     Ok(patches)
 }
 
-/// The sources with all bugs.
-struct Copy {
+/// A copy of the sources with all patches applied.
+struct PatchedTree {
     tree: PathBuf,
-    /// What is built from them.
+    /// The target directory for its programs.
     programs: PathBuf,
 }
 
-impl Copy {
-    /// Writes those files that are not there yet as they should be, so that little is compiled again.
+impl PatchedTree {
+    /// Updates the copy. Only changed files are written, to minimize recompilation.
     fn plant(patches: &[String]) -> anyhow::Result<Self> {
         let folder = sources().join("target/mutants");
         let (tree, programs) = (folder.join("tree"), folder.join("programs"));
         fs::create_dir_all(&tree)?;
-        // Two indexes of its own: one takes the files as they are, committed or not, the other knows the copy.
+        // Use two private git indexes: one for the working tree, committed or not, and one for the
+        // copy.
         let (next, copied) = (folder.join("next"), folder.join("copied"));
         let index = git(&["rev-parse", "--git-path", "index"], &[])?;
         fs::copy(sources().join(index), &next)?;
@@ -174,7 +183,7 @@ impl Copy {
         Ok(Self { tree, programs })
     }
 
-    /// Cargo, which finds crates of others as the sources' own workspace has compiled them.
+    /// Returns a cargo command that reuses the dependencies built by the main workspace.
     fn cargo(&self) -> anyhow::Result<Command> {
         let target = std::env::var_os("CARGO_TARGET_DIR").map(PathBuf::from);
         let target = target.unwrap_or_else(|| sources().join("target"));
@@ -186,45 +195,46 @@ impl Copy {
         Ok(cargo)
     }
 
-    /// Whether tests pass, and what they print.
+    /// Runs tests with a mutant enabled. Returns whether they pass, and their output.
     fn test(&self, test: &str, mutant: &str) -> anyhow::Result<(bool, String)> {
         let mut cargo = self.cargo()?;
         cargo.args(["test", "--workspace"]).args(test.split(' '));
-        let ran = cargo.env(VARIABLE, mutant).output()?;
-        let said = String::from_utf8_lossy(&ran.stdout).into_owned();
+        let outcome = cargo.env(VARIABLE, mutant).output()?;
+        let output = String::from_utf8_lossy(&outcome.stdout).into_owned();
         ensure!(
-            said.contains("\ntest "),
+            output.contains("\ntest "),
             "`cargo test {test}` ran no test: {}",
-            String::from_utf8_lossy(&ran.stderr)
+            String::from_utf8_lossy(&outcome.stderr)
         );
-        Ok((ran.status.success(), said))
+        Ok((outcome.status.success(), output))
     }
 }
 
 fn sources() -> &'static Path {
     let parent = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
-    parent.expect("invariant: this crate lies in the workspace")
+    parent.expect("invariant: this crate is inside the workspace")
 }
 
-/// What git prints when it runs among the sources.
+/// Runs git in the source tree and returns its output.
 fn git(arguments: &[&str], environment: &[(&str, &Path)]) -> anyhow::Result<String> {
     let mut git = Command::new("git");
     git.args(arguments).envs(environment.iter().copied());
-    let ran = git.current_dir(sources()).output()?;
-    let problem = String::from_utf8_lossy(&ran.stderr);
+    let outcome = git.current_dir(sources()).output()?;
+    let error = String::from_utf8_lossy(&outcome.stderr);
     ensure!(
-        ran.status.success(),
-        "git {}: {problem}",
+        outcome.status.success(),
+        "git {}: {error}",
         arguments.join(" ")
     );
-    Ok(String::from_utf8(ran.stdout)?.trim_end().to_owned())
+    Ok(String::from_utf8(outcome.stdout)?.trim_end().to_owned())
 }
 
-/// Runs seeds with each bug until one fails, and prints a row of the table; how many bugs none found.
-fn by_seeds(mutants: &[Mutant], copy: &Copy, arguments: &Arguments) -> anyhow::Result<u64> {
+/// Runs seeds against each mutant until one fails, and prints a table row for each. Returns the
+/// number of mutants missed.
+fn by_seeds(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> anyhow::Result<u64> {
     let faults = |mutant| match mutant {
         &Mutant {
-            by: By::Seeds(faults),
+            by: Detection::Seeds(faults),
             ..
         } => Some((mutant, faults)),
         _ => None,
@@ -233,27 +243,27 @@ fn by_seeds(mutants: &[Mutant], copy: &Copy, arguments: &Arguments) -> anyhow::R
     if queue.is_empty() {
         return Ok(0);
     }
-    // Builds it, too.
+    // This also builds the simulation.
     let help = copy.cargo()?.args(["sim", "--help"]).output()?;
-    let problem = String::from_utf8_lossy(&help.stderr);
+    let error = String::from_utf8_lossy(&help.stderr);
     ensure!(
         help.status.success(),
-        "the simulation does not start: {problem}"
+        "cannot start the simulation: {error}"
     );
-    let hunt = Hunt {
+    let search = SeedSearch {
         simulation: copy.programs.join("sim/candor-sim"),
         from: arguments
             .from
             .unwrap_or_else(|| rand::random::<u64>() >> 16),
         arguments,
     };
-    println!("seeds from {}", hunt.from);
+    println!("seeds from {}", search.from);
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         let work = || -> anyhow::Result<u64> {
             let mut missed = 0;
             while let Some((mutant, faults)) = queue.get(next.fetch_add(1, Ordering::Relaxed)) {
-                missed += u64::from(!hunt.run(mutant, faults)?);
+                missed += u64::from(!search.run(mutant, faults)?);
             }
             Ok(missed)
         };
@@ -265,51 +275,52 @@ fn by_seeds(mutants: &[Mutant], copy: &Copy, arguments: &Arguments) -> anyhow::R
     })
 }
 
-struct Hunt<'a> {
+struct SeedSearch<'a> {
     simulation: PathBuf,
     /// The first seed.
     from: u64,
     arguments: &'a Arguments,
 }
 
-impl Hunt<'_> {
-    /// Whether a seed fails.
+impl SeedSearch<'_> {
+    /// Tries seeds against one mutant. Returns whether one of them caught it.
     fn run(&self, mutant: &Mutant, faults: &str) -> anyhow::Result<bool> {
         let Mutant { name, breaks, .. } = mutant;
-        let (began, mut at_work, count) = (Instant::now(), 0, self.arguments.seeds);
+        let (started_at, mut reached_total, count) = (Instant::now(), 0, self.arguments.seeds);
         for tried in 1..=count {
             let seed = self.from + tried - 1;
             let (reached, wrong) = self.one(name, faults, seed)?;
-            at_work += reached;
-            // What is wrong without the bug is none of its doing.
-            if let Some(what) = wrong.filter(|_| reached > 0) {
-                let (what, took) = (shown(&what), began.elapsed().as_secs());
-                println!("| {name} | {breaks} | {what} | {seed} | {tried} | {took} |");
+            reached_total += reached;
+            // A failure does not count if the mutant's code never ran.
+            if let Some(finding) = wrong.filter(|_| reached > 0) {
+                let (finding, took) = (table_cell(&finding), started_at.elapsed().as_secs());
+                println!("| {name} | {breaks} | {finding} | {seed} | {tried} | {took} |");
                 return Ok(true);
             }
         }
-        let took = began.elapsed().as_secs();
-        let what = format!("NOT CAUGHT, at work {at_work} times or more");
-        println!("| {name} | {breaks} | {what} | | {count} | {took} |");
+        let took = started_at.elapsed().as_secs();
+        let finding = format!("NOT CAUGHT, reached at least {reached_total} times");
+        println!("| {name} | {breaks} | {finding} | | {count} | {took} |");
         Ok(false)
     }
 
-    /// How often the bug was at work in a seed, at least, and what was wrong.
+    /// Runs one seed. Returns a lower bound on how often the mutant's code ran, and the failure if
+    /// any.
     fn one(&self, name: &str, faults: &str, seed: u64) -> anyhow::Result<(u64, Option<String>)> {
         let folder = tempfile::tempdir()?;
         let mut command = Command::new("timeout");
         command
-            .args(["--signal=KILL", TOO_LONG])
+            .args(["--signal=KILL", SEED_TIMEOUT_S])
             .arg(&self.simulation)
             .args([&seed.to_string(), "--states", STATES])
             .args(["--seconds", &self.arguments.seconds.to_string()])
             .arg("--store")
             .arg(folder.path().join("run"))
-            // Where clients leave what they can prove against the log.
+            // Clients write evidence of misbehaviour to the working directory.
             .current_dir(folder.path())
             .env(VARIABLE, name);
         if !faults.is_empty() {
-            command.args(["--alone", "--with", faults]);
+            command.args(["--only-listed", "--with", faults]);
         }
         let Output {
             status,
@@ -317,17 +328,17 @@ impl Hunt<'_> {
             stderr,
         } = command.output()?;
         if status.code() == Some(KILLED) {
-            // On a busy machine that says nothing.
-            println!("seed {seed} of `{name}` does not end within {TOO_LONG} s");
+            // A timeout is inconclusive on a busy machine.
+            println!("seed {seed} of `{name}` timed out after {SEED_TIMEOUT_S} s");
             return Ok((0, None));
         }
-        let (said, errors) = (String::from_utf8(stdout)?, String::from_utf8(stderr)?);
+        let (output, errors) = (String::from_utf8(stdout)?, String::from_utf8(stderr)?);
         let reached = errors
             .lines()
             .rev()
             .find_map(|line| line.strip_prefix(REACHED));
         let reached = reached.map_or(Ok(0), str::parse)?;
-        let mut lines = said.lines();
+        let mut lines = output.lines();
         let report = lines.find_map(|line| serde_json::from_str::<Report>(line).ok());
         let wrong = if let Some(report) = report {
             caught_by(&report.wrong)
@@ -335,67 +346,71 @@ impl Hunt<'_> {
             let mut lines = errors.lines();
             let panic = lines.position(|line| line.contains("panicked at"));
             panic.with_context(|| format!("seed {seed} of `{name}`: {errors}"))?;
-            lines.next().map(|why| format!("panic: {why}"))
+            lines.next().map(|reason| format!("panic: {reason}"))
         };
         Ok((reached, wrong))
     }
 }
 
-/// Of what a seed prints.
+/// The part of a seed's JSON report that is needed here.
 #[derive(Deserialize)]
 struct Report {
     wrong: Vec<String>,
 }
 
-/// The names of all checkers that say no, and what the first one found; or what ended the run. That nothing could be
-/// said, or that the run did too little, finds no bug.
+/// Summarizes the failing checkers and the first finding, or the error that ended the run.
+/// `unknown` verdicts and insufficient coverage do not count as detections.
 fn caught_by(wrong: &[String]) -> Option<String> {
     let judged = wrong
         .iter()
         .map(|text| text.split_once(": ").unwrap_or(("", text)));
-    let no = judged.filter(|(name, why)| *name != "coverage" && !why.starts_with("unknown"));
+    let no = judged.filter(|(name, reason)| *name != "coverage" && !reason.starts_with("unknown"));
     let (names, whys): (Vec<_>, Vec<_>) = no.unzip();
-    let why = whys.first()?;
-    let why = why.strip_prefix("false [").unwrap_or(why);
-    Some(format!("{}: {why}", names.join(", ")))
+    let reason = whys.first()?;
+    let reason = reason.strip_prefix("false [").unwrap_or(reason);
+    Some(format!("{}: {reason}", names.join(", ")))
 }
 
-/// In one line of a table.
-fn shown(what: &str) -> String {
-    let line = what.replace('|', "/").replace('\n', " ");
-    let mut shown: String = line.chars().take(SHOWN_CHARS).collect();
-    if shown.len() < line.len() {
-        shown.push_str("..");
+/// Shortens a finding to fit one table cell.
+fn table_cell(finding: &str) -> String {
+    let line = finding.replace('|', "/").replace('\n', " ");
+    let mut table_cell: String = line.chars().take(CELL_CHARS_MAX).collect();
+    if table_cell.len() < line.len() {
+        table_cell.push_str("..");
     }
-    shown
+    table_cell
 }
 
-/// Runs the tests with the bugs that they find, and prints a row of the table for each; how many pass.
-fn by_tests(mutants: &[Mutant], copy: &Copy, arguments: &Arguments) -> anyhow::Result<u64> {
-    let (mut sound, mut missed) = (BTreeSet::new(), 0);
+/// Runs the tests for the mutants that need one, and prints a table row for each. Returns the
+/// number of mutants missed.
+fn by_tests(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> anyhow::Result<u64> {
+    let (mut passing, mut missed) = (BTreeSet::new(), 0);
     for Mutant {
         name, breaks, by, ..
     } in mutants
     {
-        let &By::Test(test) = by else { continue };
+        let &Detection::Test(test) = by else { continue };
         if !arguments.tests {
             println!("| {name} | {breaks} | by `cargo test {test}`: `--tests` runs it | | | |");
             continue;
         }
-        if sound.insert(test) {
-            let (passes, said) = copy.test(test, "")?;
-            ensure!(passes, "`cargo test {test}` fails as it is: {said}");
+        if passing.insert(test) {
+            let (passes, output) = copy.test(test, "")?;
+            ensure!(
+                passes,
+                "`cargo test {test}` fails without a mutant: {output}"
+            );
         }
-        let began = Instant::now();
-        let (passes, said) = copy.test(test, name)?;
-        let took = began.elapsed().as_secs();
-        let mut lines = said.lines();
+        let started_at = Instant::now();
+        let (passes, output) = copy.test(test, name)?;
+        let took = started_at.elapsed().as_secs();
+        let mut lines = output.lines();
         let failed = lines.find_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
         let failed = failed.filter(|_| !passes);
         missed += u64::from(failed.is_none());
         let missing = || format!("NOT CAUGHT by `cargo test {test}`");
-        let what = failed.map_or_else(missing, |failed| format!("test `{failed}`"));
-        println!("| {name} | {breaks} | {what} | | | {took} |");
+        let finding = failed.map_or_else(missing, |failed| format!("test `{failed}`"));
+        println!("| {name} | {breaks} | {finding} | | | {took} |");
     }
     Ok(missed)
 }

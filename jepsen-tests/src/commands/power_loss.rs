@@ -1,4 +1,4 @@
-//! `candor-jepsen power`: the figures of one run.
+//! `candor-jepsen power-loss`: the arguments and the report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use super::Seed;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// What the nodes do when the power goes.
+    /// The activity to interrupt.
     #[arg(long)]
     kind: Kind,
-    /// How often it goes.
+    /// Number of power cuts.
     #[arg(long, default_value_t = 50)]
     cuts: u32,
     #[command(flatten)]
@@ -31,14 +31,14 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         program: std::env::current_exe()?,
     };
     println!("{:?}: {} cuts, seed {}", plan.kind, plan.cuts, plan.seed);
-    let (mut totals, began) = (Totals::default(), Instant::now());
+    let (mut totals, started_at) = (Totals::default(), Instant::now());
     let mut terminated = signal(SignalKind::terminate())?;
     let ended = tokio::select! {
-        ended = power_loss::run(&plan, |cut| totals.take(cut)) => ended,
+        ended = power_loss::run(&plan, |cut| totals.add(cut)) => ended,
         _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
         _ = terminated.recv() => Err(anyhow!("terminated")),
     };
-    totals.print(began.elapsed());
+    totals.print(started_at.elapsed());
     ended.with_context(|| format!("seed {}", plan.seed))
 }
 
@@ -50,7 +50,7 @@ struct Totals {
     after: Vec<Duration>,
     lost_any: u64,
     lost: [u64; 5],
-    lost_of_it: u64,
+    lost_in_activity: u64,
     controls: [u64; 3],
     copied_again: u64,
     states: [u64; 2],
@@ -59,7 +59,7 @@ struct Totals {
 }
 
 impl Totals {
-    fn take(&mut self, cut: &Cut) {
+    fn add(&mut self, cut: &Cut) {
         self.cuts += 1;
         match cut.after {
             Some(after) => {
@@ -70,7 +70,7 @@ impl Totals {
         }
         let lost = &cut.lost;
         self.lost_any += u64::from(lost.any());
-        self.lost_of_it += u64::from(cut.lost_of_it.any());
+        self.lost_in_activity += u64::from(cut.lost_in_activity.any());
         let lost = [
             lost.files,
             lost.shorter,
@@ -93,13 +93,14 @@ impl Totals {
         self.longest = self.longest.max(cut.took);
         self.last = Some(cut.checked);
         println!(
-            "cut {:>2}, {:.1?}: {}, {:.1?} after the sign; lost {:?}, of it {:?}; {:?}",
+            "cut {:>2}, {:.1?}: {}, {:.1?} after the trigger; lost {:?}, in the activity's \
+                 files {:?}; {:?}",
             self.cuts,
             cut.took,
             cut.stage,
             cut.after.unwrap_or_default(),
             cut.lost,
-            cut.lost_of_it,
+            cut.lost_in_activity,
             cut.checked
         );
     }
@@ -113,7 +114,8 @@ impl Totals {
         self.after.sort_unstable();
         let median = self.after.get(self.after.len() / 2);
         println!(
-            "the activity was seen before {} of them, {:.1?} before the stop (median); not seen {}",
+            "the activity was observed before {} of them, {:.1?} before the cut (median); \
+                 not observed {}",
             cuts - self.unseen,
             median.copied().unwrap_or_default(),
             self.unseen
@@ -123,25 +125,26 @@ impl Totals {
         }
         let [synced, unsynced, tail] = self.controls;
         println!(
-            "control files: synced ones whole {synced} of {cuts}; unsynced ones lost or short \
-             {unsynced} of {cuts}; unsynced ends of synced ones lost {tail} of {cuts}"
+            "control files: synced intact {synced} of {cuts}; unsynced lost or truncated \
+                 {unsynced} of {cuts}; unsynced tails lost {tail} of {cuts}"
         );
         let [files, shorter, changed, back, bytes] = self.lost;
         println!(
-            "the nodes' own files: {} of {cuts} cuts lost something, {} of what the activity writes: \
-             {files} files, ends of {shorter}, changes to {changed}, removals of {back}; {bytes} bytes",
-            self.lost_any, self.lost_of_it
+            "node files: {} of {cuts} cuts lost data, {} in the activity's files; {files} \
+                 files lost, {shorter} truncated, {changed} changes and {back} removals undone; \
+                 {bytes} bytes",
+            self.lost_any, self.lost_in_activity
         );
         let [older, anew] = self.states;
         println!(
-            "stores of the state at the starts: {older} taken over, {anew} folded anew; copies made \
-             again because the device wrote: {}",
+            "state stores at restart: {older} loaded, {anew} rebuilt; disk copies repeated \
+                 because the device was writing: {}",
             self.copied_again
         );
         if let Some(last) = self.last {
             println!(
-                "at the end: {} requests acknowledged, each found; {} entries, {} checkpoints, equal \
-                 ledgers of {} files",
+                "at the end: {} requests acknowledged, all found; {} entries, {} \
+                     checkpoints, identical ledgers of {} files",
                 last.acknowledged, last.entries, last.checkpoints, last.files
             );
         }

@@ -1,4 +1,4 @@
-//! `candor-jepsen smoke`: the figures of a run, or of some in a row.
+//! `candor-jepsen smoke`: the arguments and the report.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,83 +6,87 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
-use candor_jepsen::check::{Covered, Verdict};
-use candor_jepsen::faults::trial::{self, Bounds, Means, Plan};
+use candor_jepsen::check::{Coverage, Verdict};
+use candor_jepsen::faults::trial::{self, Bounds, FaultClass, Plan};
 use clap::Args;
 
 use super::{Seed, check};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Nodes.
+    /// Number of nodes.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=31))]
     nodes: u64,
-    /// Clients at once.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     clients: u64,
-    /// Seconds that faults come; in 30 each kind has come once.
+    /// Duration of the faults, in seconds. Every kind of fault occurs at least once in 30.
     #[arg(long, default_value_t = 75, value_parser = clap::value_parser!(u64).range(30..=86_400))]
     fault_seconds: u64,
-    /// Seconds that all is well after them.
-    #[arg(long, default_value_t = 15)]
-    calm_seconds: u64,
-    /// Verified answers that the run must bring.
-    #[arg(long, default_value_t = 10_000)]
-    ok_least: u64,
-    /// How often another node must lead than before.
-    #[arg(long, default_value_t = 3)]
-    leader_changes_least: usize,
-    /// How often a node must have caught up by files; in a short run none may be away for long enough.
-    #[arg(long, default_value_t = 1)]
-    catch_ups_least: usize,
-    /// Judges no speed, only what hangs: for unoptimised nodes, and for machines that do other things meanwhile.
-    #[arg(long)]
-    patient: bool,
+    /// Duration of the fault-free period afterwards, in seconds.
+    #[arg(long, alias = "calm-seconds", default_value_t = 15)]
+    quiet_seconds: u64,
+    /// Minimum number of verified responses.
+    #[arg(long, alias = "ok-least", default_value_t = 10_000)]
+    min_ok: u64,
+    /// Minimum number of leader changes.
+    #[arg(long, alias = "leader-changes-least", default_value_t = 3)]
+    min_leader_changes: usize,
+    /// Minimum number of catch-ups by snapshot. In a short run, no node may be down long enough.
+    #[arg(long, alias = "catch-ups-least", default_value_t = 1)]
+    min_catch_ups: usize,
+    /// Check only for hangs, not for speed. Use this with debug builds or on a busy machine.
+    #[arg(long, alias = "patient")]
+    relaxed_timeouts: bool,
     #[command(flatten)]
     seed: Seed,
-    /// Runs in a row, each with the seed after that of the one before. The first that is not good ends them.
+    /// Number of runs, with consecutive seeds. Stops at the first invalid run.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
-    /// Where the run is stored, for `candor-jepsen check` and Jepsen's own tools: a folder that is empty or not
-    /// there. A new one in the system's temporary folder when not said. Of many runs each has a folder in it, named
-    /// after its seed.
+    /// Store the run in this empty or new directory, for `candor-jepsen check` and Jepsen's tools.
+    /// With several runs, each gets a subdirectory named after its seed. Default: a new temporary
+    /// directory.
     #[arg(long, value_name = "DIR")]
     store: Option<PathBuf>,
-    /// Writes what was covered to this file, under `## Real processes`.
+    /// Write the coverage tables to this file, under `## Real processes`.
     #[arg(long, value_name = "FILE")]
     coverage: Option<PathBuf>,
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let first = arguments.seed.choose();
-    let mut covered = Covered::default();
+    let mut coverage_total = Coverage::default();
     for later in 0..arguments.runs {
-        covered.add(&one(arguments, first.wrapping_add(later)).await?);
+        coverage_total.add(&run_seed(arguments, first.wrapping_add(later)).await?);
     }
     if let Some(file) = &arguments.coverage {
         let command = format!(
             "candor-jepsen smoke --seed {first} --runs {} --nodes {} --clients {} --fault-seconds {}",
             arguments.runs, arguments.nodes, arguments.clients, arguments.fault_seconds
         );
-        covered.write(file, "Real processes", &command)?;
+        coverage_total.write(file, "Real processes", &command)?;
     }
     Ok(())
 }
 
-/// Makes a run, prints what came of it, and tells what it covered; an error if it was not good.
-async fn one(arguments: &Arguments, seed: u64) -> anyhow::Result<Covered> {
+/// Performs one run, prints its results and returns its coverage. Fails if the run is invalid.
+async fn run_seed(arguments: &Arguments, seed: u64) -> anyhow::Result<Coverage> {
     let plan = Plan {
         nodes: arguments.nodes,
         clients: arguments.clients,
         faults: Duration::from_secs(arguments.fault_seconds),
-        calm: Duration::from_secs(arguments.calm_seconds),
-        means: BTreeSet::from([Means::Machines, Means::Network, Means::Power]),
-        bounds: if arguments.patient {
-            Bounds::PATIENT
+        quiet: Duration::from_secs(arguments.quiet_seconds),
+        fault_classes: BTreeSet::from([
+            FaultClass::Machines,
+            FaultClass::Network,
+            FaultClass::Power,
+        ]),
+        bounds: if arguments.relaxed_timeouts {
+            Bounds::RELAXED
         } else {
             Bounds::PROMISED
         },
-        ok_least: arguments.ok_least,
+        min_ok: arguments.min_ok,
         seed,
         program: std::env::current_exe()?,
         folder: folder(arguments, seed)?,
@@ -95,46 +99,47 @@ async fn one(arguments: &Arguments, seed: u64) -> anyhow::Result<Covered> {
         plan.folder.display()
     );
     let report = trial::run(&plan).await?;
-    let answered = report.run.all().iter().filter(|one| one.answer().is_some());
+    let acknowledged = report.run.all().iter().filter(|op| op.response().is_some());
     println!(
-        "{:.1?}: {} questions, {} verified answers, {} entries; {} leader changes, {} catch-ups by files",
+        "{:.1?}: {} operations, {} verified responses, {} entries; {} leader changes, {} \
+             catch-ups by snapshot",
         report.took,
         report.run.all().len(),
-        answered.count(),
+        acknowledged.count(),
         report.run.ledger().len(),
         report.leader_changes,
         report.installed
     );
-    if let Some(carried) = report.carried {
+    if let Some(packet_counts) = report.packet_counts {
         println!(
-            "packets: {} arrived, {} of them twice; {} lost",
-            carried.arrived, carried.twice, carried.lost
+            "packets: {} delivered, {} of them duplicated; {} lost",
+            packet_counts.arrived, packet_counts.twice, packet_counts.lost
         );
     }
-    for judgement in &report.judgements {
-        check::print(judgement);
+    for check_result in &report.check_results {
+        check::print(check_result);
     }
     let good = |verdict: Verdict| verdict == Verdict::True;
-    let bad = report.judgements.iter().filter(|one| !good(one.verdict));
-    let bad: Vec<&str> = bad.map(|one| one.checker).collect();
+    let bad = report.check_results.iter().filter(|op| !good(op.verdict));
+    let bad: Vec<&str> = bad.map(|op| op.checker).collect();
     ensure!(
         bad.is_empty(),
-        "not good, seed {}: {}",
+        "invalid run with seed {}: {}",
         plan.seed,
         bad.join(", ")
     );
     ensure!(
-        report.leader_changes >= arguments.leader_changes_least,
-        "too few leader changes to show anything"
+        report.leader_changes >= arguments.min_leader_changes,
+        "too few leader changes: see `--min-leader-changes`"
     );
     ensure!(
-        report.installed >= arguments.catch_ups_least,
-        "too few nodes have caught up by files"
+        report.installed >= arguments.min_catch_ups,
+        "too few catch-ups by snapshot: see `--min-catch-ups`"
     );
-    Ok(Covered::of(&report.run, &report.judgements))
+    Ok(Coverage::of(&report.run, &report.check_results))
 }
 
-/// Where a run is stored.
+/// Returns the directory to store a run in.
 fn folder(arguments: &Arguments, seed: u64) -> anyhow::Result<PathBuf> {
     let Some(folder) = &arguments.store else {
         let mut new = tempfile::Builder::new();
@@ -146,6 +151,6 @@ fn folder(arguments: &Arguments, seed: u64) -> anyhow::Result<PathBuf> {
         folder.join(seed.to_string())
     };
     let is_free = fs::read_dir(&folder).map_or(true, |mut files| files.next().is_none());
-    ensure!(is_free, "`{}` holds something already", folder.display());
+    ensure!(is_free, "`{}` is not empty", folder.display());
     Ok(folder)
 }

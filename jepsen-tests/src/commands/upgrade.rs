@@ -1,4 +1,4 @@
-//! `candor-jepsen upgrade`: the figures of one run.
+//! `candor-jepsen upgrade`: the arguments and the report.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use clap::Args;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The program that the nodes run at first: `candor` of an older release.
+    /// The program to upgrade from: `candor` of an older release.
     #[arg(long, value_name = "PROGRAM")]
     from: PathBuf,
-    /// The program that replaces it. Default: this one.
+    /// The program to upgrade to. Default: this one.
     #[arg(long, value_name = "PROGRAM")]
     to: Option<PathBuf>,
-    /// Clients that set and get results meanwhile.
+    /// Number of clients that set and get results during the upgrade.
     #[arg(long, default_value_t = 8)]
     workers: usize,
-    /// Seconds that these work between two steps.
-    #[arg(long, default_value_t = 5)]
-    calm_seconds: u64,
+    /// Seconds between two steps.
+    #[arg(long, alias = "calm-seconds", default_value_t = 5)]
+    quiet_seconds: u64,
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
@@ -29,21 +29,21 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let plan = Plan {
         to: to.map_or_else(std::env::current_exe, |program| program.canonicalize())?,
         workers: arguments.workers,
-        calm: Duration::from_secs(arguments.calm_seconds),
+        quiet: Duration::from_secs(arguments.quiet_seconds),
     };
-    let mut cluster = Setup::plain(from).found().await?;
+    let mut cluster = Setup::plain(from).bootstrap().await?;
     let report = upgrade::run(&mut cluster, &plan).await?;
     for (step, pause) in &report.steps {
-        println!("longest time without an answer {pause:>8.1?}: {step}");
+        println!("longest gap between responses {pause:>8.1?}: {step}");
     }
     println!(
-        "{} clients: {} answers, 0 wrong; {} calls without an answer; {} acknowledged requests in the \
-         ledger, 0 lost; three equal ledgers of {} bytes",
+        "{} clients: {} responses, 0 wrong; {} failed calls; {} acknowledged requests in \
+             the ledger, 0 lost; three identical ledgers of {} bytes",
         plan.workers,
-        report.answers,
-        report.unanswered,
-        report.counted.acknowledged,
-        report.same.bytes
+        report.responses,
+        report.failed,
+        report.reconciliation.acknowledged,
+        report.ledgers.bytes
     );
     Ok(())
 }

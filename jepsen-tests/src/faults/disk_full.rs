@@ -1,9 +1,9 @@
-//! The disk of all nodes runs full, again and again, on a small file system of its own.
+//! The disk-full test: repeatedly fills a small file system that holds all nodes' data.
 //!
 //! ```text
-//! load runs -> little is left: refused by type, nothing ends -> room again: served
-//!   -> not a byte is left, at a random moment: who writes ends -> a start finds no room
-//!   -> room again: all start, serve, settle -> checked as after a power cut
+//! load -> nearly full: STORAGE_FULL, no node exits -> space freed: requests succeed
+//!   -> completely full at a random moment: writers exit -> restart on the full disk
+//!   -> space freed: all start, serve and settle -> same checks as after a power cut
 //! ```
 
 use std::fs::{self, File};
@@ -18,77 +18,78 @@ use candor_node::wal::EXIT_DISK;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::faults::power_loss::{Checked, Checker, Past};
+use crate::faults::power_loss::{Checked, Checker, SettledLedger};
 use crate::harness::loop_disk::LoopDisk;
-use crate::harness::{Cluster, PATIENCE, Setup, folders};
+use crate::harness::{Cluster, Setup, WAIT_TIMEOUT, directories};
 use crate::workload::{self, TTL, fields};
 
-/// Room for three nodes and what they keep free; the rest is ballast.
+/// Enough for three nodes and their reserves. Ballast takes the rest.
 const DISK_BYTES: u64 = 2 << 30;
 const RESERVE_BYTES: u64 = 64 << 20;
-/// Left when little is left: below the reserve, above the quarter of it.
-const LITTLE_BYTES: u64 = 32 << 20;
-/// Left before the disk is filled to its end: a node looks twice a second, and this is written sooner.
+/// The free space in the "nearly full" phase: below the reserve, but above a quarter of it.
+const NEARLY_FULL_BYTES: u64 = 32 << 20;
+/// The free space before the disk is filled completely. It is used up faster than a node notices,
+/// since nodes check twice a second.
 const BEFORE_BYTES: u64 = 72 << 20;
 const CHUNK: usize = 1 << 20;
-/// Not a byte is left for so long.
+/// How long the disk stays completely full.
 const FULL_FOR: Duration = Duration::from_secs(3);
 /// Requests that must be served before and after each fault.
 const SERVED: u64 = 12;
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What is done.
+/// The parameters of the test.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How often the disk runs full.
+    /// The number of times to fill the disk.
     pub rounds: u32,
-    /// Chooses the moments.
+    /// The seed for the timing of the faults.
     pub seed: u64,
-    /// What the nodes run.
+    /// The node program.
     pub program: PathBuf,
 }
 
-/// One round, and what was found after it.
+/// The results of one round.
 #[derive(Clone, Copy, Debug)]
 pub struct Round {
-    /// Nodes that ended because a write found no room.
+    /// Nodes that exited because a write ran out of space.
     pub ended: u64,
-    /// Nodes that could not start on the full disk, and said why.
+    /// Nodes that failed to restart on the full disk, and reported why.
     pub not_started: u64,
-    /// What was checked.
+    /// The amount of data that was checked.
     pub checked: Checked,
-    /// The whole round.
+    /// The duration of the round.
     pub took: Duration,
 }
 
-/// Fills the disk as often as planned; tells of each round.
+/// Runs the planned rounds and calls `report_progress` after each.
 ///
 /// # Errors
-/// Says which promise was broken, or what the harness could not do; the nodes' logs are named then.
-pub async fn run(plan: &Plan, mut tell: impl FnMut(&Round)) -> anyhow::Result<()> {
+/// Reports the violated guarantee, or a failure of the harness, and keeps the nodes' logs.
+pub async fn run(plan: &Plan, mut report_progress: impl FnMut(&Round)) -> anyhow::Result<()> {
     let folder = tempfile::Builder::new().prefix("candor-full-").tempdir()?;
-    // Dropped in the opposite order: nodes end before their file system does.
+    // Dropped in reverse order, so the nodes exit before their file system is unmounted.
     let disk = LoopDisk::make(folder.path(), DISK_BYTES)?;
     let reserve = format!("\n[limits]\ndisk_reserve_bytes = {RESERVE_BYTES}\n");
     let setup = Setup::new(&plan.program)
         .folders_in(disk.path())
         .sections(&reserve);
-    let mut cluster = setup.found().await?;
+    let mut cluster = setup.bootstrap().await?;
     let policy = Policy::parse(cluster.policy())?;
-    let mut checker = Checker::new(&policy, Past::new(), true);
+    let mut checker = Checker::new(&policy, SettledLedger::new(), true);
     let mut rng = Rng::seed_from_u64(plan.seed);
     for number in 0..plan.rounds {
         let ballast = Ballast(disk.path().join("ballast"));
         let round = round(&mut cluster, &ballast, &mut checker, &mut rng, number).await;
         let round = round.with_context(|| format!("round {number}"));
         match round {
-            Ok(round) => tell(&round),
-            Err(problem) => {
-                // What the nodes had on disk goes with the file system.
+            Ok(round) => report_progress(&round),
+            Err(error) => {
+                // Copy the nodes' data, which would disappear with the file system.
                 let kept = cluster.keep_folder();
-                folders::copy(disk.path(), &kept.join("disk"))?;
-                eprintln!("logs and folders of the nodes stay: {}", kept.display());
-                return Err(problem);
+                directories::copy(disk.path(), &kept.join("disk"))?;
+                eprintln!("the nodes' logs and data are kept in {}", kept.display());
+                return Err(error);
             }
         }
     }
@@ -102,19 +103,19 @@ async fn round(
     rng: &mut Rng,
     number: u32,
 ) -> anyhow::Result<Round> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let clients = crate::faults::power_loss::clients(cluster)?;
     let mut load = workload::start(&format!("round {number}"), &clients, 4);
     load.wait_for(SERVED).await?;
 
-    // 1. Little is left: a typed refusal, and nobody ends.
-    ballast.leave(LITTLE_BYTES)?;
-    all_say(cluster, "nearly full").await?;
-    refused_by_type(cluster, number).await?;
+    // 1. Nearly full: requests fail with `STORAGE_FULL`, and no node exits.
+    ballast.leave(NEARLY_FULL_BYTES)?;
+    wait_for_alarms(cluster, "nearly full").await?;
+    expect_storage_full(cluster, number).await?;
     ballast.remove()?;
     load.wait_for(SERVED).await?;
 
-    // 2. Nothing is left: who writes ends, by its own word.
+    // 2. Completely full: a node that writes exits and reports why.
     ballast.leave(BEFORE_BYTES)?;
     tokio::time::sleep(Duration::from_millis(rng.random_range(600..2_000))).await;
     ballast.fill_for(FULL_FOR)?;
@@ -124,7 +125,7 @@ async fn round(
         not_started += u64::from(!starts_on_full(cluster, *node, ballast).await?);
     }
 
-    // 3. Room again: all serve, and hold what was promised.
+    // 3. Space is freed: all nodes serve again and nothing is lost.
     ballast.remove()?;
     cluster.start_all().await?;
     load.wait_for(SERVED).await?;
@@ -134,56 +135,59 @@ async fn round(
         ended: u64::try_from(ended.len())?,
         not_started,
         checked: checker.check(cluster)?,
-        took: began.elapsed(),
+        took: started_at.elapsed(),
     })
 }
 
-async fn all_say(cluster: &Cluster, what: &str) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+async fn wait_for_alarms(cluster: &Cluster, alarm: &str) -> anyhow::Result<()> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     for node in cluster.nodes() {
         loop {
             let status = cluster.status(node).await;
-            if status.is_ok_and(|status| status.trouble.concat().contains(what)) {
+            if status.is_ok_and(|status| status.trouble.concat().contains(alarm)) {
                 break;
             }
             ensure!(
                 Instant::now() < deadline,
-                "node {node} does not say that it is {what}"
+                "node {node} does not report `{alarm}`"
             );
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
 }
 
-/// A client that does not try again learns why.
-async fn refused_by_type(cluster: &Cluster, number: u32) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+/// Checks that a client without retries gets `STORAGE_FULL`.
+async fn expect_storage_full(cluster: &Cluster, number: u32) -> anyhow::Result<()> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let settings = cluster.client_builder("service-b", 1)?;
     let client: Client = settings.retries_max(0).build()?;
-    let asked = fields(&format!("refused {number}"));
+    let request = fields(&format!("refused {number}"));
     loop {
         let options = SetOptions::default();
-        let Err(error) = client.set(&asked, b"output", TTL, options).await else {
-            bail!("a set was taken on a disk that is nearly full");
+        let Err(error) = client.set(&request, b"output", TTL, options).await else {
+            bail!("a set was accepted on a nearly full disk");
         };
         if error.to_string().contains("STORAGE_FULL") {
             return Ok(());
         }
-        // Leadership goes round once.
-        ensure!(Instant::now() < deadline, "refused otherwise: {error}");
-        tokio::time::sleep(LOOK_EVERY).await;
+        // Leadership first passes through every node once.
+        ensure!(
+            Instant::now() < deadline,
+            "expected STORAGE_FULL, got: {error}"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Who has ended: each for want of room, as it says.
+/// Returns the nodes that have exited, and checks that each reported the full disk.
 fn ended(cluster: &mut Cluster) -> anyhow::Result<Vec<u64>> {
     let mut all = Vec::new();
     for node in cluster.nodes() {
-        if let Some((code, log)) = cluster.ended(node)? {
+        if let Some((code, log)) = cluster.exit_status(node)? {
             ensure!(
                 code == Some(EXIT_DISK) && log.contains("No space left"),
-                "node {node} ended with {code:?}:\n{log}"
+                "node {node} exited with {code:?}:\n{log}"
             );
             all.push(node);
         }
@@ -191,21 +195,21 @@ fn ended(cluster: &mut Cluster) -> anyhow::Result<Vec<u64>> {
     Ok(all)
 }
 
-/// A start without room ends and says why, or goes on and takes nothing.
+/// Restarts a node on the full disk and returns whether it came up. If not, it must report why.
 async fn starts_on_full(
     cluster: &mut Cluster,
     node: u64,
     ballast: &Ballast,
 ) -> anyhow::Result<bool> {
-    // What the nodes have removed meanwhile is room.
+    // Take any space that the nodes have freed in the meantime.
     ballast.fill()?;
     cluster.spawn(node)?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        if let Some((code, log)) = cluster.ended(node)? {
+        if let Some((code, log)) = cluster.exit_status(node)? {
             ensure!(
                 code.is_some() && log.contains("No space left"),
-                "node {node} did not start, with {code:?}:\n{log}"
+                "node {node} failed to start with {code:?}:\n{log}"
             );
             return Ok(false);
         }
@@ -214,17 +218,17 @@ async fn starts_on_full(
         }
         ensure!(
             Instant::now() < deadline,
-            "node {node} neither starts nor ends"
+            "node {node} neither starts nor exits"
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// A file that takes room away.
+/// A file that takes up disk space.
 struct Ballast(PathBuf);
 
 impl Ballast {
-    /// Grows until so many bytes are free, as a node counts them.
+    /// Grows until only `bytes` are free, as a node measures it.
     fn leave(&self, bytes: u64) -> anyhow::Result<()> {
         let mut file = self.open()?;
         while free(self.folder())? > bytes + u64::try_from(CHUNK)? {
@@ -234,7 +238,7 @@ impl Ballast {
         Ok(())
     }
 
-    /// Takes all there is; what others give back meanwhile too.
+    /// Keeps the disk full for `time`, taking any space that is freed.
     fn fill_for(&self, time: Duration) -> anyhow::Result<()> {
         let until = Instant::now() + time;
         while Instant::now() < until {

@@ -1,10 +1,10 @@
-//! Many results end at once while others work, and the leader is killed: their model version is
-//! superseded, or they reach their deadlines.
+//! The mass-invalidation test: many results are superseded by model version, or expire, at the same
+//! time, while other clients work and the leader is killed.
 //!
-//! Checked: from the moment of the answer, or of the deadline by the ledger's time, no lookup finds one
-//! of them; each ends by exactly one entry, read from the entries on disk; all nodes hold the same bytes.
-//! By supersession that entry is a `cache.supersede`; by expiry it is a `cache.expire`, or the first
-//! lookup that found the result overdue.
+//! It checks that no lookup hits one of them after the supersession is acknowledged or the ledger's
+//! time passes the expiry; that each is invalidated by exactly one entry on disk; and that all
+//! ledgers are identical. That entry is a `cache.supersede`, a `cache.expire`, or the first lookup
+//! that found the result expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,71 +16,72 @@ use candor_ledger::entry::{Body, Entry, MissReason, Model, Subject, SupersedeBy}
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_local::load::{Load, Turn, Work, Workers, is_excused};
+use candor_local::load::{Load, RoundContext, Workers, Workload, is_transient};
 use clap::ValueEnum;
 use rand::RngExt as _;
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, Same};
+use crate::harness::{Cluster, DirectorySize};
 use crate::workload::{TTL, fields, get_each};
 
-/// Sets of one call while the results are being made.
+/// Sets per call while the results are created.
 const BATCH: u64 = 256;
-/// Calls of the loading clients at once.
+/// Concurrent calls while the results are created.
 const LOADERS: u64 = 4;
-/// Lookups of one probe.
+/// Lookups per probe.
 const PROBE: usize = 16;
-/// Results that others work on.
+/// The number of results that the other clients use.
 const OTHERS: u64 = 64;
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What ends results.
+/// The way in which the results are invalidated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum By {
-    /// `model.supersede` of the version they are of.
+    /// Supersede their model version.
     Supersession,
-    /// Their deadlines, all at nearly the same moment.
+    /// Let them all expire at almost the same time.
     Expiry,
 }
 
-/// What is done.
+/// The parameters of the test.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What ends the results.
+    /// How the results are invalidated.
     pub by: By,
-    /// Results that end.
+    /// The number of results to invalidate.
     pub results: u64,
-    /// From the first set to the deadlines, where these end the results: long enough to make them all.
+    /// With expiry, the time from the first set until they expire. It must be enough to create them
+    /// all.
     pub life: Duration,
-    /// Clients that work on other results meanwhile.
+    /// Clients that use other results in the meantime.
     pub workers: usize,
-    /// How long these work alone, before and after.
-    pub calm: Duration,
-    /// How long everything may take after the end.
-    pub patience: Duration,
+    /// How long those clients run before and after the invalidation.
+    pub quiet: Duration,
+    /// The timeout for the invalidation to complete.
+    pub timeout: Duration,
 }
 
-/// What was seen.
+/// The measurements of a completed run.
 #[derive(Debug)]
 pub struct Report {
-    /// From the answer, or the deadline, to the last result's entry.
+    /// The time from the acknowledgement or expiry until the last result's entry.
     pub took: Duration,
-    /// Results that had their entry when the leader was killed.
+    /// Results that already had their entry when the leader was killed.
     pub at_kill: u64,
-    /// Lookups of ended results, all of them misses.
+    /// Lookups of invalidated results, all of which missed.
     pub misses: u64,
-    /// Other operations: before, during, after.
+    /// Latencies of the other operations before, during and after.
     pub others: [Vec<Duration>; 3],
-    /// Longest time without an answer to any of the others, which is the election.
+    /// The longest gap between responses to the other clients, caused by the election.
     pub longest: Duration,
-    /// The ledgers compared.
-    pub same: Same,
+    /// The size of the identical ledgers.
+    pub ledgers: DirectorySize,
 }
 
-/// Runs the plan on a fresh cluster.
+/// Runs the plan on a new cluster.
 ///
 /// # Errors
-/// Says which of the promises was broken, or what the harness could not do.
+/// Reports the violated guarantee, or a failure of the harness.
 pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     let clients = [1, 2, 3].map(|first| cluster.client_builder("service-a", first));
     let clients: Vec<Client> = clients
@@ -88,7 +89,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
         .map(|builder| Ok(builder?.build()?))
         .collect::<anyhow::Result<_>>()?;
     let [first, ..] = clients.as_slice() else {
-        bail!("three clients were made")
+        bail!("expected three clients")
     };
     let start = Instant::now();
     let deadline = start + plan.life;
@@ -97,68 +98,72 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
         deadline,
     };
     make_results(&clients, plan.results, lifetime).await?;
-    println!("{} results made in {:.1?}", plan.results, start.elapsed());
+    println!(
+        "{} results created in {:.1?}",
+        plan.results,
+        start.elapsed()
+    );
     for number in 0..OTHERS {
         first.set_attested(&other(number), "other", TTL).await?;
     }
 
     if plan.by == By::Expiry {
-        tokio::time::sleep_until(deadline - 2 * plan.calm).await;
+        tokio::time::sleep_until(deadline - 2 * plan.quiet).await;
     }
     let others = Load::start(&clients, plan.workers, Others);
-    tokio::time::sleep(plan.calm).await;
-    let (asked, began, from) = match plan.by {
+    tokio::time::sleep(plan.quiet).await;
+    let (requested_at, started_at, from) = match plan.by {
         By::Supersession => {
-            let asked = Instant::now();
+            let requested_at = Instant::now();
             let cause = supersede(first).await?;
-            (asked, Instant::now(), cause.0 + 1)
+            (requested_at, Instant::now(), cause.0 + 1)
         }
         By::Expiry => {
             ensure!(
                 Instant::now() < deadline,
-                "the first results expired while the last were made: they need longer lives"
+                "results expired before all were created: raise `--ttl-seconds`"
             );
             let from = cluster.status(cluster.leader().await?).await?.ledger_size;
             tokio::time::sleep_until(deadline).await;
             (deadline, deadline, from)
         }
     };
-    let ended = Ended {
+    let ended = Invalidated {
         by: plan.by,
         from,
         results: plan.results,
     };
     let probing = Load::start(&clients, 1, ended);
 
-    // 1. A third of the way its leader dies.
+    // 1. Kill the leader a third of the way through.
     let leader = cluster.leader().await?;
     let watched = cluster.nodes().find(|node| *node != leader);
-    let watched = watched.context("a cluster has more nodes than its leader")?;
+    let watched = watched.context("the cluster has no follower")?;
     let third = plan.results / 3;
     let at_kill = ended
-        .followed(cluster, watched, third, plan.patience)
+        .wait_for(cluster, watched, third, plan.timeout)
         .await?;
     cluster.kill(leader)?;
     cluster.start(leader).await?;
 
-    // 2. Others finish the work.
+    // 2. The next leader completes the invalidation.
     ended
-        .followed(cluster, watched, plan.results, plan.patience)
+        .wait_for(cluster, watched, plan.results, plan.timeout)
         .await?;
     let done = Instant::now();
     let misses = u64::try_from(probing.finish().await?.len())?;
-    tokio::time::sleep(plan.calm).await;
-    let (others, longest) = laps(others.finish().await?, (asked, done));
+    tokio::time::sleep(plan.quiet).await;
+    let (others, longest) = latencies_by_phase(others.finish().await?, (requested_at, done));
     cluster.settle().await?;
-    let same = cluster.same_ledgers()?;
+    let ledgers = cluster.compare_ledgers()?;
     ended.check_entries(&cluster.entries(leader)?)?;
     Ok(Report {
-        took: done - began,
+        took: done - started_at,
         at_kill,
         misses,
         others,
         longest,
-        same,
+        ledgers,
     })
 }
 
@@ -172,7 +177,7 @@ async fn supersede(client: &Client) -> anyhow::Result<Seq> {
     Ok(recorded.await?.seq())
 }
 
-/// How long results are to live.
+/// Computes the TTL for each new result.
 #[derive(Clone, Copy)]
 struct Lifetime {
     by: By,
@@ -213,29 +218,29 @@ async fn make_results(clients: &[Client], results: u64, lifetime: Lifetime) -> a
     loaders.join().await.map(drop)
 }
 
-/// Results that have ended.
+/// The set of invalidated results.
 #[derive(Clone, Copy)]
-struct Ended {
+struct Invalidated {
     by: By,
-    /// The first place where an entry of an end may stand.
+    /// The first sequence number at which an invalidating entry may appear.
     from: u64,
     results: u64,
 }
 
-impl Ended {
-    /// Waits until so many results have ended on a node, and says how many have.
-    async fn followed(
+impl Invalidated {
+    /// Waits until at least `want` results are invalidated on a node. Returns the actual number.
+    async fn wait_for(
         self,
         cluster: &Cluster,
         node: u64,
         want: u64,
-        patience: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<u64> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         let (mut next, mut ended) = (self.from, BTreeSet::new());
         loop {
             let operator = cluster.operator(node)?;
-            // A page that is not answered, as in an election, is asked for again.
+            // Retry a page that fails, for example during an election.
             if let Ok(page) = operator.list_entries(next).await {
                 for line in &page.entries {
                     let entry = Entry::parse(line)?;
@@ -251,20 +256,25 @@ impl Ended {
                 }
             }
             let count = ended.len();
-            ensure!(Instant::now() < deadline, "{count} of {want} results ended");
-            tokio::time::sleep(LOOK_EVERY).await;
+            ensure!(
+                Instant::now() < deadline,
+                "only {count} of {want} results were invalidated"
+            );
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The result that this entry says has ended, and in which way.
-    fn end(self, entry: &Entry) -> Option<(Fingerprint, End)> {
+    /// Returns the result that this entry invalidates, and how.
+    fn end(self, entry: &Entry) -> Option<(Fingerprint, Invalidation)> {
         let end = match (&entry.body, self.by) {
             (Body::Supersede(body), By::Supersession) => match &body.by {
-                SupersedeBy::Model { cause, .. } if cause.0 + 1 == self.from => End::Entry,
+                SupersedeBy::Model { cause, .. } if cause.0 + 1 == self.from => Invalidation::Entry,
                 _ => return None,
             },
-            (Body::Expire(_), By::Expiry) => End::Entry,
-            (Body::ReadMiss(body), By::Expiry) if body.reason == MissReason::Expired => End::Lookup,
+            (Body::Expire(_), By::Expiry) => Invalidation::Entry,
+            (Body::ReadMiss(body), By::Expiry) if body.reason == MissReason::Expired => {
+                Invalidation::Lookup
+            }
             _ => return None,
         };
         match entry.subject {
@@ -273,83 +283,88 @@ impl Ended {
         }
     }
 
-    /// Each result ends exactly once, and none is served after its end.
+    /// Checks that each result is invalidated exactly once and never served afterwards.
     fn check_entries(self, entries: &[Entry]) -> anyhow::Result<()> {
-        let mut lives: BTreeMap<Fingerprint, Life> = BTreeMap::new();
+        let mut states: BTreeMap<Fingerprint, ResultState> = BTreeMap::new();
         for number in 0..self.results {
             let fingerprint = result(number).to_fingerprint_fields()?.fingerprint();
-            lives.insert(fingerprint, Life::default());
+            states.insert(fingerprint, ResultState::default());
         }
         for entry in entries {
             let end = self.end(entry);
-            let Subject::Fingerprint(about) = &entry.subject else {
+            let Subject::Fingerprint(fingerprint) = &entry.subject else {
                 continue;
             };
-            let Some(life) = lives.get_mut(about) else {
-                ensure!(end.is_none(), "entry {} ended another result", entry.seq);
+            let Some(state) = states.get_mut(fingerprint) else {
+                ensure!(
+                    end.is_none(),
+                    "entry {} invalidated an unrelated result",
+                    entry.seq
+                );
                 continue;
             };
             if let Some((_, end)) = end {
-                // Lookups after the end find it again and change nothing.
-                let again = life.ended && end == End::Entry;
-                ensure!(!again, "entry {} ended a result again", entry.seq);
-                life.ended = true;
+                // Later lookups also report the expiry, but change nothing.
+                let again = state.ended && end == Invalidation::Entry;
+                ensure!(!again, "entry {} invalidated a result twice", entry.seq);
+                state.ended = true;
             }
             match &entry.body {
-                Body::Write(write) => life.deadline = Some(entry.time.plus_millis(write.ttl_ms)),
+                Body::Write(write) => state.deadline = Some(entry.time.plus_millis(write.ttl_ms)),
                 Body::ReadHit(_) => {
                     let late = match self.by {
                         By::Supersession => entry.seq.0 >= self.from,
-                        By::Expiry => life.deadline.is_none_or(|deadline| entry.time >= deadline),
+                        By::Expiry => state.deadline.is_none_or(|deadline| entry.time >= deadline),
                     };
                     ensure!(
-                        !late && !life.ended,
-                        "entry {} served a result after its end",
+                        !late && !state.ended,
+                        "entry {} served an invalidated result",
                         entry.seq
                     );
                 }
                 _ => {}
             }
         }
-        let lasting = lives.values().filter(|life| !life.ended).count();
-        ensure!(lasting == 0, "{lasting} results did not end");
+        let remaining = states.values().filter(|state| !state.ended).count();
+        ensure!(remaining == 0, "{remaining} results were not invalidated");
         Ok(())
     }
 }
 
-/// How an entry ends a result.
+/// The kind of entry that invalidates a result.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
-    /// By what it is there for: once for each result.
+enum Invalidation {
+    /// A dedicated entry; one per result.
     Entry,
-    /// As a lookup that found it overdue before a tick did.
+    /// A lookup that found the result expired before a tick did.
     Lookup,
 }
 
-/// What the entries have told of a result so far.
+/// A result's state according to the entries so far.
 #[derive(Default)]
-struct Life {
+struct ResultState {
     deadline: Option<Micros>,
     ended: bool,
 }
 
-/// Lookups of ended results, from the first moment to the last; of each miss, that there was one.
-impl Work for Ended {
+/// Looks up invalidated results throughout the test, and counts the misses.
+impl Workload for Invalidated {
     type Answer = ();
 
-    async fn round(&self, turn: Turn<'_, ()>) -> anyhow::Result<()> {
+    async fn round(&self, turn: RoundContext<'_, ()>) -> anyhow::Result<()> {
         let fields: Vec<_> = {
             let mut rng = rand::rng();
             let numbers = (0..PROBE).map(|_| rng.random_range(0..self.results));
             numbers.map(result).collect()
         };
-        for answer in get_each(turn.client, &fields).await? {
-            match answer {
+        for response in get_each(turn.client, &fields).await? {
+            match response {
                 Ok(Lookup::Miss(_)) => turn.answers.push(()),
-                // Deadlines are some milliseconds apart: the entries tell which hit came too late.
+                // Expiry times differ by milliseconds, so `check_entries` decides whether a hit was
+                // late.
                 Ok(Lookup::Hit(_)) if self.by == By::Expiry => {}
                 Ok(Lookup::Hit(_)) => bail!("a superseded result was served"),
-                Err(error) if is_excused(&error) => {}
+                Err(error) if is_transient(&error) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -357,18 +372,18 @@ impl Work for Ended {
     }
 }
 
-/// Gets and sealed sets of another model, each with its beginning and end.
+/// Gets and sealed sets for another model. Yields the start and end time of each.
 struct Others;
 
-type Taken = (Instant, Instant);
+type Interval = (Instant, Instant);
 
-impl Work for Others {
-    type Answer = Taken;
+impl Workload for Others {
+    type Answer = Interval;
 
-    async fn round(&self, turn: Turn<'_, Taken>) -> anyhow::Result<()> {
+    async fn round(&self, turn: RoundContext<'_, Interval>) -> anyhow::Result<()> {
         let number = turn.worker + turn.round + 1;
         let (fields, begun) = (other(number % OTHERS), Instant::now());
-        // Every eighth is a set.
+        // Every eighth operation is a set.
         if number.is_multiple_of(8) {
             turn.client.set_attested(&fields, "other", TTL).await?;
         } else {
@@ -379,30 +394,33 @@ impl Work for Others {
     }
 }
 
-/// Sorted times before, during and after, and the longest without any answer.
-fn laps(mut all: Vec<Taken>, (asked, done): Taken) -> ([Vec<Duration>; 3], Duration) {
+/// Returns the sorted latencies before, during and after, and the longest gap between responses.
+fn latencies_by_phase(
+    mut all: Vec<Interval>,
+    (requested_at, done): Interval,
+) -> ([Vec<Duration>; 3], Duration) {
     all.sort_unstable_by_key(|(_, end)| *end);
     let gaps = all.windows(2).filter_map(|pair| match pair {
         [(_, one), (_, next)] => Some(*next - *one),
         _ => None,
     });
     let longest = gaps.max().unwrap_or_default();
-    let mut laps = [Vec::new(), Vec::new(), Vec::new()];
-    let [before, during, after] = &mut laps;
+    let mut latencies_by_phase = [Vec::new(), Vec::new(), Vec::new()];
+    let [before, during, after] = &mut latencies_by_phase;
     for (begin, end) in all {
-        let lap = if end < asked {
+        let phase = if end < requested_at {
             &mut *before
         } else if begin < done {
             &mut *during
         } else {
             &mut *after
         };
-        lap.push(end - begin);
+        phase.push(end - begin);
     }
-    for lap in &mut laps {
-        lap.sort_unstable();
+    for phase in &mut latencies_by_phase {
+        phase.sort_unstable();
     }
-    (laps, longest)
+    (latencies_by_phase, longest)
 }
 
 fn model(version: &str) -> Model {

@@ -1,7 +1,8 @@
-//! Nodes get another release one after another, the leader last, while clients work.
+//! The rolling-upgrade test: upgrades one node after another under load, the leader last.
 //!
-//! Checked: every answer is right, also about results of the other release; each acknowledged request has
-//! its entry; all nodes hold the same bytes. On the way a node of each release leads nodes of the other.
+//! It checks that every response is correct, including for results written by the other release;
+//! that each acknowledged request has its entry; and that all ledgers are identical. During the
+//! upgrade, a node of each release leads nodes of the other.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,45 +10,45 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{Client, GetOptions, Lookup, SetOptions};
 use candor_ledger::ids::RequestId;
-use candor_local::load::{Load, Turn, Work};
+use candor_local::load::{Load, RoundContext, Workload};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, PATIENCE, Same};
-use crate::sustained::{Counted, count, lead};
+use crate::harness::{Cluster, DirectorySize, WAIT_TIMEOUT};
+use crate::sustained::{Reconciliation, count, lead};
 use crate::workload::{TTL, fields};
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What is done.
+/// The parameters of the test.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The program that all nodes are to run.
+    /// The program to upgrade to.
     pub to: PathBuf,
-    /// Clients at work.
+    /// The number of concurrent clients.
     pub workers: usize,
-    /// How long these work between two steps.
-    pub calm: Duration,
+    /// The time between two steps.
+    pub quiet: Duration,
 }
 
-/// What was seen.
+/// The measurements of a completed run.
 #[derive(Debug)]
 pub struct Report {
-    /// Each step, and the longest time without an answer to anybody that began or ended in it.
+    /// Each step, with the longest gap between responses that began or ended in it.
     pub steps: Vec<(String, Duration)>,
-    /// Answers, each of them right.
-    pub answers: usize,
-    /// Calls without an answer: no leader, no connection, outcome unknown.
-    pub unanswered: u64,
-    /// The ledger against what was acknowledged.
-    pub counted: Counted,
-    /// The ledgers compared.
-    pub same: Same,
+    /// The number of responses, all of them correct.
+    pub responses: usize,
+    /// Calls that failed with a transient error: no leader, no connection or an unknown outcome.
+    pub failed: u64,
+    /// The ledger reconciled with the acknowledged requests.
+    pub reconciliation: Reconciliation,
+    /// The size of the identical ledgers.
+    pub ledgers: DirectorySize,
 }
 
-/// Runs the plan on a cluster whose nodes run the program to be replaced.
+/// Runs the plan on a cluster whose nodes run the old program.
 ///
 /// # Errors
-/// Says which of the promises was broken, or what the harness could not do.
+/// Reports the violated guarantee, or a failure of the harness.
 pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     let clients = cluster.nodes().map(|first| {
         let client = cluster.client_builder("service-a", first)?;
@@ -58,7 +59,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     let followers = cluster.nodes().filter(|node| *node != leader);
     let followers: Vec<u64> = followers.collect();
     let [first, others @ ..] = followers.as_slice() else {
-        bail!("a cluster has more nodes than its leader")
+        bail!("the cluster has no follower")
     };
 
     let mut run = Run {
@@ -69,9 +70,9 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     };
     run.step("before").await?;
     run.replace(*first).await?;
-    for (node, whose) in [(*first, "new"), (leader, "old")] {
+    for (node, release) in [(*first, "new"), (leader, "old")] {
         lead(run.cluster, node).await?;
-        run.step(&format!("node {node} leads, which has the {whose} program"))
+        run.step(&format!("node {node} leads with the {release} program"))
             .await?;
     }
     for node in others {
@@ -79,70 +80,73 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     }
     run.replace(leader).await?;
     run.step("after").await?;
-    run.reckon().await
+    run.reconcile().await
 }
 
 struct Run<'a> {
     load: Load<Results>,
     cluster: &'a mut Cluster,
     plan: &'a Plan,
-    /// Each with its end; it begins where the one before ends.
+    /// Each step's name and end time. It starts when the previous one ends.
     steps: Vec<(String, Instant)>,
 }
 
 impl Run<'_> {
-    /// Lets the clients work for a while, and ends a step.
+    /// Lets the clients run for a while, then ends the step.
     async fn step(&mut self, name: &str) -> anyhow::Result<()> {
-        tokio::time::sleep(self.plan.calm).await;
+        tokio::time::sleep(self.plan.quiet).await;
         self.load.wait_for(1).await?;
-        println!("{name}: {} answers so far", self.load.answered());
+        println!("{name}: {} responses so far", self.load.responses());
         self.steps.push((name.to_owned(), Instant::now()));
         Ok(())
     }
 
-    /// As `docs/operate/deploy.md` says: stop, replace, start, wait until it is ready.
+    /// Follows `docs/operate/upgrades.md`: stop, replace, start, wait until ready.
     async fn replace(&mut self, node: u64) -> anyhow::Result<()> {
         self.cluster.stop(node).await?;
         self.cluster.replace_program(node, &self.plan.to);
         self.cluster.start(node).await?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let answer = self.cluster.http_get(node, "/readyz")?;
-            if answer.starts_with("HTTP/1.1 200") {
+            let response = self.cluster.http_get(node, "/readyz")?;
+            if response.starts_with("HTTP/1.1 200") {
                 break;
             }
-            ensure!(Instant::now() < deadline, "node {node}: {answer}");
+            ensure!(Instant::now() < deadline, "node {node}: {response}");
             self.load.check()?;
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.step(&format!("node {node} replaced")).await
     }
 
-    async fn reckon(self) -> anyhow::Result<Report> {
-        let unanswered = self.load.unanswered();
-        let mut answers = self.load.finish().await?;
-        answers.sort_unstable_by_key(|answer| answer.at);
-        let ids = answers.iter().map(|answer| answer.id).collect();
+    async fn reconcile(self) -> anyhow::Result<Report> {
+        let failed = self.load.failed_rounds();
+        let mut responses = self.load.finish().await?;
+        responses.sort_unstable_by_key(|response| response.at);
+        let ids = responses.iter().map(|response| response.id).collect();
         self.cluster.settle().await?;
-        let same = self.cluster.same_ledgers()?;
+        let ledgers = self.cluster.compare_ledgers()?;
         let node = self.cluster.nodes().next().context("a node")?;
-        let counted = count(&self.cluster.folder(node).join("ledger"), ids)?;
-        self.cluster.no_panics()?;
+        let reconciliation = count(&self.cluster.folder(node).join("ledger"), ids)?;
+        self.cluster.check_no_panics()?;
         Ok(Report {
-            steps: longest_pauses(self.steps, &answers),
-            answers: answers.len(),
-            unanswered,
-            counted,
-            same,
+            steps: longest_pauses(self.steps, &responses),
+            responses: responses.len(),
+            failed,
+            reconciliation,
+            ledgers,
         })
     }
 }
 
-fn longest_pauses(steps: Vec<(String, Instant)>, answers: &[Answer]) -> Vec<(String, Duration)> {
-    let mut begin = answers.first().map(|answer| answer.at);
+fn longest_pauses(
+    steps: Vec<(String, Instant)>,
+    responses: &[Response],
+) -> Vec<(String, Duration)> {
+    let mut begin = responses.first().map(|response| response.at);
     let pauses = steps.into_iter().map(|(name, end)| {
         let from = begin.replace(end);
-        let pauses = answers.windows(2).filter_map(|pair| match pair {
+        let pauses = responses.windows(2).filter_map(|pair| match pair {
             [one, next] if Some(next.at) >= from && one.at <= end => Some(next.at - one.at),
             _ => None,
         });
@@ -151,45 +155,42 @@ fn longest_pauses(steps: Vec<(String, Instant)>, answers: &[Answer]) -> Vec<(Str
     pauses.collect()
 }
 
-/// New results in every round, and lookups of them and of older ones.
+/// Sets a new result in every round, and looks up that one and an older one.
 struct Results;
 
-struct Answer {
+struct Response {
     id: RequestId,
     at: Instant,
-    /// What was set or found.
+    /// The name of the result.
     name: String,
 }
 
-impl Work for Results {
-    type Answer = Answer;
+impl Workload for Results {
+    type Answer = Response;
 
-    async fn round(&self, turn: Turn<'_, Answer>) -> anyhow::Result<()> {
-        let mut answered = |id: Option<RequestId>, name: String| {
-            let (id, at) = (
-                id.context("an answer without a request id")?,
-                Instant::now(),
-            );
-            turn.answers.push(Answer { id, at, name });
+    async fn round(&self, turn: RoundContext<'_, Response>) -> anyhow::Result<()> {
+        let mut record = |id: Option<RequestId>, name: String| {
+            let (id, at) = (id.context("a response has no request ID")?, Instant::now());
+            turn.answers.push(Response { id, at, name });
             anyhow::Ok(())
         };
         let (client, name) = (turn.client, format!("{}/{}", turn.worker, turn.round));
         let options = SetOptions::default();
         let set = client.set(&fields(&name), &name, TTL, options).await?;
-        answered(set.recorded.entry.request_id, name)?;
-        // The newest, and one from half as long ago: perhaps of the other release.
+        record(set.recorded.entry.request_id, name)?;
+        // Look up the latest result and one half as old, which the other release may have written.
         for at in [turn.answers.len() - 1, turn.answers.len() / 2] {
             let name = turn.answers.get(at).context("an answer")?.name.clone();
-            let found = client.get(&fields(&name), GetOptions::default()).await?;
-            let Lookup::Hit(found) = found else {
-                bail!("the acknowledged result `{name}` is not found: {found:?}")
+            let result = client.get(&fields(&name), GetOptions::default()).await?;
+            let Lookup::Hit(result) = result else {
+                bail!("the acknowledged result `{name}` is not found: {result:?}")
             };
             ensure!(
-                found.value()[..] == *name.as_bytes(),
-                "`{name}` has another value"
+                result.value()[..] == *name.as_bytes(),
+                "wrong value for `{name}`"
             );
-            let (id, at) = (found.about().request_id, Instant::now());
-            turn.answers.push(Answer { id, at, name });
+            let (id, at) = (result.about().request_id, Instant::now());
+            turn.answers.push(Response { id, at, name });
         }
         Ok(())
     }

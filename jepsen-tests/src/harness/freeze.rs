@@ -1,4 +1,4 @@
-//! Nodes that stand still where they are.
+//! Pauses node processes with SIGSTOP.
 
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -6,27 +6,27 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use candor_local::{Cluster, PATIENCE};
+use candor_local::{Cluster, WAIT_TIMEOUT};
 
-/// Has a node stand still where it is.
+/// Pauses a node.
 ///
 /// # Errors
-/// When it does not run.
+/// Fails if it is not running.
 pub fn pause(cluster: &Cluster, node: u64) -> anyhow::Result<()> {
     signal(cluster, node, "-STOP")
 }
 
-/// Has a node go on that stands still.
+/// Resumes a paused node.
 ///
 /// # Errors
-/// When it does not run.
+/// Fails if it is not running.
 pub fn resume(cluster: &Cluster, node: u64) -> anyhow::Result<()> {
     signal(cluster, node, "-CONT")
 }
 
 fn signal(cluster: &Cluster, node: u64, signal: &str) -> anyhow::Result<()> {
     let pid = cluster.pid(node);
-    let pid = pid.with_context(|| format!("node {node} does not run"))?;
+    let pid = pid.with_context(|| format!("node {node} is not running"))?;
     let sent = Command::new("kill")
         .args([signal, &pid.to_string()])
         .status();
@@ -37,7 +37,7 @@ fn signal(cluster: &Cluster, node: u64, signal: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops node processes where they are, all at one moment.
+/// Pauses all node processes at the same instant.
 #[derive(Debug)]
 pub struct Freezer {
     pids: Vec<u32>,
@@ -45,14 +45,14 @@ pub struct Freezer {
 }
 
 impl Freezer {
-    /// Ready to stop all nodes that run now.
+    /// Prepares to pause all currently running nodes.
     ///
     /// # Errors
-    /// The system's word.
+    /// Fails if a system call or command fails.
     pub fn of(cluster: &Cluster) -> anyhow::Result<Self> {
         let running = cluster.nodes().filter_map(|node| cluster.pid(node));
         let pids: Vec<u32> = running.collect();
-        // Waits for a word, so that no program has to be started at the moment itself.
+        // The shell waits for input, so no process has to be spawned at the critical moment.
         let shell = Command::new("sh")
             .args(["-c", "read word && kill -STOP \"$@\"", "freezer"])
             .args(pids.iter().map(u32::to_string))
@@ -63,19 +63,23 @@ impl Freezer {
         Ok(Self { pids, shell })
     }
 
-    /// SIGSTOP to all, and only then the wait until all of their threads have stopped: from then on
-    /// none writes, syncs or answers.
+    /// Sends SIGSTOP to all nodes first, then waits until all their threads have stopped. After
+    /// that, no node writes, syncs or responds.
     ///
     /// # Errors
-    /// The system's word.
+    /// Fails if a system call or command fails.
     pub fn freeze(mut self) -> anyhow::Result<()> {
-        let mut stdin = self.shell.stdin.take().context("a shell listens")?;
+        let mut stdin = self
+            .shell
+            .stdin
+            .take()
+            .context("the shell has no standard input")?;
         stdin.write_all(b"now\n")?;
         ensure!(self.shell.wait()?.success(), "`kill -STOP` failed");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         for pid in &self.pids {
             while !is_frozen(*pid)? {
-                ensure!(Instant::now() < deadline, "process {pid} does not stop");
+                ensure!(Instant::now() < deadline, "process {pid} did not stop");
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
@@ -85,16 +89,16 @@ impl Freezer {
 
 impl Drop for Freezer {
     fn drop(&mut self) {
-        // It ends with its input, and stops nothing.
+        // The shell exits when its input closes, without pausing anything.
         drop(self.shell.stdin.take());
         let _ = self.shell.wait();
     }
 }
 
-/// Whether each thread of a process is stopped, and none still in a call to the kernel.
+/// Whether every thread of a process is stopped and none is still in a system call.
 fn is_frozen(pid: u32) -> anyhow::Result<bool> {
     for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
-        // A thread may end meanwhile.
+        // A thread may exit in the meantime.
         let Ok(stat) = std::fs::read_to_string(thread?.path().join("stat")) else {
             continue;
         };

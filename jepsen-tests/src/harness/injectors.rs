@@ -1,4 +1,5 @@
-//! What breaks the world of one running process: `libfaketime` its wall clock, `strace` its disk.
+//! Injects faults into one running process: clock skew with `libfaketime`, disk faults with
+//! `strace`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
-/// Where Debian's package `faketime` puts the library for programs with threads, below the folder of libraries.
+/// The multi-threaded library of Debian's `faketime` package, relative to the library directory.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 const LIBRARIES: [&str; 3] = [
     "/usr/lib/x86_64-linux-gnu",
@@ -15,49 +16,52 @@ const LIBRARIES: [&str; 3] = [
     "/usr/lib",
 ];
 const SYNCS: &str = "fsync,fdatasync";
-/// `strace` takes hold of a process in milliseconds.
-const HELD_WITHIN: Duration = Duration::from_secs(5);
+/// The timeout for `strace` to attach, which normally takes milliseconds.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Wall clocks that a test moves, each by a file that its process reads.
+/// Adjustable wall clocks, each controlled by a file that its process reads.
 #[derive(Clone, Debug)]
 pub struct Clocks {
     folder: PathBuf,
     library: PathBuf,
 }
 
-/// Something that happens to the syncs of a process until it is dropped.
+/// A fault in a process's syncs, active until dropped.
 #[derive(Debug)]
 pub struct Syncs(Child);
 
 impl Clocks {
-    /// Clocks whose files lie in this folder.
+    /// Creates clocks whose control files are in `folder`.
     ///
     /// # Errors
-    /// When the library is not installed.
+    /// Fails if libfaketime is not installed.
     pub fn make(folder: &Path) -> anyhow::Result<Self> {
-        let mut places = LIBRARIES.iter().map(|place| Path::new(place).join(LIBRARY));
-        let library = places.find(|path| path.exists());
+        let mut candidates = LIBRARIES
+            .iter()
+            .map(|directory| Path::new(directory).join(LIBRARY));
+        let library = candidates.find(|path| path.exists());
         Ok(Self {
             folder: folder.to_owned(),
             library: library.context("libfaketime is not installed (Debian: `faketime`)")?,
         })
     }
 
-    /// Moves the wall clock of a node, by milliseconds from the true one.
+    /// Sets a node's wall clock offset in milliseconds.
     ///
     /// # Errors
-    /// The disk's word.
+    /// Fails on an I/O error.
     pub fn set(&self, node: u64, off_ms: i64) -> anyhow::Result<()> {
         let sign = if off_ms < 0 { '-' } else { '+' };
         let off = Duration::from_millis(off_ms.unsigned_abs()).as_secs_f64();
-        // Replaced whole: it is read at any moment.
+        // Replace the file atomically, since it may be read at any moment.
         let (file, new) = (self.file(node), self.folder.join("clock.new"));
         fs::write(&new, format!("{sign}{off:.3}\n"))?;
         Ok(fs::rename(new, file)?)
     }
 
-    /// Has a command's process read its node's clock. Only the wall clock: timers go by another.
-    pub(super) fn give(&self, node: u64, command: &mut Command) -> anyhow::Result<()> {
+    /// Makes a command use its node's wall clock. The monotonic clock, and thus timers, are
+    /// unaffected.
+    pub(super) fn apply_to(&self, node: u64, command: &mut Command) -> anyhow::Result<()> {
         if !self.file(node).exists() {
             self.set(node, 0)?;
         }
@@ -77,37 +81,37 @@ impl Clocks {
 }
 
 impl Syncs {
-    /// Each sync of a running process takes so much longer, from when this returns.
+    /// Delays every sync of a running process by `by`. The fault is in effect when this returns.
     ///
     /// # Errors
-    /// When `strace` cannot be run, or has no hold of the process.
+    /// Fails if `strace` cannot be run or cannot attach.
     pub fn slow(pid: u32, by: Duration) -> anyhow::Result<Self> {
         let syncs = Self::inject(pid, &format!("delay_enter={}", by.as_micros()))?;
-        let until = Instant::now() + HELD_WITHIN;
+        let until = Instant::now() + ATTACH_TIMEOUT;
         while tracer_of(pid)? != Some(syncs.0.id()) {
             ensure!(
                 Instant::now() < until,
-                "`strace` has no hold of process {pid}"
+                "`strace` did not attach to process {pid}"
             );
             std::thread::sleep(Duration::from_millis(5));
         }
         Ok(syncs)
     }
 
-    /// The next sync of a running process fails, as one does whose device is gone.
+    /// Makes the next sync of a running process fail with `EIO`.
     ///
     /// # Errors
-    /// When `strace` cannot be run.
+    /// Fails if `strace` cannot be run.
     pub fn fail(pid: u32) -> anyhow::Result<Self> {
         Self::inject(pid, "error=EIO")
     }
 
-    fn inject(pid: u32, what: &str) -> anyhow::Result<Self> {
+    fn inject(pid: u32, fault: &str) -> anyhow::Result<Self> {
         let child = Command::new("strace")
             .args(["-f", "-qq", "-o", "/dev/null", "-e"])
             .arg(format!("trace={SYNCS}"))
             .arg("-e")
-            .arg(format!("inject={SYNCS}:{what}"))
+            .arg(format!("inject={SYNCS}:{fault}"))
             .args(["-p", &pid.to_string()])
             .stdin(Stdio::null())
             .stderr(Stdio::null())
@@ -116,14 +120,14 @@ impl Syncs {
         Ok(Self(child))
     }
 
-    /// Lets the process go, which runs on as before.
+    /// Detaches from the process, which continues normally.
     ///
     /// # Errors
-    /// The system's word.
+    /// Fails if a system call or command fails.
     pub fn end(mut self) -> anyhow::Result<()> {
         if self.0.try_wait()?.is_none() {
-            let asked = Command::new("kill").arg(self.0.id().to_string()).status()?;
-            ensure!(asked.success(), "`kill` failed for `strace`");
+            let status = Command::new("kill").arg(self.0.id().to_string()).status()?;
+            ensure!(status.success(), "`kill` failed for `strace`");
         }
         self.0.wait()?;
         Ok(())
@@ -132,7 +136,7 @@ impl Syncs {
 
 impl Drop for Syncs {
     fn drop(&mut self) {
-        // The kernel lets go of what a tracer held that is gone.
+        // The kernel detaches the tracee when its tracer dies.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

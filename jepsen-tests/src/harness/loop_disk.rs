@@ -1,16 +1,15 @@
-//! A file system of its own for nodes, in a file behind a loop device: the power can be cut.
+//! An ext4 file system on a loop device, for simulating power cuts.
 //!
 //! ```text
 //! a node's write     page cache of the ext4        lost with the power
 //! fsync, writeback   the loop device's file        what a power cut leaves
 //! ```
 //!
-//! Whoever reads the file behind the device sees what ext4 has given to its device, and nothing of
-//! what waits above it. So a copy of that file, made while all writers stand still, is the disk of a
-//! machine whose power went at that moment: fsynced bytes are there, a journal waits to be replayed,
-//! the rest is gone. Nothing is asked to sync (`fsfreeze` would). A copy counts only if the device
-//! wrote nothing while it was made, or it would be a disk that no moment had. What it cannot show:
-//! a device that loses or reorders what it has taken and nobody flushed, and torn sectors.
+//! The backing file contains only what ext4 has written to the device, not its page cache. A copy
+//! taken while all writers are frozen is therefore the disk after a power cut at that instant:
+//! fsynced data is present, the journal awaits replay, and the rest is lost. Nothing forces a sync,
+//! as `fsfreeze` would. A copy is valid only if the device wrote nothing while it was taken. This
+//! cannot simulate torn sectors, or a device that loses or reorders unflushed writes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -23,13 +22,13 @@ use anyhow::{Context as _, bail};
 
 use super::programs::run;
 
-/// A copy during which the device wrote is made again, so often.
+/// The maximum number of attempts to copy the disk while the device is idle.
 const COPIES_MAX: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(20);
-/// A file system is in use until the last process in it is gone.
+/// A file system stays busy until the last process that uses it is gone.
 const UNMOUNT_WITHIN: Duration = Duration::from_secs(10);
-/// The journal is committed by fsync alone, and old pages are written back as everywhere; tables
-/// of inodes are not filled in the background, which would keep the device busy.
+/// Only fsync commits the journal, while old pages are written back as usual. Background inode
+/// table initialization is off, because it would keep the device busy.
 const OPTIONS: &str = "loop,noatime,noinit_itable,commit=300";
 
 /// A mounted file system. Dropping it unmounts it and deletes its files.
@@ -38,53 +37,53 @@ pub struct LoopDisk {
     folder: PathBuf,
     mount: PathBuf,
     image: PathBuf,
-    /// Images made so far; each has its own name.
+    /// The number of images created so far, used to name them.
     images: u64,
     mounted: bool,
 }
 
-/// A disk as it was at one moment.
+/// A point-in-time image of the disk.
 #[derive(Debug)]
 pub struct Image {
     file: PathBuf,
-    /// How often it was copied until the device wrote nothing meanwhile.
+    /// The attempts needed to copy it while the device was idle.
     pub copies: u32,
 }
 
-/// What stands in a folder.
+/// The state of all files under a directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Survey(pub BTreeMap<PathBuf, Seen>);
+pub struct DiskScan(pub BTreeMap<PathBuf, FileState>);
 
-/// What was seen of a file.
+/// The state of one file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct FileState {
     len: u64,
-    /// Last change of it, in nanoseconds.
+    /// The modification time in nanoseconds.
     changed: i128,
-    /// Of its bytes, where they were read; equal bytes have equal hashes within one process.
+    /// The hash of the contents, if they were read. Only comparable within one process.
     hash: Option<u64>,
 }
 
-/// What one survey has and a later one has not.
+/// The differences between a scan and a later one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// Files that are gone.
+    /// Files that disappeared.
     pub files: u64,
-    /// Files that are shorter.
+    /// Files that were truncated.
     pub shorter: u64,
-    /// Files as long as before, or longer, with other bytes or last changed at another time.
+    /// Files that are not shorter, but whose contents or modification time differ.
     pub changed: u64,
-    /// Files that had been removed and are back.
+    /// Removed files that reappeared.
     pub back: u64,
-    /// Bytes of files that are gone or shorter.
+    /// Bytes lost from missing and truncated files.
     pub bytes: u64,
 }
 
 impl LoopDisk {
-    /// Makes and mounts an ext4 of so many bytes; its files lie in `folder`.
+    /// Creates and mounts an ext4 file system of `bytes` bytes, with its files in `folder`.
     ///
     /// # Errors
-    /// What the system's programs say.
+    /// Fails if a system command fails.
     pub fn make(folder: &Path, bytes: u64) -> anyhow::Result<Self> {
         let mut disk = Self {
             folder: folder.to_owned(),
@@ -96,22 +95,23 @@ impl LoopDisk {
         fs::create_dir(&disk.mount)?;
         File::create_new(&disk.image)?.set_len(bytes)?;
         let image = [disk.image.as_path()];
-        // Nothing is set aside for root, which the nodes run as: what they see free is all there is.
+        // Reserve no blocks for root, which the nodes run as, so the free space they see is all
+        // there is.
         let options = ["-q", "-m", "0", "-E", "lazy_itable_init=1"];
         run("mkfs.ext4", &options, &image)?;
         disk.mount()?;
         Ok(disk)
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn path(&self) -> &Path {
         &self.mount
     }
 
-    /// The disk as it is now, without what was not synced. All writers must stand still.
+    /// Copies the disk without its unsynced data. All writers must be frozen.
     ///
     /// # Errors
-    /// When the device goes on writing.
+    /// Fails if the device keeps writing.
     pub fn copy(&mut self) -> anyhow::Result<Image> {
         let device = self.device()?;
         self.images += 1;
@@ -127,10 +127,10 @@ impl LoopDisk {
         bail!("the device wrote during each of {COPIES_MAX} copies")
     }
 
-    /// Goes on with another disk in place of this one. No process may use it.
+    /// Replaces the disk with an image. No process may be using it.
     ///
     /// # Errors
-    /// What the system's programs say.
+    /// Fails if a system command fails.
     pub fn switch(&mut self, to: Image) -> anyhow::Result<()> {
         self.unmount()?;
         fs::remove_file(&self.image)?;
@@ -138,11 +138,11 @@ impl LoopDisk {
         self.mount()
     }
 
-    /// Has one folder be what it was on a disk of before, for a machine that lost its power alone; the rest of the disk
-    /// goes on. No process may use the folder.
+    /// Restores one directory from an image, to simulate a power cut of a single machine. No
+    /// process may be using that directory.
     ///
     /// # Errors
-    /// What the system's programs say.
+    /// Fails if a system command fails.
     pub fn put_back(&self, of: Image, folder: &Path) -> anyhow::Result<()> {
         let Image { file, .. } = of;
         let (name, side) = (folder.strip_prefix(&self.mount)?, self.folder.join("side"));
@@ -154,47 +154,47 @@ impl LoopDisk {
         fs::remove_dir(&side)?;
         fs::remove_file(&file)?;
         copied?;
-        // What a power cut has left is on the disk.
-        for name in super::folders::files_below(folder)? {
+        // Data that survived a power cut is durable, so sync it.
+        for name in super::directories::list_files(folder)? {
             let file = folder.join(name);
             File::open(&file)?.sync_all()?;
-            File::open(file.parent().context("a file lies in a folder")?)?.sync_all()?;
+            File::open(file.parent().context("the file has no parent directory")?)?.sync_all()?;
         }
         Ok(File::open(&self.mount)?.sync_all()?)
     }
 
-    /// Keeps the disk as it is, all of it synced. No process may use it.
+    /// Syncs the disk and saves an image of it. No process may be using it.
     ///
     /// # Errors
-    /// What the system's programs say.
+    /// Fails if a system command fails.
     pub fn keep(&mut self) -> anyhow::Result<Image> {
         self.unmount()?;
         self.mount()?;
         self.copy()
     }
 
-    /// Another copy of a disk that was kept.
+    /// Copies a saved image.
     ///
     /// # Errors
-    /// What the system's programs say.
-    pub fn again(&mut self, kept: &Image) -> anyhow::Result<Image> {
+    /// Fails if a system command fails.
+    pub fn again(&mut self, saved: &Image) -> anyhow::Result<Image> {
         self.images += 1;
         let file = self.folder.join(format!("{}.img", self.images));
-        run("cp", &["--sparse=always"], &[&kept.file, &file])?;
+        run("cp", &["--sparse=always"], &[&saved.file, &file])?;
         Ok(Image { file, copies: 1 })
     }
 
-    /// Faults that ext4 has met since it was mounted: a copy that is no disk would show here.
+    /// Returns the number of ext4 errors since mounting, which would reveal an inconsistent copy.
     ///
     /// # Errors
-    /// When the kernel does not say.
+    /// Fails if the kernel does not report it.
     pub fn faults(&self) -> anyhow::Result<u64> {
         let name = format!("/sys/fs/ext4/{}/errors_count", self.device()?);
         let text = fs::read_to_string(&name).with_context(|| format!("cannot read `{name}`"))?;
         Ok(text.trim().parse()?)
     }
 
-    /// The loop device's name, such as `loop0`.
+    /// Returns the loop device's name, such as `loop0`.
     fn device(&self) -> anyhow::Result<String> {
         let mounts = fs::read_to_string("/proc/self/mountinfo")?;
         let mount = self.mount.to_string_lossy();
@@ -214,9 +214,9 @@ impl LoopDisk {
 
     fn unmount(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + UNMOUNT_WITHIN;
-        while let Err(problem) = run("umount", &[], &[&self.mount]) {
+        while let Err(error) = run("umount", &[], &[&self.mount]) {
             if Instant::now() > deadline {
-                return Err(problem);
+                return Err(error);
             }
             std::thread::sleep(PAUSE);
         }
@@ -235,31 +235,31 @@ impl Drop for LoopDisk {
     }
 }
 
-impl Survey {
-    /// Of all files below a folder; the bytes of those that are asked for are read.
+impl DiskScan {
+    /// Scans all files under `root`, and hashes those that `read` selects.
     ///
     /// # Errors
-    /// The disk's word.
+    /// Fails on an I/O error.
     pub fn of(root: &Path, read: impl Fn(&Path) -> bool) -> anyhow::Result<Self> {
-        let mut found = BTreeMap::new();
-        for name in super::folders::files_below(root)? {
-            // It may be renamed meanwhile.
-            if let Ok(seen) = fs::metadata(root.join(&name)) {
+        let mut files = BTreeMap::new();
+        for name in super::directories::list_files(root)? {
+            // The file may be renamed in the meantime.
+            if let Ok(file) = fs::metadata(root.join(&name)) {
                 let hash = read(&name)
                     .then(|| hash_of(&root.join(&name)))
                     .transpose()?;
-                let seen = Seen {
-                    len: seen.len(),
-                    changed: nanoseconds(&seen),
+                let file = FileState {
+                    len: file.len(),
+                    changed: nanoseconds(&file),
                     hash,
                 };
-                found.insert(name, seen);
+                files.insert(name, file);
             }
         }
-        Ok(Self(found))
+        Ok(Self(files))
     }
 
-    /// What a later survey has no more, of the files that are asked for.
+    /// Compares the files that `of` selects with a later scan.
     pub fn lost(&self, later: &Self, of: impl Fn(&Path) -> bool) -> Lost {
         let mut lost = Lost::default();
         for (name, was) in self.0.iter().filter(|(name, _)| of(name)) {
@@ -283,13 +283,13 @@ impl Survey {
 }
 
 impl Lost {
-    /// Whether there is anything.
+    /// Whether anything was lost.
     pub fn any(&self) -> bool {
         *self != Self::default()
     }
 }
 
-/// When a file was last changed, in nanoseconds.
+/// Returns a file's modification time in nanoseconds.
 pub(crate) fn nanoseconds(of: &fs::Metadata) -> i128 {
     i128::from(of.mtime()) * 1_000_000_000 + i128::from(of.mtime_nsec())
 }
@@ -307,7 +307,7 @@ struct Activity {
     in_flight: u64,
 }
 
-/// What a device has done and does.
+/// Reads a block device's I/O counters.
 fn activity(device: &str) -> anyhow::Result<Activity> {
     let text = fs::read_to_string(format!("/sys/block/{device}/stat"))?;
     let numbers = text.split_whitespace().map(str::parse);

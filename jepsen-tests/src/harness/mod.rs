@@ -1,21 +1,21 @@
-//! Clusters of real node processes, and what breaks the world that they run in.
+//! Clusters of real node processes, and fault injection for their environment.
 //!
-//! A node is this crate's own binary with its `node` command, which calls the function that
-//! `candor node` calls. What a test sees is what an operator would: processes, folders, ports. Clusters
-//! themselves are those of `candor_local`.
+//! Each node is this crate's own program running its `node` command, which calls the same function
+//! as `candor node`. The clusters come from `candor_local`, and have the same processes,
+//! directories and ports as a real deployment.
 //!
 //! ```no_run
-//! # async fn story() -> anyhow::Result<()> {
+//! # async fn example() -> anyhow::Result<()> {
 //! use candor_jepsen::harness::Setup;
 //!
-//! let mut cluster = Setup::new("target/debug/candor-jepsen").found().await?;
+//! let mut cluster = Setup::new("target/debug/candor-jepsen").bootstrap().await?;
 //! let client = cluster.client("service-a")?;
 //! // ... load ...
 //! let leader = cluster.leader().await?;
 //! cluster.kill(leader)?;
 //! cluster.start(leader).await?;
 //! cluster.settle().await?;
-//! let same = cluster.same_ledgers()?;
+//! let same = cluster.compare_ledgers()?;
 //! # Ok(())
 //! # }
 //! ```
@@ -29,6 +29,7 @@ mod programs;
 mod testbed;
 
 pub use candor_local::{
-    Cluster, PATIENCE, Principal, Same, Setup, folders, found, http, lines_of, node_of,
+    Cluster, DirectorySize, Principal, Setup, WAIT_TIMEOUT, bootstrap, complete_lines, directories,
+    http, member_from_identity,
 };
 pub use testbed::Testbed;

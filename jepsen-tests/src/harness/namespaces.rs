@@ -1,4 +1,5 @@
-//! What this process has for itself, so that nothing it does to a machine outlives it.
+//! Moves this process into private namespaces, so that none of its changes to the machine outlive
+//! it.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -7,38 +8,38 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-/// Set in the process that has what it asked for.
+/// The environment variable that is set once the process is in its namespaces.
 const ENTERED: &str = "CANDOR_OWN";
 const MOUNTS: &str = "mounts";
 const NETWORK: &str = "mounts and network";
 
-/// What a process can have of its own.
+/// The namespaces to enter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Own {
-    /// Mounts: file systems may be mounted.
+pub enum Namespaces {
+    /// A private mount namespace.
     Mounts,
-    /// Mounts, and a network without any connection to that of the machine.
+    /// Private mount and network namespaces, with no connection to the machine's network.
     MountsAndNetwork,
 }
 
-/// Has this process go on with mounts, or a network, of its own, which end with it however it ends: it
-/// starts itself again, with the same arguments. Call it before anything else.
+/// Re-executes this process, with the same arguments, in new namespaces that disappear when it
+/// exits. Call it before anything else.
 ///
 /// # Errors
-/// When this is not root, or the system refuses.
-pub fn enter(own: Own) -> anyhow::Result<()> {
+/// Fails if the process is not root or `unshare` fails.
+pub fn enter(namespaces: Namespaces) -> anyhow::Result<()> {
     ensure!(
         fs::metadata("/proc/self")?.uid() == 0,
-        "this mounts file systems and needs root; nothing was tested"
+        "this test mounts file systems and must run as root; nothing was tested"
     );
     if std::env::var_os(ENTERED).is_some() {
         return Ok(());
     }
-    let (network, entered): (&[&str], _) = match own {
-        Own::Mounts => (&[], MOUNTS),
-        Own::MountsAndNetwork => (&["--net"], NETWORK),
+    let (network, entered): (&[&str], _) = match namespaces {
+        Namespaces::Mounts => (&[], MOUNTS),
+        Namespaces::MountsAndNetwork => (&["--net"], NETWORK),
     };
-    let refused = Command::new("unshare")
+    let error = Command::new("unshare")
         .args(["--mount", "--propagation", "private"])
         .args(network)
         .arg("--")
@@ -46,10 +47,10 @@ pub fn enter(own: Own) -> anyhow::Result<()> {
         .args(std::env::args_os().skip(1))
         .env(ENTERED, entered)
         .exec();
-    Err(refused).context("cannot run `unshare`; nothing was tested")
+    Err(error).context("cannot run `unshare`; nothing was tested")
 }
 
-/// Whether this process has entered a network of its own.
+/// Whether this process is in a private network namespace.
 pub fn has_network() -> bool {
     std::env::var_os(ENTERED).is_some_and(|entered| entered == NETWORK)
 }

@@ -1,23 +1,23 @@
-//! Programs of the system that the harness needs.
+//! Runs the system programs that the harness needs.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-/// Runs a program to its end.
+/// Runs a program to completion.
 ///
 /// # Errors
-/// When it is not there; what it says when it fails.
-pub(super) fn run(program: &str, words: &[&str], paths: &[&Path]) -> anyhow::Result<()> {
-    let output = Command::new(program).args(words).args(paths).output();
+/// Fails if the program is missing, or with its standard error if it fails.
+pub(super) fn run(program: &str, arguments: &[&str], paths: &[&Path]) -> anyhow::Result<()> {
+    let output = Command::new(program).args(arguments).args(paths).output();
     let output = output.with_context(|| format!("cannot run `{program}`"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    let line = words.join(" ");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let line = arguments.join(" ");
     ensure!(
         output.status.success(),
         "`{program} {line}` failed: {}",
-        said.trim()
+        stderr.trim()
     );
     Ok(())
 }

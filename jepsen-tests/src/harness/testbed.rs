@@ -1,4 +1,4 @@
-//! What nodes run on when their network or their clocks are to be broken.
+//! Hosts for nodes whose network or clocks can have faults.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,12 +10,12 @@ use candor_local::Hosts;
 use super::injectors::Clocks;
 use super::network::Network;
 
-/// A place for each node in a test's own world.
+/// Runs each node in the test's own network and on its own clock.
 #[derive(Clone, Debug, Default)]
 pub struct Testbed {
-    /// What the nodes are on, if it is not the loopback address.
+    /// The network, or `None` for the loopback address.
     pub network: Option<Arc<Network>>,
-    /// What they go by, if it is not the machine's clock.
+    /// The clocks, or `None` for the machine's clock.
     pub clocks: Option<Clocks>,
 }
 
@@ -26,7 +26,7 @@ impl Hosts for Testbed {
         };
         ensure!(
             node <= network.nodes(),
-            "the network has no place for node {node}"
+            "the network has no host for node {node}"
         );
         Ok(network.address(node))
     }
@@ -41,7 +41,7 @@ impl Hosts for Testbed {
             }
         };
         if let Some(clocks) = &self.clocks {
-            clocks.give(node, &mut command)?;
+            clocks.apply_to(node, &mut command)?;
         }
         Ok(command)
     }

@@ -1,66 +1,65 @@
-//! Which outcome an error is: the table under "Outcomes" in `README.md` as code.
+//! Classifies the SDK's errors as `:ok`, `:fail` or `:info`; see [`Outcome`](super::Outcome).
 //!
-//! `:fail` is a claim that a checker builds on: an entry of a failed call refutes the run. So it is made
-//! only where it is proved; everything in doubt, and everything that this version does not know, is
-//! `:info`. To call a failure `:info` costs a checker some power. To call a success `:fail` would cost it
-//! its soundness.
+//! Checkers rely on `:fail`: an entry for a failed call invalidates the run. So an error is `:fail`
+//! only if that is certain; all other and all unknown errors are `:info`. Treating a failure as
+//! `:info` only weakens a checker, but treating a success as `:fail` would make it unsound.
 
 use candor_client::Error;
 use candor_node::grpc::status::ErrorCode;
 
 use super::F;
 
-/// What a call's end says about its effect.
+/// The effect that a call's result implies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// It is proved to have made no entry, and never will.
+    /// It certainly appended no entry, and never will.
     Fail,
-    /// It may have made its entry, or may yet.
+    /// It may have appended its entry, or still may.
     Info,
-    /// Its entry is committed, and the verified answer says so.
+    /// Its entry is committed, according to a verified response.
     Ok,
 }
 
 /// How often a call may have been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tries {
-    /// By the SDK, which tries again by itself.
+    /// Possibly several times, by the SDK's automatic retries.
     Many,
     /// Once.
     One,
 }
 
-/// The class of a call of the SDK that returned an error.
+/// Classifies an error that an SDK call returned.
 ///
-/// `Error` may grow: what is added falls to `Info`, and a test demands that each variant is named here
-/// and in `README.md`.
+/// New variants of `Error` default to `Info`. A test requires each variant to be listed here and in
+/// `operations.rs`.
 #[expect(
     clippy::match_same_arms,
-    reason = "what is named differs from what is not known"
+    reason = "known values are listed apart from unknown ones"
 )]
 pub fn class_of(error: &Error, f: F, tries: Tries) -> Class {
     match error {
-        // The refusal is an entry, shown and checked: that is an answer.
+        // The refusal is a verified entry, so it counts as a response.
         Error::Conflict { .. } | Error::Refused { .. } => Class::Ok,
-        // Nothing was sent; or, for `Ambiguous`, nothing that makes an entry.
+        // Nothing was sent or, for `Ambiguous`, nothing that appends an entry.
         Error::Ambiguous { .. } | Error::Config(_) | Error::Field(_) => Class::Fail,
-        // Of a change, the SDK says `Rejected` only if no try before is in doubt; of a lookup, it says
-        // so whatever happened before, and each try of it may have left its entry.
+        // For a change, the SDK returns `Rejected` only if no earlier attempt is in doubt. For a
+        // lookup it returns it regardless, and each attempt may have left an entry.
         Error::Rejected { code, .. } if tries == Tries::One || f.is_change() => {
             ErrorCode::parse(code).map_or(Class::Info, class_of_code)
         }
         Error::Rejected { .. }
-        // The answer may have come, and only remembering it failed.
+        // The response may have arrived, and only saving its checkpoint failed.
         | Error::Memory { .. }
-        // Nothing that this log says counts, so neither does its refusal.
+        // A misbehaving log cannot be trusted, not even its refusals.
         | Error::Misbehaviour(_)
-        // Served and verified, though not readable to this caller.
+        // Served and verified, but not readable by this caller.
         | Error::NotOpened { .. }
         | Error::NotText { .. }
         | Error::OutcomeUnknown { .. }
-        // The read has its entry, but nothing was returned that could be compared with it.
+        // The read has an entry, but nothing was returned to compare it with.
         | Error::Stale { .. }
-        // Its text names what the last try met; what those before it met is not told.
+        // The error describes only the last attempt, not the earlier ones.
         | Error::Unavailable { .. }
         | Error::Unproven { .. }
         | Error::Withheld { .. } => Class::Info,
@@ -68,17 +67,18 @@ pub fn class_of(error: &Error, f: F, tries: Tries) -> Class {
     }
 }
 
-/// The class of one try that a node refused with this code.
+/// Classifies one attempt that a node rejected with this code.
 ///
-/// Written a second time beside [`ErrorCode::effect`], by which the SDK goes: a verdict must not rest on the
-/// table under test. Both must agree, since the SDK hands a refusal on only where no try is in doubt.
+/// This deliberately duplicates [`ErrorCode::effect`], which the SDK uses, because a verdict must
+/// not depend on the table under test. The two must agree, since the SDK passes on a rejection only
+/// if no attempt is in doubt.
 #[expect(
     clippy::match_same_arms,
-    reason = "what is named differs from what is not known"
+    reason = "known values are listed apart from unknown ones"
 )]
 pub fn class_of_code(code: ErrorCode) -> Class {
     match code {
-        // Refused before it was proposed: the form, the caller, the limits.
+        // Rejected before proposal because of the request, the caller or a limit.
         ErrorCode::AlreadyInitialized
         | ErrorCode::AmbiguousPrefix
         | ErrorCode::BootstrapRefused
@@ -95,7 +95,7 @@ pub fn class_of_code(code: ErrorCode) -> Class {
         | ErrorCode::SubjectLimit
         | ErrorCode::TooLarge
         | ErrorCode::Unauthenticated
-        // Refused before it was proposed: this node does not lead, or records nothing now.
+        // Rejected before proposal because this node is not the leader or cannot append now.
         | ErrorCode::ClockUnsure
         | ErrorCode::NoLeader
         | ErrorCode::NotLeader
@@ -104,19 +104,19 @@ pub fn class_of_code(code: ErrorCode) -> Class {
         | ErrorCode::ShuttingDown
         | ErrorCode::StorageFull
         | ErrorCode::StorageSlow
-        // Decided at its place in the log, the same on every node, without an entry.
+        // Rejected deterministically when applied, without an entry.
         | ErrorCode::RequestIdAhead
         | ErrorCode::RequestIdReused
         | ErrorCode::RequestIdStale
         | ErrorCode::RulesMismatch
-        // What makes no entry was not found.
+        // Not found by a request that appends no entry.
         | ErrorCode::EntryNotFound
         | ErrorCode::UnknownCheckpoint
         | ErrorCode::UnknownFingerprint
         | ErrorCode::UnknownNode
         | ErrorCode::UnknownRequest
         | ErrorCode::UnknownTile => Class::Fail,
-        // Said also of an entry that is committed, when its line, proof or seal is not at hand.
+        // Also returned for a committed entry whose line, proof or seal is unavailable.
         ErrorCode::Behind
         | ErrorCode::NotSealed
         | ErrorCode::StorageDamaged
@@ -126,8 +126,8 @@ pub fn class_of_code(code: ErrorCode) -> Class {
     }
 }
 
-/// Whether no fault of machines, networks or clocks explains this code: whoever reads it has found a
-/// defect, or a liar.
+/// Whether this code indicates a bug or a malicious node, rather than a fault of machines, networks
+/// or clocks.
 pub fn is_alarm(code: &str) -> bool {
     const ALARMS: [&str; 6] = [
         "CONFIG",

@@ -1,26 +1,29 @@
-//! Events as terms, and histories as text.
+//! Converts events to and from terms, and histories to and from text.
 
 use super::term::{Term, TermError};
-use super::{Answer, Asked, Event, F, Fault, Found, History, Miss, Process, Step, Trouble, What};
+use super::{
+    Event, EventKind, F, Fault, History, Invocation, Miss, OpError, OpResult, Process, Response,
+    Step,
+};
 
-/// Text that is no history.
+/// An error in the text of a history.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line} of the history: {problem}")]
-pub struct PastError {
-    /// From 1.
+#[error("line {line} of the history: {message}")]
+pub struct ParseError {
+    /// The line number, from 1.
     pub line: usize,
-    /// What is wrong with it.
-    pub problem: String,
+    /// A description of the error.
+    pub message: String,
 }
 
 impl History {
-    /// Jepsen's form: a map on each line.
+    /// Renders Jepsen's EDN format: one map per line.
     pub fn to_edn(&self) -> String {
         let lines = self.events.iter();
         lines.map(|event| event.to_term().to_edn() + "\n").collect()
     }
 
-    /// A JSON object on each line.
+    /// Renders one JSON object per line.
     pub fn to_jsonl(&self) -> String {
         let lines = self.events.iter();
         lines
@@ -28,44 +31,49 @@ impl History {
             .collect()
     }
 
-    /// Reads Jepsen's form.
+    /// Parses Jepsen's EDN format.
     ///
     /// # Errors
-    /// [`PastError`] for the first line that is no event of this product.
-    pub fn parse_edn(text: &str) -> Result<Self, PastError> {
+    /// Reports the first line that is not a valid Candor event.
+    pub fn parse_edn(text: &str) -> Result<Self, ParseError> {
         parse(text, Term::parse_edn)
     }
 
-    /// Reads the JSON form.
+    /// Parses the JSON Lines format.
     ///
     /// # Errors
-    /// [`PastError`] for the first line that is no event of this product.
-    pub fn parse_jsonl(text: &str) -> Result<Self, PastError> {
+    /// Reports the first line that is not a valid Candor event.
+    pub fn parse_jsonl(text: &str) -> Result<Self, ParseError> {
         parse(text, |line| {
             let value = serde_json::from_str(line).map_err(|error| TermError {
                 at: error.column(),
-                problem: error.to_string(),
+                message: error.to_string(),
             })?;
             Term::from_json(&value)
         })
     }
 }
 
-fn parse(text: &str, term: impl Fn(&str) -> Result<Term, TermError>) -> Result<History, PastError> {
+fn parse(
+    text: &str,
+    term: impl Fn(&str) -> Result<Term, TermError>,
+) -> Result<History, ParseError> {
     let mut events = Vec::new();
     for (at, line) in text.lines().enumerate() {
         let event = term(line).map_err(|error| error.to_string());
-        let event = event.and_then(|term| Event::only(&term).map_err(|Wrong(what)| what));
-        events.push(event.map_err(|problem| PastError {
+        let event = event.and_then(|term| {
+            Event::from_term_strict(&term).map_err(|DecodeError(message)| message)
+        });
+        events.push(event.map_err(|message| ParseError {
             line: at + 1,
-            problem,
+            message,
         })?);
     }
     Ok(History { events })
 }
 
-/// A term that is not what belongs there.
-struct Wrong(String);
+/// A term that does not have the expected structure.
+struct DecodeError(String);
 
 impl Event {
     fn to_term(&self) -> Term {
@@ -73,7 +81,7 @@ impl Event {
             Process::Client(number) => Term::Int(number),
             Process::Nemesis => Term::word("nemesis"),
         };
-        let (kind, f, value, error) = self.what.parts();
+        let (kind, f, value, error) = self.kind.parts();
         let mut members = vec![
             ("index", Term::Int(self.index)),
             ("time", Term::Int(self.time_ns)),
@@ -87,73 +95,86 @@ impl Event {
         map(members)
     }
 
-    /// Reads an event that says nothing else: what is not understood must not be passed over.
-    fn only(term: &Term) -> Result<Self, Wrong> {
+    /// Decodes an event and rejects any extra keys, so that nothing is silently ignored.
+    fn from_term_strict(term: &Term) -> Result<Self, DecodeError> {
         let event = Self::from_term(term)?;
         let read = event.to_term();
         if read.to_json() == term.to_json() {
             return Ok(event);
         }
-        Err(Wrong(format!("says more or less than `{}`", read.to_edn())))
+        Err(DecodeError(format!(
+            "has other keys or values than `{}`",
+            read.to_edn()
+        )))
     }
 
-    fn from_term(term: &Term) -> Result<Self, Wrong> {
+    fn from_term(term: &Term) -> Result<Self, DecodeError> {
         let map = Map(term);
         let process = match map.want("process")? {
             Term::Int(number) => Process::Client(*number),
             other if other.as_str() == Some("nemesis") => Process::Nemesis,
-            other => return Err(Wrong(format!("process `{}` is unknown", other.to_edn()))),
+            other => {
+                return Err(DecodeError(format!(
+                    "process `{}` is unknown",
+                    other.to_edn()
+                )));
+            }
         };
         Ok(Self {
             index: map.int("index")?,
             time_ns: map.int("time")?,
             process,
             node: map.maybe_int("node")?,
-            what: What::read(&map, process)?,
+            kind: EventKind::read(&map, process)?,
         })
     }
 }
 
-impl What {
+impl EventKind {
     /// `:type`, `:f`, `:value` and `:error`.
     fn parts(&self) -> (&'static str, &str, Term, Option<&str>) {
         match self {
-            Self::Asked(asked) => ("invoke", asked.f().as_str(), asked.to_term(), None),
-            Self::Answered { f, answer } => ("ok", f.as_str(), answer.to_term(), None),
-            Self::Failed(trouble) => trouble.parts("fail"),
-            Self::Unknown(trouble) => trouble.parts("info"),
+            Self::Invoke(invocation) => (
+                "invoke",
+                invocation.f().as_str(),
+                invocation.to_term(),
+                None,
+            ),
+            Self::Ok { f, response } => ("ok", f.as_str(), response.to_term(), None),
+            Self::Fail(failure) => failure.parts("fail"),
+            Self::Info(failure) => failure.parts("info"),
             Self::Fault(fault) => ("info", &fault.name, fault.to_term(), None),
         }
     }
 
-    fn read(map: &Map<'_>, process: Process) -> Result<Self, Wrong> {
+    fn read(map: &Map<'_>, process: Process) -> Result<Self, DecodeError> {
         let (kind, f) = (map.str("type")?, map.str("f")?);
         let value = Map(map.want("value")?);
         if process == Process::Nemesis {
             if kind != "info" {
-                return Err(Wrong(format!("type `{kind}` of the nemesis")));
+                return Err(DecodeError(format!("type `{kind}` of the nemesis")));
             }
             return Fault::read(f, &value).map(Self::Fault);
         }
         let f = F::parse(f)?;
         match kind {
-            "invoke" => Asked::read(f, &value).map(Self::Asked),
-            "ok" => Answer::read(&value).map(|answer| Self::Answered { f, answer }),
-            "fail" => Trouble::read(f, map, &value).map(Self::Failed),
-            "info" => Trouble::read(f, map, &value).map(Self::Unknown),
-            other => Err(Wrong(format!("type `{other}` is unknown"))),
+            "invoke" => Invocation::read(f, &value).map(Self::Invoke),
+            "ok" => Response::read(&value).map(|response| Self::Ok { f, response }),
+            "fail" => OpError::read(f, map, &value).map(Self::Fail),
+            "info" => OpError::read(f, map, &value).map(Self::Info),
+            other => Err(DecodeError(format!("type `{other}` is unknown"))),
         }
     }
 }
 
 impl F {
-    fn parse(word: &str) -> Result<Self, Wrong> {
-        let found = Self::ALL.into_iter().find(|f| f.as_str() == word);
-        found.ok_or_else(|| Wrong(format!("operation `{word}` is unknown")))
+    fn parse(word: &str) -> Result<Self, DecodeError> {
+        let value = Self::ALL.into_iter().find(|f| f.as_str() == word);
+        value.ok_or_else(|| DecodeError(format!("operation `{word}` is unknown")))
     }
 }
 
-impl Asked {
+impl Invocation {
     fn to_term(&self) -> Term {
         let mut members: Vec<_> = self
             .key()
@@ -175,7 +196,7 @@ impl Asked {
         map(members)
     }
 
-    fn read(f: F, value: &Map<'_>) -> Result<Self, Wrong> {
+    fn read(f: F, value: &Map<'_>) -> Result<Self, DecodeError> {
         let key = || value.text("key");
         let output = || value.text("output");
         Ok(match f {
@@ -205,9 +226,9 @@ impl Asked {
     }
 }
 
-impl Answer {
+impl Response {
     fn to_term(&self) -> Term {
-        let mut members = self.found.members();
+        let mut members = self.result.members();
         members.push(("seq", Term::Int(self.seq)));
         members.extend(self.time_us.map(|time| ("time-us", Term::Int(time))));
         members.extend(
@@ -220,32 +241,32 @@ impl Answer {
         map(members)
     }
 
-    fn read(value: &Map<'_>) -> Result<Self, Wrong> {
+    fn read(value: &Map<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             seq: value.int("seq")?,
             time_us: value.maybe_int("time-us")?,
             request: value.maybe_text("request")?,
             replayed: value.flag("replayed")?,
             size: value.maybe_int("size")?,
-            found: Found::read(value)?,
+            result: OpResult::read(value)?,
         })
     }
 }
 
-impl Found {
+impl OpResult {
     fn members(&self) -> Vec<(&'static str, Term)> {
         let text = |key, text: &str| (key, Term::text(text));
-        let found = |word| ("found", Term::word(word));
+        let tag = |word| ("found", Term::word(word));
         let version = |version: &u64| ("version", Term::Int(*version));
         match self {
-            Self::Attested => vec![found("attested")],
-            Self::Conflict { held } => vec![found("conflict"), text("held", held)],
+            Self::Attested => vec![tag("attested")],
+            Self::Conflict { held } => vec![tag("conflict"), text("held", held)],
             Self::Hit {
                 output,
                 version: number,
                 write_seq,
             } => vec![
-                found("hit"),
+                tag("hit"),
                 text("output", output),
                 version(number),
                 ("write-seq", Term::Int(*write_seq)),
@@ -256,29 +277,26 @@ impl Found {
                     Miss::Superseded(successor) => Some(text("successor", successor)),
                     _ => None,
                 };
-                [found("miss"), reason]
-                    .into_iter()
-                    .chain(successor)
-                    .collect()
+                [tag("miss"), reason].into_iter().chain(successor).collect()
             }
-            Self::Proved => vec![found("proved")],
+            Self::Proved => vec![tag("proved")],
             Self::Refused { reason, successor } => {
                 let successor = successor.as_ref().map(|other| text("successor", other));
                 let reason = ("reason", Term::word(reason));
-                [found("refused"), reason]
+                [tag("refused"), reason]
                     .into_iter()
                     .chain(successor)
                     .collect()
             }
-            Self::Reinstated { version: number } => vec![found("reinstated"), version(number)],
-            Self::Revoked { version: number } => vec![found("revoked"), version(number)],
-            Self::Superseded => vec![found("superseded")],
+            Self::Reinstated { version: number } => vec![tag("reinstated"), version(number)],
+            Self::Revoked { version: number } => vec![tag("revoked"), version(number)],
+            Self::Superseded => vec![tag("superseded")],
             Self::Written {
                 version: number,
                 renewed,
                 expires_us,
             } => vec![
-                found("written"),
+                tag("written"),
                 version(number),
                 ("renewed", Term::Bool(*renewed)),
                 ("expires-us", Term::Int(*expires_us)),
@@ -286,7 +304,7 @@ impl Found {
         }
     }
 
-    fn read(value: &Map<'_>) -> Result<Self, Wrong> {
+    fn read(value: &Map<'_>) -> Result<Self, DecodeError> {
         let version = || value.int("version");
         Ok(match value.str("found")? {
             "attested" => Self::Attested,
@@ -316,12 +334,12 @@ impl Found {
                 renewed: value.flag("renewed")?,
                 expires_us: value.int("expires-us")?,
             },
-            other => return Err(Wrong(format!("answer `{other}` is unknown"))),
+            other => return Err(DecodeError(format!("result `{other}` is unknown"))),
         })
     }
 }
 
-impl Trouble {
+impl OpError {
     fn parts(&self, kind: &'static str) -> (&'static str, &str, Term, Option<&str>) {
         let request = self.request.as_deref();
         let value = map(request
@@ -331,7 +349,7 @@ impl Trouble {
         (kind, self.f.as_str(), value, Some(&self.error))
     }
 
-    fn read(f: F, event: &Map<'_>, value: &Map<'_>) -> Result<Self, Wrong> {
+    fn read(f: F, event: &Map<'_>, value: &Map<'_>) -> Result<Self, DecodeError> {
         let error = event.text("error")?;
         let request = value.maybe_text("request")?;
         Ok(Self { f, error, request })
@@ -351,28 +369,28 @@ impl Fault {
         ])
     }
 
-    fn read(name: &str, value: &Map<'_>) -> Result<Self, Wrong> {
+    fn read(name: &str, value: &Map<'_>) -> Result<Self, DecodeError> {
         let step = match value.str("step")? {
             "start" => Step::Start,
             "stop" => Step::Stop,
-            other => return Err(Wrong(format!("step `{other}` is unknown"))),
+            other => return Err(DecodeError(format!("step `{other}` is unknown"))),
         };
         let Term::List(nodes) = value.want("nodes")? else {
-            return Err(Wrong("`nodes` is no list".to_owned()));
+            return Err(DecodeError("`nodes` is not a list".to_owned()));
         };
         let nodes: Option<Vec<u64>> = nodes.iter().map(Term::as_int).collect();
         Ok(Self {
             name: name.to_owned(),
             step,
-            nodes: nodes.ok_or_else(|| Wrong("`nodes` are no numbers".to_owned()))?,
+            nodes: nodes.ok_or_else(|| DecodeError("`nodes` must contain integers".to_owned()))?,
         })
     }
 }
 
-fn read_miss(value: &Map<'_>) -> Result<Miss, Wrong> {
+fn read_miss(value: &Map<'_>) -> Result<Miss, DecodeError> {
     let word = value.str("reason")?;
     let miss = Miss::of_word(word, || value.text("successor"))?;
-    miss.ok_or_else(|| Wrong(format!("reason `{word}` is unknown")))
+    miss.ok_or_else(|| DecodeError(format!("reason `{word}` is unknown")))
 }
 
 fn map(members: Vec<(&'static str, Term)>) -> Term {
@@ -384,50 +402,51 @@ fn map(members: Vec<(&'static str, Term)>) -> Term {
     )
 }
 
-/// Typed members of a map.
+/// Typed access to the entries of a map.
 struct Map<'a>(&'a Term);
 
 impl<'a> Map<'a> {
-    fn want(&self, key: &str) -> Result<&'a Term, Wrong> {
+    fn want(&self, key: &str) -> Result<&'a Term, DecodeError> {
         self.0
             .find(key)
-            .ok_or_else(|| Wrong(format!("`{key}` is missing")))
+            .ok_or_else(|| DecodeError(format!("`{key}` is missing")))
     }
 
-    /// `None` when it is not there; an error when it is something else.
+    /// Returns `None` if the key is missing, and an error if its value has another type.
     fn maybe<T>(
         &self,
         key: &str,
         read: impl Fn(&'a Term) -> Option<T>,
-    ) -> Result<Option<T>, Wrong> {
-        let found = self.0.find(key);
-        let read = |term| read(term).ok_or_else(|| Wrong(format!("`{key}` is of another kind")));
-        found.map(read).transpose()
+    ) -> Result<Option<T>, DecodeError> {
+        let value = self.0.find(key);
+        let read =
+            |term| read(term).ok_or_else(|| DecodeError(format!("`{key}` has the wrong type")));
+        value.map(read).transpose()
     }
 
-    fn int(&self, key: &str) -> Result<u64, Wrong> {
+    fn int(&self, key: &str) -> Result<u64, DecodeError> {
         self.want(key)?;
         Ok(self.maybe_int(key)?.unwrap_or_default())
     }
 
-    fn maybe_int(&self, key: &str) -> Result<Option<u64>, Wrong> {
+    fn maybe_int(&self, key: &str) -> Result<Option<u64>, DecodeError> {
         self.maybe(key, Term::as_int)
     }
 
-    fn str(&self, key: &str) -> Result<&'a str, Wrong> {
-        let found = self.maybe(key, Term::as_str)?;
-        found.ok_or_else(|| Wrong(format!("`{key}` is missing")))
+    fn str(&self, key: &str) -> Result<&'a str, DecodeError> {
+        let value = self.maybe(key, Term::as_str)?;
+        value.ok_or_else(|| DecodeError(format!("`{key}` is missing")))
     }
 
-    fn text(&self, key: &str) -> Result<String, Wrong> {
+    fn text(&self, key: &str) -> Result<String, DecodeError> {
         self.str(key).map(str::to_owned)
     }
 
-    fn maybe_text(&self, key: &str) -> Result<Option<String>, Wrong> {
+    fn maybe_text(&self, key: &str) -> Result<Option<String>, DecodeError> {
         self.maybe(key, |term| term.as_str().map(str::to_owned))
     }
 
-    fn flag(&self, key: &str) -> Result<bool, Wrong> {
+    fn flag(&self, key: &str) -> Result<bool, DecodeError> {
         let flag = |term: &Term| match term {
             Term::Bool(yes) => Some(*yes),
             _ => None,

@@ -1,8 +1,9 @@
-//! What a run did, as its clients and its nemesis saw it.
+//! The history of a run, as observed by its clients and its nemesis.
 //!
-//! A history is a list of [`Event`]s, in the order of one monotonic clock: a process asks, and is
-//! answered `:ok`, `:fail` or `:info`. Which is which, `README.md` says and [`classify`] decides. The
-//! keys are Jepsen's, so that its tools read the EDN form; the JSON form says the same, a line an event.
+//! A history is a list of [`Event`]s ordered by one monotonic clock. A process invokes an
+//! operation, which completes with `:ok`, `:fail` or `:info` (see [`Outcome`]). The keys are
+//! Jepsen's, so its tools can read the EDN format. The JSON format has the same content, one event
+//! per line.
 //!
 //! ```text
 //! {:index 4, :time 1203944, :process 3, :type :invoke, :f :get, :value {:key "acme/9f.."}, :node 2}
@@ -18,158 +19,158 @@ mod term;
 use candor_ledger::entry::MissReason;
 
 pub use classify::{Class, Tries, class_of, class_of_code, is_alarm};
-pub use codec::PastError;
-pub use operations::{Malformed, Operation, Outcome, once_each};
+pub use codec::ParseError;
+pub use operations::{Malformed, Operation, Outcome, merge_retries};
 pub use sdk::Completion;
 pub use term::{Term, TermError};
 
-/// Everything that happened in a run, in its order.
+/// All events of a run, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// By ascending `index`, which counts from 0.
+    /// The events by ascending `index`, starting at 0.
     pub events: Vec<Event>,
 }
 
-/// One thing that a client or the nemesis did or saw.
+/// An invocation, completion or fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Its place in the history.
+    /// Its position in the history.
     pub index: u64,
-    /// Nanoseconds of the harness's one monotonic clock: before a request was sent, after an answer was
-    /// read.
+    /// Nanoseconds on the harness's monotonic clock, taken before a request is sent or after a
+    /// response is received.
     pub time_ns: u64,
-    /// Whose.
+    /// The process that it belongs to.
     pub process: Process,
-    /// The node that was asked first; the SDK may go on to others.
+    /// The node that was tried first; the SDK may move on to others.
     pub node: Option<u64>,
-    /// What happened.
-    pub what: What,
+    /// Its type and value.
+    pub kind: EventKind,
 }
 
-/// Who does one thing after the other.
+/// A sequential actor in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Process {
-    /// A logical client. One that got `:info` never speaks again: its thread goes on as another.
+    /// A logical client. After an `:info` it is retired, and its thread continues as a new process.
     Client(u64),
-    /// What breaks things, and heals them.
+    /// The process that injects and heals faults.
     Nemesis,
 }
 
-/// What happened.
+/// The type and value of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
-    /// `:invoke`: a client is about to ask.
-    Asked(Asked),
-    /// `:ok`: the answer was verified, and stands in the ledger.
-    Answered {
-        /// What had been asked.
+pub enum EventKind {
+    /// `:invoke`: a client is about to send a request.
+    Invoke(Invocation),
+    /// `:ok`: the response was verified and is in the ledger.
+    Ok {
+        /// The operation's function.
         f: F,
-        /// The answer.
-        answer: Answer,
+        /// The response.
+        response: Response,
     },
-    /// `:fail`: the call is proved to have made no entry, and never will.
-    Failed(Trouble),
-    /// `:info`: it may have taken effect, or may yet.
-    Unknown(Trouble),
-    /// What the nemesis did.
+    /// `:fail`: the call certainly appended no entry, and never will.
+    Fail(OpError),
+    /// `:info`: the call may have taken effect, or still may.
+    Info(OpError),
+    /// An action of the nemesis.
     Fault(Fault),
 }
 
-/// The kinds of operations.
+/// The function of an operation, Jepsen's `:f`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum F {
     /// An auditor's attestation.
     Attest,
     /// A lookup.
     Get,
-    /// The proof of an entry.
+    /// A request for an entry's proof.
     Receipt,
-    /// A revocation taken back.
+    /// Undoing a revocation.
     Reinstate,
     /// A revocation.
     Revoke,
-    /// A result.
+    /// Storing a result.
     Set,
-    /// A result that gives way.
+    /// Superseding a result.
     Supersede,
 }
 
-/// What a client asked. A key is `<tenant>/<64 hex digits of the fingerprint>`; an output is the 64
-/// hex digits of its SHA3-256.
+/// An operation's function and arguments. A key is `<tenant>/<64 hex digits of the fingerprint>`;
+/// an output is the 64 hex digits of its SHA3-256.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Asked {
-    /// Records that an auditor looked.
+pub enum Invocation {
+    /// Records an auditor's attestation.
     Attest {
-        /// About which result.
+        /// The result's key.
         key: String,
     },
-    /// Looks a result up.
+    /// Looks up a result.
     Get {
-        /// Which.
+        /// The result's key.
         key: String,
     },
-    /// Asks for the proof of an entry.
+    /// Requests the proof of an entry.
     Receipt {
-        /// Which.
+        /// The entry's sequence number.
         seq: u64,
     },
-    /// Takes a revocation back.
+    /// Undoes a revocation.
     Reinstate {
-        /// Of which computation.
+        /// The result's key.
         key: String,
-        /// Which output.
+        /// The output's digest.
         output: String,
     },
-    /// Withdraws an output.
+    /// Revokes an output.
     Revoke {
-        /// Of which computation.
+        /// The result's key.
         key: String,
-        /// Which output.
+        /// The output's digest.
         output: String,
     },
-    /// Records an output.
+    /// Stores an output.
     Set {
-        /// Of which computation.
+        /// The result's key.
         key: String,
-        /// Which output.
+        /// The output's digest.
         output: String,
-        /// How long it may be served.
+        /// The time to live.
         ttl_ms: u64,
     },
-    /// Has a result give way.
+    /// Supersedes a result.
     Supersede {
-        /// Which.
+        /// The result's key.
         key: String,
-        /// To which other key.
+        /// The replacement's key.
         successor: String,
     },
 }
 
-/// A verified answer.
+/// A verified response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// The entry that the answer rests on: the request's own, but for [`Asked::Receipt`].
+pub struct Response {
+    /// The entry that backs the response: the request's own, except for [`Invocation::Receipt`].
     pub seq: u64,
-    /// That entry's time, microseconds of the ledger, where the answer says it.
+    /// That entry's ledger time in microseconds, if the response includes it.
     pub time_us: Option<u64>,
-    /// The request's id, where the answer says it. A receipt's is not that of its entry.
+    /// The request ID, if the response includes it. For a receipt, it is not the entry's.
     pub request: Option<String>,
-    /// The request had taken effect before, under the same id.
+    /// Whether a request with the same ID had already taken effect.
     pub replayed: bool,
-    /// Size of the newest checkpoint that came with the answer.
+    /// The size of the latest checkpoint that came with the response.
     pub size: Option<u64>,
-    /// What was answered.
-    pub found: Found,
+    /// The result.
+    pub result: OpResult,
 }
 
-/// What was answered.
+/// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Found {
-    /// The attestation stands.
+pub enum OpResult {
+    /// The attestation was recorded.
     Attested,
-    /// Other bytes are held.
+    /// A different output is already stored.
     Conflict {
-        /// Which.
+        /// The stored output.
         held: String,
     },
     /// A value was served.
@@ -178,18 +179,18 @@ pub enum Found {
         output: String,
         /// Version of the result.
         version: u64,
-        /// The newest entry that wrote it.
+        /// The latest entry that wrote it.
         write_seq: u64,
     },
-    /// Nothing was served.
+    /// The lookup was a miss.
     Missed(Miss),
-    /// The proof holds.
+    /// The proof is valid.
     Proved,
-    /// The state forbids it, and an entry says so.
+    /// The state does not allow the operation, and an entry records that.
     Refused {
         /// The stable reason.
         reason: String,
-        /// What stands in the result's place, where that is the reason.
+        /// The successor, if it caused the refusal.
         successor: Option<String>,
     },
     /// The output may be served again.
@@ -202,55 +203,55 @@ pub enum Found {
         /// Version of the result.
         version: u64,
     },
-    /// The result gave way.
+    /// The result was superseded.
     Superseded,
-    /// The output is recorded.
+    /// The output was stored.
     Written {
         /// Version of the result.
         version: u64,
-        /// It was held already; its deadline is new.
+        /// Whether it was already stored, so that only its expiry time changed.
         renewed: bool,
-        /// When it expires, microseconds of the ledger.
+        /// The expiry time, in microseconds of ledger time.
         expires_us: u64,
     },
 }
 
-/// Why nothing was served; a successor is written as a key.
+/// The reason for a miss. A successor is given as a key.
 pub type Miss = MissReason<String>;
 
-/// Why a call brought no answer.
+/// The error of a call that got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
-    /// What was asked.
+pub struct OpError {
+    /// The operation's function.
     pub f: F,
-    /// The stable code of the error. Never empty: what has no reason is not understood.
+    /// The stable error code. Never empty.
     pub error: String,
-    /// The request's id, where it is known.
+    /// The request ID, if known.
     pub request: Option<String>,
 }
 
-/// Something that the nemesis did.
+/// An action of the nemesis.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// Its name, such as `kill`.
     pub name: String,
-    /// What of it.
+    /// Whether the fault starts or stops.
     pub step: Step,
-    /// Whom it strikes.
+    /// The affected nodes.
     pub nodes: Vec<u64>,
 }
 
-/// What of a fault happened.
+/// The start or end of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
-    /// It took effect, or may have, and lasts.
+    /// The fault has taken effect, or may have.
     Start,
-    /// It certainly ended. A crash ends when the node has been started again.
+    /// The fault has certainly ended. A crash ends when the node has been restarted.
     Stop,
 }
 
-/// The key of a result: `<tenant>/<hex>` for a fingerprint however it is tagged, the subject itself for
-/// others.
+/// Returns a subject's key: `<tenant>/<hex>` for a fingerprint in any tagged form, otherwise the
+/// subject itself.
 pub fn key_of(tenant: &str, subject: &str) -> String {
     let digest = subject.strip_prefix("fingerprint:").unwrap_or(subject);
     match digest.strip_prefix("sha3-256:") {
@@ -259,28 +260,28 @@ pub fn key_of(tenant: &str, subject: &str) -> String {
     }
 }
 
-/// The hex digits of a digest with or without its tag.
+/// Returns the hex digits of a digest, with or without its tag.
 pub fn hex_of(digest: &str) -> String {
-    let bare = digest.strip_prefix("sha3-256:");
-    bare.unwrap_or(digest).to_owned()
+    let raw = digest.strip_prefix("sha3-256:");
+    raw.unwrap_or(digest).to_owned()
 }
 
-impl Answer {
-    /// One that says nothing but what was found, and where.
-    pub fn new(seq: u64, found: Found) -> Self {
+impl Response {
+    /// Creates a response that has only a sequence number and a result.
+    pub fn new(seq: u64, result: OpResult) -> Self {
         Self {
             seq,
             time_us: None,
             request: None,
             replayed: false,
             size: None,
-            found,
+            result,
         }
     }
 }
 
-impl Found {
-    /// Whether it can answer this kind of question.
+impl OpResult {
+    /// Whether this is a possible result of the function `f`.
     pub fn is_of(&self, f: F) -> bool {
         match self {
             Self::Attested => f == F::Attest,
@@ -295,8 +296,8 @@ impl Found {
     }
 }
 
-impl Asked {
-    /// Which kind it is.
+impl Invocation {
+    /// Returns the function.
     pub fn f(&self) -> F {
         match self {
             Self::Attest { .. } => F::Attest,
@@ -309,7 +310,7 @@ impl Asked {
         }
     }
 
-    /// The computation it is about, if it is about one.
+    /// Returns the key, if the operation has one.
     pub fn key(&self) -> Option<&str> {
         match self {
             Self::Attest { key }
@@ -324,7 +325,7 @@ impl Asked {
 }
 
 impl F {
-    /// Every kind, in alphabetical order.
+    /// All functions, in alphabetical order.
     pub const ALL: [Self; 7] = [
         Self::Attest,
         Self::Get,
@@ -335,7 +336,7 @@ impl F {
         Self::Supersede,
     ];
 
-    /// The word in a history.
+    /// Returns the name used in histories.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Attest => "attest",
@@ -348,12 +349,12 @@ impl F {
         }
     }
 
-    /// Whether an answer to it has an entry of its own, and it takes effect at most once.
+    /// Whether the operation appends its own entry and takes effect at most once.
     pub fn is_change(self) -> bool {
         !matches!(self, Self::Get | Self::Receipt)
     }
 
-    /// Whether an answer to it has an entry of its own.
+    /// Whether the operation appends its own entry.
     pub fn makes_entry(self) -> bool {
         self != Self::Receipt
     }

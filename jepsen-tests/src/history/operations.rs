@@ -1,126 +1,129 @@
-//! From events to operations: each question with its answer.
+//! Pairs each invocation with its completion to form operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Answer, Asked, Event, F, History, Process, Trouble, What};
+use super::{Event, EventKind, F, History, Invocation, OpError, Process, Response};
 
-/// A question and what became of it.
+/// An invocation and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// The `:index` of its invocation.
     pub index: u64,
-    /// Whose.
+    /// The client process.
     pub process: u64,
-    /// The node that was asked first.
+    /// The node that was tried first.
     pub node: Option<u64>,
-    /// What was asked.
-    pub asked: Asked,
-    /// When, nanoseconds.
+    /// The function and arguments.
+    pub invocation: Invocation,
+    /// The invocation time in nanoseconds.
     pub invoked_ns: u64,
-    /// When the answer was read; `None` when the history ends before.
+    /// The completion time; `None` if the history ends first.
     pub completed_ns: Option<u64>,
-    /// The answer.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
-/// What became of a question. When in doubt, it is unknown.
+/// The outcome of an operation. When in doubt, it is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// `:fail`. No entry was or will be made: `Ambiguous`, `Config`, `Field`, and `Rejected` with a code that says so
     /// in `docs/reference/errors.md`.
-    Failed(Trouble),
-    /// `:ok`. The SDK verified the answer. A refusal by the ledger counts too: `Conflict`, `Refused`.
-    Ok(Answer),
-    /// `:info`. An entry may exist or may still appear: `Memory`, `Misbehaviour`, `NotOpened`, `NotText`,
-    /// `OutcomeUnknown`, `Stale`, `Unavailable`, `Unproven`, `Withheld`; and a lookup that was sent more than once and
-    /// then rejected, because each try may have left an entry. Without a trouble the history ends before an answer.
-    Unknown(Option<Trouble>),
+    Failed(OpError),
+    /// `:ok`. The SDK verified the response. A refusal by the ledger counts too: `Conflict`,
+    /// `Refused`.
+    Ok(Response),
+    /// `:info`. An entry may exist or may still appear: `Memory`, `Misbehaviour`, `NotOpened`,
+    /// `NotText`, `OutcomeUnknown`, `Stale`, `Unavailable`, `Unproven`, `Withheld`; and a lookup
+    /// that was retried and then rejected, because each attempt may have left an entry. `None`
+    /// means that the history ends before the completion.
+    Unknown(Option<OpError>),
 }
 
-/// A history that no set of processes can have made. Nothing can be judged by it.
+/// A history that no set of processes could have produced, and that therefore cannot be checked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("event {index}: {problem}")]
+#[error("event {index}: {message}")]
 pub struct Malformed {
-    /// The event's place.
+    /// The index of the offending event.
     pub index: u64,
-    /// What is wrong with it.
-    pub problem: String,
+    /// A description of the error.
+    pub message: String,
 }
 
 impl Operation {
-    /// The answer, if there is one.
-    pub fn answer(&self) -> Option<&Answer> {
+    /// Returns the response, if there is one.
+    pub fn response(&self) -> Option<&Response> {
         match &self.outcome {
-            Outcome::Ok(answer) => Some(answer),
+            Outcome::Ok(response) => Some(response),
             _ => None,
         }
     }
 
-    /// The request's id, where the history knows it.
+    /// Returns the request ID, if the history has it.
     pub fn request(&self) -> Option<&str> {
         match &self.outcome {
-            Outcome::Ok(answer) => answer.request.as_deref(),
-            Outcome::Failed(trouble) | Outcome::Unknown(Some(trouble)) => {
-                trouble.request.as_deref()
+            Outcome::Ok(response) => response.request.as_deref(),
+            Outcome::Failed(failure) | Outcome::Unknown(Some(failure)) => {
+                failure.request.as_deref()
             }
             Outcome::Unknown(None) => None,
         }
     }
 
-    /// Whether it may have taken effect without an answer that says so.
+    /// Whether the operation may have taken effect without a response.
     pub fn is_unknown(&self) -> bool {
         matches!(self.outcome, Outcome::Unknown(_))
     }
 }
 
-/// Every question once: changes that were sent more than once under one id took effect once, between the
-/// first asking and the first answer. Unknown, where some try is unknown and none was answered.
-pub fn once_each(all: &[Operation]) -> Vec<Operation> {
-    let mut kept: Vec<Operation> = Vec::new();
+/// Merges changes that were sent several times with one request ID. Such a change takes effect
+/// once, between its first invocation and its first response. It is unknown if no attempt got a
+/// response and some attempt is unknown.
+pub fn merge_retries(all: &[Operation]) -> Vec<Operation> {
+    let mut merged: Vec<Operation> = Vec::new();
     let mut by_id: BTreeMap<&str, usize> = BTreeMap::new();
     for operation in all {
         let id = operation
             .request()
-            .filter(|_| operation.asked.f().is_change());
+            .filter(|_| operation.invocation.f().is_change());
         let before = id.and_then(|id| by_id.get(id).copied());
-        if let Some(before) = before.and_then(|at| kept.get_mut(at)) {
+        if let Some(before) = before.and_then(|at| merged.get_mut(at)) {
             before.merge(operation);
         } else {
-            by_id.extend(id.map(|id| (id, kept.len())));
-            kept.push(operation.clone());
+            by_id.extend(id.map(|id| (id, merged.len())));
+            merged.push(operation.clone());
         }
     }
-    kept
+    merged
 }
 
 impl Operation {
-    /// Takes a later try over.
-    fn merge(&mut self, again: &Self) {
-        let better = match (&self.outcome, &again.outcome) {
-            (Outcome::Ok(_), Outcome::Ok(_)) => again.completed_ns < self.completed_ns,
+    /// Merges a later attempt into this one.
+    fn merge(&mut self, retry: &Self) {
+        let better = match (&self.outcome, &retry.outcome) {
+            (Outcome::Ok(_), Outcome::Ok(_)) => retry.completed_ns < self.completed_ns,
             (_, Outcome::Ok(_)) | (Outcome::Failed(_), Outcome::Unknown(_)) => true,
             _ => false,
         };
         if better {
-            self.completed_ns = again.completed_ns;
-            self.outcome = again.outcome.clone();
+            self.completed_ns = retry.completed_ns;
+            self.outcome = retry.outcome.clone();
         }
     }
 }
 
 impl History {
-    /// Pairs questions with answers, by ascending invocation.
+    /// Pairs invocations with completions, in order of invocation.
     ///
     /// # Errors
-    /// [`Malformed`] for the first event that breaks the rules: indices count from 0, time does not go
-    /// back, a process asks one thing at a time, is answered what it asked by something that can answer
-    /// it, and is silent after `:info`.
+    /// Reports the first event that breaks a rule: indices count from 0; time never decreases; a
+    /// process has one open operation at a time; a completion matches its invocation; and a process
+    /// is not used after `:info`.
     pub fn operations(&self) -> Result<Vec<Operation>, Malformed> {
         let mut pairing = Pairing::default();
         for (at, event) in (0_u64..).zip(&self.events) {
-            pairing.take(at, event).map_err(|problem| Malformed {
+            pairing.take(at, event).map_err(|message| Malformed {
                 index: event.index,
-                problem,
+                message,
             })?;
         }
         let Pairing { mut done, open, .. } = pairing;
@@ -136,49 +139,51 @@ impl History {
 struct Pairing {
     open: BTreeMap<u64, Operation>,
     done: BTreeMap<u64, Operation>,
-    silent: BTreeSet<u64>,
+    retired: BTreeSet<u64>,
     time_ns: u64,
 }
 
 impl Pairing {
     fn take(&mut self, at: u64, event: &Event) -> Result<(), String> {
         if event.index != at {
-            return Err(format!("stands at place {at}"));
+            return Err(format!("is at position {at}"));
         }
         if event.time_ns < self.time_ns {
             return Err(format!(
-                "is earlier than the one before, at {} ns",
+                "is earlier than the previous event, at {} ns",
                 self.time_ns
             ));
         }
         self.time_ns = event.time_ns;
-        match (event.process, &event.what) {
-            (Process::Nemesis, What::Fault(_)) => Ok(()),
-            (Process::Client(process), What::Asked(asked)) => self.open(event, process, asked),
-            (Process::Client(process), What::Answered { f, answer }) => {
-                self.close(event, process, *f, Outcome::Ok(answer.clone()))
+        match (event.process, &event.kind) {
+            (Process::Nemesis, EventKind::Fault(_)) => Ok(()),
+            (Process::Client(process), EventKind::Invoke(invocation)) => {
+                self.open(event, process, invocation)
             }
-            (Process::Client(process), What::Failed(trouble)) => {
-                self.close(event, process, trouble.f, Outcome::Failed(trouble.clone()))
+            (Process::Client(process), EventKind::Ok { f, response }) => {
+                self.close(event, process, *f, Outcome::Ok(response.clone()))
             }
-            (Process::Client(process), What::Unknown(trouble)) => {
-                self.silent.insert(process);
-                let outcome = Outcome::Unknown(Some(trouble.clone()));
-                self.close(event, process, trouble.f, outcome)
+            (Process::Client(process), EventKind::Fail(failure)) => {
+                self.close(event, process, failure.f, Outcome::Failed(failure.clone()))
             }
-            _ => Err("a client does no faults, and the nemesis nothing else".to_owned()),
+            (Process::Client(process), EventKind::Info(failure)) => {
+                self.retired.insert(process);
+                let outcome = Outcome::Unknown(Some(failure.clone()));
+                self.close(event, process, failure.f, outcome)
+            }
+            _ => Err("only the nemesis has fault events, and it has no others".to_owned()),
         }
     }
 
-    fn open(&mut self, event: &Event, process: u64, asked: &Asked) -> Result<(), String> {
-        if self.silent.contains(&process) {
-            return Err(format!("process {process} speaks again after `:info`"));
+    fn open(&mut self, event: &Event, process: u64, invocation: &Invocation) -> Result<(), String> {
+        if self.retired.contains(&process) {
+            return Err(format!("process {process} continues after `:info`"));
         }
         let operation = Operation {
             index: event.index,
             process,
             node: event.node,
-            asked: asked.clone(),
+            invocation: invocation.clone(),
             invoked_ns: event.time_ns,
             completed_ns: None,
             outcome: Outcome::Unknown(None),
@@ -186,7 +191,7 @@ impl Pairing {
         match self.open.insert(process, operation) {
             None => Ok(()),
             Some(before) => Err(format!(
-                "process {process} still waits for {}",
+                "process {process} still waits for operation {}",
                 before.index
             )),
         }
@@ -194,20 +199,24 @@ impl Pairing {
 
     fn close(&mut self, event: &Event, process: u64, f: F, outcome: Outcome) -> Result<(), String> {
         let Some(mut operation) = self.open.remove(&process) else {
-            return Err(format!("process {process} asked nothing"));
+            return Err(format!("process {process} has no open operation"));
         };
-        let asked = operation.asked.f();
-        if asked != f {
+        let invoked = operation.invocation.f();
+        if invoked != f {
             return Err(format!(
-                "answers `{}`, asked was `{}`",
+                "completes `{}`, but invoked `{}`",
                 f.as_str(),
-                asked.as_str()
+                invoked.as_str()
             ));
         }
-        if let Outcome::Ok(answer) = &outcome
-            && !answer.found.is_of(f)
+        if let Outcome::Ok(response) = &outcome
+            && !response.result.is_of(f)
         {
-            return Err(format!("{:?} answers no `{}`", answer.found, f.as_str()));
+            return Err(format!(
+                "{:?} is not a result of `{}`",
+                response.result,
+                f.as_str()
+            ));
         }
         operation.completed_ns = Some(event.time_ns);
         operation.outcome = outcome;

@@ -1,103 +1,103 @@
-//! From what the SDK returns to what a history says.
+//! Converts the SDK's results to history events.
 
 use candor_client::{About, Attested, Error, Lookup, Missed, Recorded, Revoked};
 use candor_ledger::digest::sha3_256;
 
-use super::{Answer, Class, F, Found, Tries, Trouble, What, class_of, hex_of, key_of};
+use super::{Class, EventKind, F, OpError, OpResult, Response, Tries, class_of, hex_of, key_of};
 
-/// The end of one operation, as a run stores it.
+/// The completion of one operation, as a run stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Completion {
-    /// For the history.
-    pub what: What,
-    /// For `receipts.jsonl`: the proof that came with the answer. A receipt that was asked for has one, or
-    /// the run is not judged.
+    /// The event for the history.
+    pub kind: EventKind,
+    /// The proof that came with the response, for `receipts.jsonl`. A receipt operation must have
+    /// one, or the run cannot be checked.
     pub receipt: Option<String>,
 }
 
 impl Completion {
-    /// Of a lookup by a tenant's client.
-    pub fn of_get(tenant: &str, result: Result<Lookup, Error>) -> Self {
-        Self::of(F::Get, tenant, result, |found| match found {
+    /// Converts the result of a tenant's lookup.
+    pub fn of_get(tenant: &str, outcome: Result<Lookup, Error>) -> Self {
+        Self::of(F::Get, tenant, outcome, |lookup| match lookup {
             Lookup::Hit(hit) => (hit_answer(hit.value(), hit.about()), None),
             Lookup::Miss(missed) => (miss_answer(tenant, &missed), None),
         })
     }
 
-    /// Of a set.
-    pub fn of_set(tenant: &str, result: Result<Attested, Error>) -> Self {
-        Self::of(F::Set, tenant, result, |attested| {
-            let found = Found::Written {
+    /// Converts the result of a set.
+    pub fn of_set(tenant: &str, outcome: Result<Attested, Error>) -> Self {
+        Self::of(F::Set, tenant, outcome, |attested| {
+            let result = OpResult::Written {
                 version: attested.version,
                 renewed: attested.renewed,
                 expires_us: attested.expires.0,
             };
-            own_answer(&attested.recorded, found)
+            own_answer(&attested.recorded, result)
         })
     }
 
-    /// Of a revocation.
-    pub fn of_revoke(tenant: &str, result: Result<Revoked, Error>) -> Self {
-        Self::of(F::Revoke, tenant, result, |revoked| {
+    /// Converts the result of a revocation.
+    pub fn of_revoke(tenant: &str, outcome: Result<Revoked, Error>) -> Self {
+        Self::of(F::Revoke, tenant, outcome, |revoked| {
             let version = revoked.version;
-            own_answer(&revoked.recorded, Found::Revoked { version })
+            own_answer(&revoked.recorded, OpResult::Revoked { version })
         })
     }
 
-    /// Of a revocation taken back.
-    pub fn of_reinstate(tenant: &str, result: Result<Revoked, Error>) -> Self {
-        Self::of(F::Reinstate, tenant, result, |revoked| {
+    /// Converts the result of a reinstatement.
+    pub fn of_reinstate(tenant: &str, outcome: Result<Revoked, Error>) -> Self {
+        Self::of(F::Reinstate, tenant, outcome, |revoked| {
             let version = revoked.version;
-            own_answer(&revoked.recorded, Found::Reinstated { version })
+            own_answer(&revoked.recorded, OpResult::Reinstated { version })
         })
     }
 
-    /// Of a supersession.
-    pub fn of_supersede(tenant: &str, result: Result<Recorded, Error>) -> Self {
-        Self::of(F::Supersede, tenant, result, |recorded| {
-            own_answer(&recorded, Found::Superseded)
+    /// Converts the result of a supersession.
+    pub fn of_supersede(tenant: &str, outcome: Result<Recorded, Error>) -> Self {
+        Self::of(F::Supersede, tenant, outcome, |recorded| {
+            own_answer(&recorded, OpResult::Superseded)
         })
     }
 
-    /// Of an attestation.
-    pub fn of_attest(tenant: &str, result: Result<Recorded, Error>) -> Self {
-        Self::of(F::Attest, tenant, result, |recorded| {
-            own_answer(&recorded, Found::Attested)
+    /// Converts the result of an attestation.
+    pub fn of_attest(tenant: &str, outcome: Result<Recorded, Error>) -> Self {
+        Self::of(F::Attest, tenant, outcome, |recorded| {
+            own_answer(&recorded, OpResult::Attested)
         })
     }
 
-    /// Of the proof of an entry. The entry is another request's: neither its id nor that it was repeated
-    /// says anything of this one.
-    pub fn of_receipt(tenant: &str, result: Result<Recorded, Error>) -> Self {
-        Self::of(F::Receipt, tenant, result, |recorded| {
-            let (mut answer, receipt) = own_answer(&recorded, Found::Proved);
-            (answer.request, answer.replayed) = (None, false);
-            (answer, receipt)
+    /// Converts the result of a receipt request. The entry belongs to another request, so its ID
+    /// and replay flag are dropped.
+    pub fn of_receipt(tenant: &str, outcome: Result<Recorded, Error>) -> Self {
+        Self::of(F::Receipt, tenant, outcome, |recorded| {
+            let (mut response, receipt) = own_answer(&recorded, OpResult::Proved);
+            (response.request, response.replayed) = (None, false);
+            (response, receipt)
         })
     }
 
     fn of<T>(
         f: F,
         tenant: &str,
-        result: Result<T, Error>,
-        answer: impl FnOnce(T) -> (Answer, Option<String>),
+        outcome: Result<T, Error>,
+        response: impl FnOnce(T) -> (Response, Option<String>),
     ) -> Self {
-        match result {
-            Ok(found) => {
-                let (answer, receipt) = answer(found);
-                let what = What::Answered { f, answer };
-                Self { what, receipt }
+        match outcome {
+            Ok(value) => {
+                let (response, receipt) = response(value);
+                let kind = EventKind::Ok { f, response };
+                Self { kind, receipt }
             }
             Err(error) => {
-                let (what, receipt) = (of_error(f, tenant, &error), None);
-                Self { what, receipt }
+                let (kind, receipt) = (of_error(f, tenant, &error), None);
+                Self { kind, receipt }
             }
         }
     }
 }
 
-fn of_error(f: F, tenant: &str, error: &Error) -> What {
-    let trouble = Trouble {
+fn of_error(f: F, tenant: &str, error: &Error) -> EventKind {
+    let failure = OpError {
         f,
         error: error.code().to_owned(),
         request: match error {
@@ -106,11 +106,11 @@ fn of_error(f: F, tenant: &str, error: &Error) -> What {
         },
     };
     match (class_of(error, f, Tries::Many), error) {
-        (Class::Fail, _) => What::Failed(trouble),
+        (Class::Fail, _) => EventKind::Fail(failure),
         (Class::Ok, Error::Conflict { seq, held, .. }) => {
             let held = hex_of(held);
-            let answer = Answer::new(seq.0, Found::Conflict { held });
-            What::Answered { f, answer }
+            let response = Response::new(seq.0, OpResult::Conflict { held });
+            EventKind::Ok { f, response }
         }
         (
             Class::Ok,
@@ -120,53 +120,53 @@ fn of_error(f: F, tenant: &str, error: &Error) -> What {
                 successor,
             },
         ) => {
-            let found = Found::Refused {
+            let result = OpResult::Refused {
                 reason: reason.clone(),
                 successor: successor.as_deref().map(|other| key_of(tenant, other)),
             };
-            let answer = Answer::new(seq.0, found);
-            What::Answered { f, answer }
+            let response = Response::new(seq.0, result);
+            EventKind::Ok { f, response }
         }
-        (Class::Ok | Class::Info, _) => What::Unknown(trouble),
+        (Class::Ok | Class::Info, _) => EventKind::Info(failure),
     }
 }
 
-fn hit_answer(value: &[u8], about: &About) -> Answer {
-    let found = Found::Hit {
+fn hit_answer(value: &[u8], about: &About) -> Response {
+    let result = OpResult::Hit {
         output: hex::encode(sha3_256(value)),
         version: about.version,
         write_seq: about.write_seq.0,
     };
-    Answer {
+    Response {
         request: Some(about.request_id.to_string()),
         size: Some(about.as_of.size.0),
-        ..Answer::new(about.read_seq.0, found)
+        ..Response::new(about.read_seq.0, result)
     }
 }
 
-fn miss_answer(tenant: &str, missed: &Missed) -> Answer {
+fn miss_answer(tenant: &str, missed: &Missed) -> Response {
     let reason = missed.reason.clone();
     let miss = reason.map(|successor| key_of(tenant, &successor.to_string()));
-    Answer {
+    Response {
         time_us: Some(missed.entry.time.0),
         request: missed.entry.request_id.map(|id| id.to_string()),
-        ..Answer::new(missed.seq.0, Found::Missed(miss))
+        ..Response::new(missed.seq.0, OpResult::Missed(miss))
     }
 }
 
-/// The answer that an entry is, and its proof if it is sealed.
-fn own_answer(recorded: &Recorded, found: Found) -> (Answer, Option<String>) {
+/// Builds the response for a request's own entry, with its receipt if it is sealed.
+fn own_answer(recorded: &Recorded, result: OpResult) -> (Response, Option<String>) {
     let sealed = recorded.sealed.as_ref();
     let receipt = recorded.receipt().map(|receipt| receipt.encode());
-    let answer = Answer {
+    let response = Response {
         time_us: Some(recorded.entry.time.0),
         request: recorded.entry.request_id.map(|id| id.to_string()),
         replayed: recorded.replayed,
         size: sealed.map(|sealed| sealed.checkpoint.checkpoint().size.0),
-        ..Answer::new(recorded.seq().0, found)
+        ..Response::new(recorded.seq().0, result)
     };
     (
-        answer,
+        response,
         receipt.and_then(|text| String::from_utf8(text).ok()),
     )
 }

@@ -1,22 +1,22 @@
-//! The notation under both forms of a history: EDN, which Jepsen's tools read, and JSON.
+//! The data model behind both history formats: EDN, which Jepsen's tools read, and JSON.
 //!
-//! Only what a history needs of EDN: nil, booleans, integers, strings, keywords, vectors, and maps whose
-//! keys are keywords. Anything else is an error, never skipped.
+//! Only the subset of EDN that histories need is supported: nil, booleans, integers, strings,
+//! keywords, vectors, and maps with keyword keys. Anything else is an error.
 
 use std::fmt::Write as _;
 
-/// A value in either notation. In JSON a word is a string.
+/// An EDN or JSON value. JSON represents keywords as strings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Term {
     /// `true` or `false`.
     Bool(bool),
-    /// A whole number.
+    /// A non-negative integer.
     Int(u64),
     /// A vector.
     List(Vec<Self>),
-    /// A map from keywords, in the order in which it is written.
+    /// A map with keyword keys, in written order.
     Map(Vec<(String, Self)>),
-    /// Nothing.
+    /// `nil`, or `null` in JSON.
     Nil,
     /// A string.
     Text(String),
@@ -24,28 +24,28 @@ pub enum Term {
     Word(String),
 }
 
-/// Text that is no term.
+/// A syntax error in a term.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("at byte {at}: {problem}")]
+#[error("at byte {at}: {message}")]
 pub struct TermError {
-    /// Where reading ended.
+    /// The byte offset of the error.
     pub at: usize,
-    /// What is wrong there.
-    pub problem: String,
+    /// A description of the error.
+    pub message: String,
 }
 
 impl Term {
-    /// A string.
+    /// Creates a string.
     pub fn text(text: &str) -> Self {
         Self::Text(text.to_owned())
     }
 
-    /// A keyword.
+    /// Creates a keyword.
     pub fn word(word: &str) -> Self {
         Self::Word(word.to_owned())
     }
 
-    /// What a map holds under a key.
+    /// Looks up a key in a map.
     pub fn find(&self, key: &str) -> Option<&Self> {
         match self {
             Self::Map(members) => members.iter().find(|(name, _)| name == key).map(|(_, v)| v),
@@ -53,7 +53,7 @@ impl Term {
         }
     }
 
-    /// A whole number.
+    /// Returns the value of an integer.
     pub fn as_int(&self) -> Option<u64> {
         match self {
             Self::Int(number) => Some(*number),
@@ -61,7 +61,7 @@ impl Term {
         }
     }
 
-    /// A string or a keyword: JSON does not tell them apart.
+    /// Returns the text of a string or keyword, which JSON does not distinguish.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::Text(text) | Self::Word(text) => Some(text),
@@ -69,27 +69,27 @@ impl Term {
         }
     }
 
-    /// The EDN form, on one line.
+    /// Renders the term as one line of EDN.
     pub fn to_edn(&self) -> String {
         let mut out = String::new();
         self.write_edn(&mut out);
         out
     }
 
-    /// Reads the EDN form.
+    /// Parses EDN.
     ///
     /// # Errors
-    /// [`TermError`] where the text is not one term.
+    /// Fails unless the text is exactly one term.
     pub fn parse_edn(text: &str) -> Result<Self, TermError> {
         let mut reader = Reader { text, at: 0 };
         let term = reader.term(0)?;
         match reader.peek() {
             None => Ok(term),
-            Some(other) => Err(reader.wrong(format!("`{other}` after the end"))),
+            Some(other) => Err(reader.error(format!("unexpected `{other}` after the term"))),
         }
     }
 
-    /// The JSON form.
+    /// Converts the term to JSON.
     pub fn to_json(&self) -> serde_json::Value {
         use serde_json::Value;
         match self {
@@ -105,7 +105,7 @@ impl Term {
         }
     }
 
-    /// Reads the JSON form; every string becomes a text.
+    /// Converts from JSON. Every string becomes a [`Term::Text`].
     ///
     /// # Errors
     /// [`TermError`] for a number that is negative, fractional or too large.
@@ -116,7 +116,7 @@ impl Term {
             Value::Bool(yes) => Self::Bool(*yes),
             Value::Number(number) => Self::Int(number.as_u64().ok_or_else(|| TermError {
                 at: 0,
-                problem: format!("`{number}` is no whole number"),
+                message: format!("`{number}` is not a non-negative integer"),
             })?),
             Value::String(text) => Self::text(text),
             Value::Array(items) => Self::List(
@@ -160,7 +160,7 @@ impl Term {
             Self::Word(word) if is_keyword(word) => {
                 let _ = write!(out, ":{word}");
             }
-            // The escapes of JSON are escapes of EDN.
+            // JSON's escapes are also valid in EDN.
             Self::Text(text) | Self::Word(text) => {
                 let _ = write!(out, "{}", serde_json::Value::from(text.as_str()));
             }
@@ -168,14 +168,14 @@ impl Term {
     }
 }
 
-/// Whether EDN can spell it as a keyword and reads it back as the same. Others are written as strings:
-/// [`Term::as_str`] does not tell them apart.
+/// Whether `word` round-trips as an EDN keyword. Other words are written as strings, which
+/// [`Term::as_str`] treats alike.
 fn is_keyword(word: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.*+!?/<>=$%&|".contains(c);
     !word.is_empty() && word.chars().all(plain)
 }
 
-/// A history nests four deep; deeper text is no history, and must not exhaust the stack.
+/// A history nests four levels deep. The limit keeps invalid input from overflowing the stack.
 const DEPTH_MAX: usize = 16;
 
 struct Reader<'a> {
@@ -188,7 +188,7 @@ impl<'a> Reader<'a> {
         self.text.get(self.at..).unwrap_or_default()
     }
 
-    /// The next character that means something: commas are white space in EDN.
+    /// Skips whitespace, which in EDN includes commas, and returns the next character.
     fn peek(&mut self) -> Option<char> {
         let rest = self.rest();
         let skipped = rest.trim_start_matches(|c: char| c.is_whitespace() || c == ',');
@@ -196,14 +196,14 @@ impl<'a> Reader<'a> {
         skipped.chars().next()
     }
 
-    fn wrong(&self, problem: String) -> TermError {
+    fn error(&self, message: String) -> TermError {
         let at = self.at;
-        TermError { at, problem }
+        TermError { at, message }
     }
 
     fn term(&mut self, depth: usize) -> Result<Term, TermError> {
         if depth == DEPTH_MAX {
-            return Err(self.wrong("nested too deep".to_owned()));
+            return Err(self.error("nested too deep".to_owned()));
         }
         match self.peek() {
             Some('{') => self.map(depth),
@@ -211,7 +211,7 @@ impl<'a> Reader<'a> {
             Some('"') => self.string().map(Term::Text),
             Some(':') => self.keyword().map(Term::Word),
             Some(_) => self.symbol(),
-            None => Err(self.wrong("the text ends".to_owned())),
+            None => Err(self.error("unexpected end of text".to_owned())),
         }
     }
 
@@ -227,11 +227,11 @@ impl<'a> Reader<'a> {
                 Some(':') => {
                     let key = self.keyword()?;
                     if members.iter().any(|(name, _)| *name == key) {
-                        return Err(self.wrong(format!("`:{key}` a second time")));
+                        return Err(self.error(format!("`:{key}` is a duplicate key")));
                     }
                     members.push((key, self.term(depth + 1)?));
                 }
-                _ => return Err(self.wrong("a map wants a keyword or `}`".to_owned())),
+                _ => return Err(self.error("expected a keyword or `}`".to_owned())),
             }
         }
     }
@@ -249,7 +249,7 @@ impl<'a> Reader<'a> {
     fn keyword(&mut self) -> Result<String, TermError> {
         self.at += 1;
         match self.token() {
-            "" => Err(self.wrong("a keyword without a name".to_owned())),
+            "" => Err(self.error("empty keyword".to_owned())),
             name => Ok(name.to_owned()),
         }
     }
@@ -261,7 +261,7 @@ impl<'a> Reader<'a> {
             "false" => Ok(Term::Bool(false)),
             token => match token.parse() {
                 Ok(number) => Ok(Term::Int(number)),
-                Err(_) => Err(self.wrong(format!("`{token}` is no term"))),
+                Err(_) => Err(self.error(format!("`{token}` is not a valid term"))),
             },
         }
     }
@@ -287,7 +287,7 @@ impl<'a> Reader<'a> {
                 other => out.push(other),
             }
         }
-        Err(self.wrong("a string without its end".to_owned()))
+        Err(self.error("unterminated string".to_owned()))
     }
 
     fn escape(&mut self, chars: &mut std::str::Chars<'_>) -> Result<char, TermError> {
@@ -306,9 +306,9 @@ impl<'a> Reader<'a> {
                 let code = u32::from_str_radix(&digits, 16)
                     .ok()
                     .and_then(char::from_u32);
-                code.ok_or_else(|| self.wrong(format!("`\\u{digits}` is no character")))
+                code.ok_or_else(|| self.error(format!("invalid escape `\\u{digits}`")))
             }
-            _ => Err(self.wrong("an unknown escape".to_owned())),
+            _ => Err(self.error("unknown escape".to_owned())),
         }
     }
 }

@@ -6,13 +6,13 @@ use candor_proto::Effect;
 
 use super::*;
 
-fn event(index: u64, process: Process, what: What) -> Event {
+fn event(index: u64, process: Process, kind: EventKind) -> Event {
     Event {
         index,
         time_ns: index * 1_000,
         process,
         node: index.is_multiple_of(2).then_some(index % 3 + 1),
-        what,
+        kind,
     }
 }
 
@@ -20,58 +20,58 @@ fn key() -> String {
     "acme/9f".to_owned()
 }
 
-/// One of every question.
-fn questions() -> Vec<Asked> {
+/// Returns one invocation of every function.
+fn invocations() -> Vec<Invocation> {
     let output = || "51".to_owned();
     vec![
-        Asked::Attest { key: key() },
-        Asked::Get { key: key() },
-        Asked::Receipt { seq: 7 },
-        Asked::Reinstate {
+        Invocation::Attest { key: key() },
+        Invocation::Get { key: key() },
+        Invocation::Receipt { seq: 7 },
+        Invocation::Reinstate {
             key: key(),
             output: output(),
         },
-        Asked::Revoke {
+        Invocation::Revoke {
             key: key(),
             output: output(),
         },
-        Asked::Set {
+        Invocation::Set {
             key: key(),
             output: output(),
             ttl_ms: 60_000,
         },
-        Asked::Supersede {
+        Invocation::Supersede {
             key: key(),
             successor: "acme/\"odd\"\n\u{1}\u{e4}".to_owned(),
         },
     ]
 }
 
-/// One of every answer.
-fn answers() -> Vec<Found> {
+/// Returns one result of every kind.
+fn responses() -> Vec<OpResult> {
     let output = || "51".to_owned();
     vec![
-        Found::Attested,
-        Found::Conflict { held: output() },
-        Found::Hit {
+        OpResult::Attested,
+        OpResult::Conflict { held: output() },
+        OpResult::Hit {
             output: output(),
             version: 2,
             write_seq: 4,
         },
-        Found::Missed(Miss::Absent),
-        Found::Missed(Miss::Erased),
-        Found::Missed(Miss::Expired),
-        Found::Missed(Miss::Revoked),
-        Found::Missed(Miss::Superseded("acme/0a".to_owned())),
-        Found::Proved,
-        Found::Refused {
+        OpResult::Missed(Miss::Absent),
+        OpResult::Missed(Miss::Erased),
+        OpResult::Missed(Miss::Expired),
+        OpResult::Missed(Miss::Revoked),
+        OpResult::Missed(Miss::Superseded("acme/0a".to_owned())),
+        OpResult::Proved,
+        OpResult::Refused {
             reason: "superseded".to_owned(),
             successor: Some("acme/0a".to_owned()),
         },
-        Found::Reinstated { version: 1 },
-        Found::Revoked { version: 1 },
-        Found::Superseded,
-        Found::Written {
+        OpResult::Reinstated { version: 1 },
+        OpResult::Revoked { version: 1 },
+        OpResult::Superseded,
+        OpResult::Written {
             version: 3,
             renewed: true,
             expires_us: 1_778_752_800_000_000,
@@ -79,31 +79,31 @@ fn answers() -> Vec<Found> {
     ]
 }
 
-/// One of everything that a history can say.
+/// Returns a history with every kind of event.
 fn everything() -> History {
-    let trouble = |request: Option<&str>| Trouble {
+    let failure = |request: Option<&str>| OpError {
         f: F::Set,
         error: "OUTCOME_UNKNOWN".to_owned(),
         request: request.map(str::to_owned),
     };
-    let answered = |(at, found): (usize, Found)| What::Answered {
+    let ok_event = |(at, result): (usize, OpResult)| EventKind::Ok {
         f: F::Get,
-        answer: Answer {
+        response: Response {
             seq: 9,
             time_us: at.is_multiple_of(2).then_some(17),
             request: at.is_multiple_of(3).then(|| "018f".to_owned()),
             replayed: at % 2 == 1,
             size: at.is_multiple_of(4).then_some(12),
-            found,
+            result,
         },
     };
-    let mut whats: Vec<What> = questions().into_iter().map(What::Asked).collect();
-    whats.extend(answers().into_iter().enumerate().map(answered));
-    whats.push(What::Failed(trouble(None)));
-    whats.push(What::Unknown(trouble(Some("018f"))));
+    let mut kinds: Vec<EventKind> = invocations().into_iter().map(EventKind::Invoke).collect();
+    kinds.extend(responses().into_iter().enumerate().map(ok_event));
+    kinds.push(EventKind::Fail(failure(None)));
+    kinds.push(EventKind::Info(failure(Some("018f"))));
     let mut events: Vec<Event> = (0..)
-        .zip(whats)
-        .map(|(at, what)| event(at, Process::Client(3), what))
+        .zip(kinds)
+        .map(|(at, kind)| event(at, Process::Client(3), kind))
         .collect();
     for step in [Step::Start, Step::Stop] {
         let fault = Fault {
@@ -112,7 +112,7 @@ fn everything() -> History {
             nodes: vec![1, 3],
         };
         let at = u64::try_from(events.len()).unwrap();
-        events.push(event(at, Process::Nemesis, What::Fault(fault)));
+        events.push(event(at, Process::Nemesis, EventKind::Fault(fault)));
     }
     History { events }
 }
@@ -130,70 +130,81 @@ fn a_history_reads_back_as_it_was_written_in_both_forms() {
 }
 
 #[test]
-fn what_is_not_understood_is_refused_with_its_line() {
+fn invalid_text_is_rejected_with_its_line_number() {
     let good = everything().to_edn();
     let second = good.lines().nth(1).unwrap();
-    for (what, with, problem) in [
+    for (from, with, message) in [
         (":f :get", ":f :fetch", "operation `fetch` is unknown"),
         (":type :invoke", ":type :maybe", "type `maybe` is unknown"),
         (":key \"acme/9f\"", "", "`key` is missing"),
-        ("\"acme/9f\"", "9", "`key` is of another kind"),
+        ("\"acme/9f\"", "9", "`key` has the wrong type"),
         (
             ":process 3",
             ":process :someone",
             "process `:someone` is unknown",
         ),
-        ("\"acme/9f\"", "\"acme/9f\", :also 1", "says more or less"),
-        (":index 1", ":index -1", "`-1` is no term"),
-        (":index 1", ":index 1 :index 2", "`:index` a second time"),
-        ("}", "", "a map wants a keyword"),
+        (
+            "\"acme/9f\"",
+            "\"acme/9f\", :also 1",
+            "has other keys or values",
+        ),
+        (":index 1", ":index -1", "`-1` is not a valid term"),
+        (
+            ":index 1",
+            ":index 1 :index 2",
+            "`:index` is a duplicate key",
+        ),
+        ("}", "", "expected a keyword"),
     ] {
-        let damaged = good.replacen(second, &second.replacen(what, with, 1), 1);
+        let damaged = good.replacen(second, &second.replacen(from, with, 1), 1);
         let error = History::parse_edn(&damaged).unwrap_err();
         assert!(
-            error.line == 2 && error.problem.contains(problem),
-            "{what}: {error}"
+            error.line == 2 && error.message.contains(message),
+            "{from}: {error}"
         );
     }
     let deep = "[".repeat(100_000);
-    assert!(Term::parse_edn(&deep).is_err(), "no stack is exhausted");
+    assert!(
+        Term::parse_edn(&deep).is_err(),
+        "deep nesting must be an error"
+    );
 }
 
 #[test]
-fn a_history_that_no_processes_can_have_made_is_malformed() {
-    let ask = |at, process| {
+fn an_impossible_history_is_malformed() {
+    let invoke = |at, process| {
         event(
             at,
             Process::Client(process),
-            What::Asked(Asked::Get { key: key() }),
+            EventKind::Invoke(Invocation::Get { key: key() }),
         )
     };
-    let trouble = |f| Trouble {
+    let failure = |f| OpError {
         f,
         error: "UNAVAILABLE".to_owned(),
         request: None,
     };
-    let unknown = |at, f| event(at, Process::Client(0), What::Unknown(trouble(f)));
-    let judge = |events: Vec<Event>| History { events }.operations().map_err(|e| e.problem);
-    let told = |events, problem: &str| {
-        let found = judge(events).unwrap_err();
-        assert!(found.contains(problem), "{found}");
+    let unknown = |at, f| event(at, Process::Client(0), EventKind::Info(failure(f)));
+    let pair = |events: Vec<Event>| History { events }.operations().map_err(|e| e.message);
+    let expect_error = |events, message: &str| {
+        let result = pair(events).unwrap_err();
+        assert!(result.contains(message), "{result}");
     };
-    told(
-        vec![ask(0, 0), unknown(1, F::Get), ask(2, 0)],
-        "speaks again after `:info`",
+    expect_error(
+        vec![invoke(0, 0), unknown(1, F::Get), invoke(2, 0)],
+        "continues after `:info`",
     );
-    told(vec![ask(0, 0), ask(1, 0)], "still waits");
-    told(vec![unknown(0, F::Get)], "asked nothing");
-    told(vec![ask(0, 0), unknown(1, F::Set)], "asked was `get`");
-    told(vec![ask(1, 0)], "stands at place 0");
-    let mut late = ask(0, 0);
+    expect_error(vec![invoke(0, 0), invoke(1, 0)], "still waits");
+    expect_error(vec![unknown(0, F::Get)], "has no open operation");
+    expect_error(vec![invoke(0, 0), unknown(1, F::Set)], "invoked `get`");
+    expect_error(vec![invoke(1, 0)], "is at position 0");
+    let mut late = invoke(0, 0);
     late.time_ns = 2_000;
-    told(
+    expect_error(
         vec![late, unknown(1, F::Get)],
-        "is earlier than the one before",
+        "is earlier than the previous event",
     );
-    let fine = judge(vec![ask(0, 0), ask(1, 1), unknown(2, F::Get)]).unwrap();
+    let fine = pair(vec![invoke(0, 0), invoke(1, 1), unknown(2, F::Get)]).unwrap();
     let ends: Vec<_> = fine
         .iter()
         .map(|operation| operation.completed_ns)
@@ -201,36 +212,39 @@ fn a_history_that_no_processes_can_have_made_is_malformed() {
     assert_eq!(
         ends,
         [Some(2_000), None],
-        "the second never came back: unknown"
+        "the second operation never completed, so it is unknown"
     );
     assert!(fine.iter().all(Operation::is_unknown));
 }
 
 #[test]
-fn a_change_that_was_sent_again_is_asked_once_and_is_the_best_that_is_known_of_it() {
-    let trouble = || Trouble {
+fn retries_of_a_change_merge_into_the_best_known_outcome() {
+    let failure = || OpError {
         f: F::Set,
         error: "UNAVAILABLE".to_owned(),
         request: Some("018f".to_owned()),
     };
     let written = |expires_us| {
         let (version, renewed) = (1, false);
-        let found = Found::Written {
+        let result = OpResult::Written {
             version,
             renewed,
             expires_us,
         };
         let request = Some("018f".to_owned());
-        let answer = Answer::new(expires_us, found);
-        Outcome::Ok(Answer { request, ..answer })
+        let response = Response::new(expires_us, result);
+        Outcome::Ok(Response {
+            request,
+            ..response
+        })
     };
-    let failed = || Outcome::Failed(trouble());
-    let unknown = || Outcome::Unknown(Some(trouble()));
+    let failed = || Outcome::Failed(failure());
+    let unknown = || Outcome::Unknown(Some(failure()));
     let of = |at: u64, outcome: &Outcome| Operation {
         index: at,
         process: at,
         node: None,
-        asked: questions()[5].clone(),
+        invocation: invocations()[5].clone(),
         invoked_ns: at,
         completed_ns: Some(10 - at),
         outcome: outcome.clone(),
@@ -242,29 +256,26 @@ fn a_change_that_was_sent_again_is_asked_once_and_is_the_best_that_is_known_of_i
         (written(7), failed(), 1),
         (unknown(), written(7), 2),
         (written(7), unknown(), 1),
-        // The one that was answered first.
+        // The attempt that completed first wins.
         (written(7), written(8), 2),
     ] {
-        let once = once_each(&[of(1, &first), of(2, &second)]);
+        let once = merge_retries(&[of(1, &first), of(2, &second)]);
         let best = if best == 1 {
             of(1, &first)
         } else {
             of(2, &second)
         };
-        let kept: Vec<_> = once
+        let outcomes: Vec<_> = once
             .iter()
-            .map(|one| (&one.outcome, one.completed_ns))
+            .map(|op| (&op.outcome, op.completed_ns))
             .collect();
-        assert_eq!(kept, [(&best.outcome, best.completed_ns)]);
-        assert_eq!(
-            once.iter().map(|one| one.invoked_ns).collect::<Vec<_>>(),
-            [1]
-        );
+        assert_eq!(outcomes, [(&best.outcome, best.completed_ns)]);
+        assert_eq!(once.iter().map(|op| op.invoked_ns).collect::<Vec<_>>(), [1]);
     }
 }
 
 #[test]
-fn only_what_is_proved_to_have_made_no_entry_fails() {
+fn only_errors_that_certainly_appended_no_entry_are_failures() {
     let rejected = |code: &str| Error::Rejected {
         code: code.to_owned(),
         message: String::new(),
@@ -288,14 +299,14 @@ fn only_what_is_proved_to_have_made_no_entry_fails() {
         last: "NO_LEADER".to_owned(),
     };
     assert_eq!(set(&unavailable), Class::Info);
-    let doubtful = |code: &&ErrorCode| class_of_code(**code) == Class::Info;
-    let doubtful: Vec<_> = ErrorCode::ALL
+    let uncertain = |code: &&ErrorCode| class_of_code(**code) == Class::Info;
+    let uncertain: Vec<_> = ErrorCode::ALL
         .iter()
-        .filter(doubtful)
+        .filter(uncertain)
         .map(|c| c.as_str())
         .collect();
     assert_eq!(
-        doubtful,
+        uncertain,
         [
             "BEHIND",
             "INTERNAL",
@@ -306,7 +317,7 @@ fn only_what_is_proved_to_have_made_no_entry_fails() {
     );
 }
 
-/// `Error` and `ErrorCode` may grow, so no compiler demands that these are complete.
+/// `Error` and `ErrorCode` are non-exhaustive, so the compiler does not check these lists.
 #[test]
 fn every_error_and_code_is_classified_in_the_code_and_in_the_document() {
     let document = include_str!("operations.rs");
@@ -346,7 +357,7 @@ fn every_error_and_code_is_classified_in_the_code_and_in_the_document() {
         let by_the_sdk = known.effect() == Effect::Unknown;
         assert_eq!(
             is_in_doubt, by_the_sdk,
-            "{known}: the SDK goes by its effect"
+            "{known}: the class must match the effect that the SDK uses"
         );
         let section = if is_in_doubt { in_doubt } else { none };
         let row = format!("`{known}`");

@@ -1,4 +1,4 @@
-//! Clients that ask everything there is to ask, about results that come and go.
+//! The recorded workload: clients that invoke every kind of operation on a changing set of keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,118 +10,118 @@ use candor_ledger::entry::{Subject, Verdict};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::signature::AttestKey;
-use candor_local::load::{Stop, Workers};
+use candor_local::load::{StopSignal, Workers};
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 
 use super::recorder::Recorder;
-use crate::history::{Asked, Completion, What};
+use crate::history::{Completion, EventKind, Invocation};
 use crate::workload::fields;
 
-/// A client gives a call up after this long.
+/// The timeout for one call, including retries.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long one try of a call may take.
+/// The timeout for one attempt.
 pub const TRY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Results that are asked about at one time ..
-const AT_ONCE: u64 = 8;
-/// .. for so many questions; then others are.
+/// The number of keys in use in each epoch.
+const KEYS_PER_EPOCH: u64 = 8;
+/// Operations per epoch, after which new keys are used.
 const EPOCH: u64 = 400;
-/// One question in so many is about results of an earlier time.
+/// One in this many operations uses the keys of an earlier epoch.
 const EARLIER: u64 = 10;
 const EPOCHS_BACK: u64 = 3;
-/// Outputs that a computation may have; the first is the usual one.
+/// The possible outputs per key; the first is the usual one.
 const OUTPUTS: u64 = 3;
 const TTL: Duration = Duration::from_hours(1);
 const TTL_SHORT_MS: u64 = 3_000;
-/// Entries of its own that a thread may still ask the proof of.
+/// The number of its own entries that a thread remembers, to request receipts for.
 const REMEMBERED: usize = 64;
-/// After a call without an answer, so that a cluster that is down is not asked in a tight loop.
+/// The pause after a failed call, so that a cluster that is down is not retried in a tight loop.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Clients at work.
+/// The running client threads.
 pub struct Clients(Workers<()>);
 
-/// What all threads take part in.
-struct Interview {
+/// The state shared by all threads.
+struct Shared {
     recorder: Arc<Recorder>,
-    stop: Stop,
-    questions: AtomicU64,
+    stop: StopSignal,
+    op_count: AtomicU64,
     tenant: String,
     concurrency: u64,
     pause: Duration,
 }
 
-/// What is to be asked by whom.
-pub struct Ask {
+/// The clients and parameters of the workload.
+pub struct ClientPlan {
     /// The tenant of all clients.
     pub tenant: String,
     /// A client for each thread, with the node that it prefers.
     pub clients: Vec<(u64, Client)>,
-    /// Between an answer and the next question of a thread.
+    /// A thread's pause between a response and its next invocation.
     pub pause: Duration,
-    /// Chooses questions.
+    /// The seed for choosing operations.
     pub seed: u64,
 }
 
-/// One logical client after another, each with one question at a time.
+/// A client thread. It runs one operation at a time, as a sequence of logical processes.
 struct Thread {
-    interview: Arc<Interview>,
+    shared: Arc<Shared>,
     client: Client,
     process: u64,
     node: u64,
     rng: Rng,
-    /// With which it signs what it attests.
+    /// The key that signs its attestations.
     key: AttestKey,
     seqs: Vec<Seq>,
-    /// What it was last told something about, which therefore exists.
-    told: Option<String>,
+    /// The last key that it got a response for, which therefore exists.
+    last_name: Option<String>,
 }
 
-/// A question with what it takes to ask it.
-struct Question {
-    asked: Asked,
+/// An operation with the data needed to send it.
+struct PlannedOp {
+    invocation: Invocation,
     name: String,
     output: String,
     other: String,
 }
 
 impl Clients {
-    /// Starts a thread with each client.
+    /// Starts one thread per client.
     ///
     /// # Errors
-    /// When a thread can have no key.
-    pub fn start(recorder: &Arc<Recorder>, ask: Ask) -> anyhow::Result<Self> {
-        let concurrency = u64::try_from(ask.clients.len()).unwrap_or(u64::MAX);
+    /// Fails if an attestation key cannot be generated.
+    pub fn start(recorder: &Arc<Recorder>, plan: ClientPlan) -> anyhow::Result<Self> {
+        let concurrency = u64::try_from(plan.clients.len()).unwrap_or(u64::MAX);
         let mut threads = Workers::default();
-        let interview = Arc::new(Interview {
+        let shared = Arc::new(Shared {
             recorder: Arc::clone(recorder),
             stop: threads.stop(),
-            questions: AtomicU64::new(0),
-            tenant: ask.tenant,
+            op_count: AtomicU64::new(0),
+            tenant: plan.tenant,
             concurrency,
-            pause: ask.pause,
+            pause: plan.pause,
         });
-        for (number, (node, client)) in (0..concurrency).zip(ask.clients) {
-            let mut rng = Rng::seed_from_u64(ask.seed ^ (number + 1));
+        for (number, (node, client)) in (0..concurrency).zip(plan.clients) {
+            let mut rng = Rng::seed_from_u64(plan.seed ^ (number + 1));
             let thread = Thread {
-                interview: Arc::clone(&interview),
+                shared: Arc::clone(&shared),
                 client,
                 process: number,
                 node,
                 key: AttestKey::generate(&mut |bytes| rng.fill_bytes(bytes))?,
                 rng,
                 seqs: Vec::new(),
-                told: None,
+                last_name: None,
             };
             threads.spawn(thread.run());
         }
         Ok(Self(threads))
     }
 
-    /// Ends all threads after the questions they are at.
+    /// Stops all threads after their current operations.
     ///
     /// # Errors
-    /// When a thread could not make its question, or panicked.
+    /// Fails if a thread could not build an operation, or panicked.
     pub async fn finish(self) -> anyhow::Result<()> {
         self.0.finish().await.map(drop)
     }
@@ -129,43 +129,44 @@ impl Clients {
 
 impl Thread {
     async fn run(mut self) -> anyhow::Result<()> {
-        while !self.interview.stop.is_asked() {
-            let question = self.choose()?;
-            let (recorder, asked) = (&self.interview.recorder, question.asked.clone());
-            let index = recorder.asked(self.process, self.node, asked);
-            let end = self.ask(&question).await?;
-            let (is_unknown, brought) = match &end.what {
-                What::Answered { answer, .. } => (false, Some(Seq(answer.seq))),
-                What::Unknown(_) => (true, None),
+        while !self.shared.stop.is_set() {
+            let op = self.choose()?;
+            let (recorder, invocation) = (&self.shared.recorder, op.invocation.clone());
+            let index = recorder.invoke(self.process, self.node, invocation);
+            let completion = self.send(&op).await?;
+            let (is_unknown, response_seq) = match &completion.kind {
+                EventKind::Ok { response, .. } => (false, Some(Seq(response.seq))),
+                EventKind::Info(_) => (true, None),
                 _ => (false, None),
             };
-            let recorder = &self.interview.recorder;
-            recorder.ended(index, self.process, self.node, end);
-            if let Some(seq) = brought {
+            let recorder = &self.shared.recorder;
+            recorder.complete(index, self.process, self.node, completion);
+            if let Some(seq) = response_seq {
                 self.remember(seq);
-                if question.asked.key().is_some() {
-                    self.told = Some(question.name);
+                if op.invocation.key().is_some() {
+                    self.last_name = Some(op.name);
                 }
-                tokio::time::sleep(self.interview.pause).await;
+                tokio::time::sleep(self.shared.pause).await;
             } else {
-                tokio::time::sleep(PAUSE.max(self.interview.pause)).await;
+                tokio::time::sleep(PAUSE.max(self.shared.pause)).await;
             }
             if is_unknown {
-                // What it asked may yet take effect: it never speaks again.
-                self.process += self.interview.concurrency;
+                // The operation may still take effect, so continue as a new process, as Jepsen
+                // does.
+                self.process += self.shared.concurrency;
             }
         }
-        self.interview.recorder.blamed(self.client.blamed());
+        self.shared.recorder.blamed(self.client.blamed());
         Ok(())
     }
 
-    fn choose(&mut self) -> anyhow::Result<Question> {
-        let number = self.interview.questions.fetch_add(1, Ordering::Relaxed);
+    fn choose(&mut self) -> anyhow::Result<PlannedOp> {
+        let number = self.shared.op_count.fetch_add(1, Ordering::Relaxed);
         let mut epoch = number / EPOCH;
         if self.rng.random_range(0..EARLIER) == 0 {
             epoch = epoch.saturating_sub(self.rng.random_range(1..=EPOCHS_BACK));
         }
-        let [one, two] = [0, 1].map(|_| self.rng.random_range(0..AT_ONCE));
+        let [one, two] = [0, 1].map(|_| self.rng.random_range(0..KEYS_PER_EPOCH));
         let [name, other] = [one, two].map(|of| format!("{epoch}/{of}"));
         let usual = self.rng.random_range(0..10) < 7;
         let variant = if usual {
@@ -176,43 +177,43 @@ impl Thread {
         let output = format!("{name} is {variant}");
         let (key, successor) = (self.key(&name)?, self.key(&other)?);
         let digest = hex::encode(sha3_256(output.as_bytes()));
-        let asked = match self.rng.random_range(0..100) {
-            0..55 => Asked::Get { key },
-            55..83 => Asked::Set {
+        let invocation = match self.rng.random_range(0..100) {
+            0..55 => Invocation::Get { key },
+            55..83 => Invocation::Set {
                 key,
                 output: digest,
                 ttl_ms: self.ttl_ms()?,
             },
-            83..88 => Asked::Revoke {
+            83..88 => Invocation::Revoke {
                 key,
                 output: digest,
             },
-            88..92 => Asked::Reinstate {
+            88..92 => Invocation::Reinstate {
                 key,
                 output: digest,
             },
-            92..95 => Asked::Supersede { key, successor },
-            95 if self.told.is_some() => {
-                let name = self.told.clone().unwrap_or(name);
-                let asked = Asked::Attest {
+            92..95 => Invocation::Supersede { key, successor },
+            95 if self.last_name.is_some() => {
+                let name = self.last_name.clone().unwrap_or(name);
+                let invocation = Invocation::Attest {
                     key: self.key(&name)?,
                 };
-                return Ok(Question {
-                    asked,
+                return Ok(PlannedOp {
+                    invocation,
                     name,
                     output,
                     other,
                 });
             }
-            _ if self.seqs.is_empty() => Asked::Get { key },
+            _ if self.seqs.is_empty() => Invocation::Get { key },
             _ => {
                 let at = self.rng.random_range(0..self.seqs.len());
                 let seq = self.seqs.get(at).map_or(0, |seq| seq.0);
-                Asked::Receipt { seq }
+                Invocation::Receipt { seq }
             }
         };
-        Ok(Question {
-            asked,
+        Ok(PlannedOp {
+            invocation,
             name,
             output,
             other,
@@ -226,14 +227,14 @@ impl Thread {
         })
     }
 
-    async fn ask(&mut self, question: &Question) -> anyhow::Result<Completion> {
-        let Question {
-            asked,
+    async fn send(&mut self, op: &PlannedOp) -> anyhow::Result<Completion> {
+        let PlannedOp {
+            invocation,
             name,
             output,
             other,
-        } = question;
-        let (client, tenant) = (&self.client, self.interview.tenant.as_str());
+        } = op;
+        let (client, tenant) = (&self.client, self.shared.tenant.as_str());
         let wait_for = match self.rng.random_range(0..2) {
             0 => Some(WaitFor::Committed),
             _ => Some(WaitFor::Sealed),
@@ -242,13 +243,13 @@ impl Thread {
             wait_for,
             ..ChangeOptions::default()
         };
-        let (digest, why) = (sha3_256(output.as_bytes()), "a trial");
-        Ok(match asked {
-            Asked::Get { .. } => {
-                let found = client.get(&fields(name), GetOptions::default()).await;
-                Completion::of_get(tenant, found)
+        let (digest, reason) = (sha3_256(output.as_bytes()), "a trial");
+        Ok(match invocation {
+            Invocation::Get { .. } => {
+                let result = client.get(&fields(name), GetOptions::default()).await;
+                Completion::of_get(tenant, result)
             }
-            Asked::Set { ttl_ms, .. } => {
+            Invocation::Set { ttl_ms, .. } => {
                 let options = SetOptions {
                     wait_for,
                     ..SetOptions::default()
@@ -257,24 +258,24 @@ impl Thread {
                 let set = client.set(&fields(name), output, ttl, options).await;
                 Completion::of_set(tenant, set)
             }
-            Asked::Revoke { .. } => {
-                let revoked = client.revoke(fingerprint(name)?, digest, why, changes);
+            Invocation::Revoke { .. } => {
+                let revoked = client.revoke(fingerprint(name)?, digest, reason, changes);
                 Completion::of_revoke(tenant, revoked.await)
             }
-            Asked::Reinstate { .. } => {
-                let back = client.reinstate(fingerprint(name)?, digest, why, changes);
+            Invocation::Reinstate { .. } => {
+                let back = client.reinstate(fingerprint(name)?, digest, reason, changes);
                 Completion::of_reinstate(tenant, back.await)
             }
-            Asked::Supersede { .. } => {
+            Invocation::Supersede { .. } => {
                 let (of, by) = (fingerprint(name)?, fingerprint(other)?);
-                let gone = client.supersede(of, by, why, changes).await;
+                let gone = client.supersede(of, by, reason, changes).await;
                 Completion::of_supersede(tenant, gone)
             }
-            Asked::Receipt { seq } => {
-                let shown = client.receipt(Seq(*seq)).await;
-                Completion::of_receipt(tenant, shown)
+            Invocation::Receipt { seq } => {
+                let receipt = client.receipt(Seq(*seq)).await;
+                Completion::of_receipt(tenant, receipt)
             }
-            Asked::Attest { .. } => {
+            Invocation::Attest { .. } => {
                 let subject = Subject::Fingerprint(fingerprint(name)?);
                 let attested = client.attest(&subject, Verdict::Proved, &self.key, changes);
                 Completion::of_attest(tenant, attested.await)
@@ -295,7 +296,7 @@ impl Thread {
 
     fn key(&self, name: &str) -> anyhow::Result<String> {
         let text = fingerprint(name)?.to_string();
-        Ok(crate::history::key_of(&self.interview.tenant, &text))
+        Ok(crate::history::key_of(&self.shared.tenant, &text))
     }
 }
 

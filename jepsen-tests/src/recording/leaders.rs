@@ -1,25 +1,25 @@
-//! Who led, by the nodes' own words.
+//! Tracks leadership as the nodes report it.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Everybody who said that it leads, by term, and within a term by node: openraft's advanced leader ids allow a
-/// second leader in a term, which ends the first.
+/// All nodes that claimed leadership, ordered by term and then by node. Openraft's advanced leader
+/// IDs allow a second leader within a term, which replaces the first.
 #[derive(Debug, Default)]
 pub struct Leaders(Mutex<BTreeSet<(u64, u64)>>);
 
 impl Leaders {
-    /// A node said that it leads in this term.
+    /// Records that a node claimed leadership in a term.
     pub fn saw(&self, term: u64, node: u64) {
         self.all().insert((term, node));
     }
 
-    /// Who leads, as far as was seen.
+    /// Returns the latest leader observed.
     pub fn last(&self) -> Option<u64> {
         self.all().last().map(|(_, node)| *node)
     }
 
-    /// How often another node led than before.
+    /// Returns the number of leader changes.
     pub fn changes(&self) -> usize {
         let in_order: Vec<u64> = self.all().iter().map(|(_, node)| *node).collect();
         let pairs = in_order.windows(2);

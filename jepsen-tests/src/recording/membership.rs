@@ -1,4 +1,4 @@
-//! Nodes that join and leave, and leaders that hand over, as an operator has it done.
+//! Performs membership changes and leadership transfers as an operator would.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,75 +6,75 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use anyhow::{Context as _, ensure};
 use candor_client::Operator;
 use candor_client::operator::messages::MemberStatus;
-use candor_local::node_of;
+use candor_local::member_from_identity;
 
-/// What is refused to an operator for good.
+/// The error code of a permanently refused change.
 const REFUSED: &str = "MEMBERSHIP_REFUSED";
 
-/// What the operator is to do.
+/// A requested change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
-    /// A node with an empty folder becomes a learner, and once it has caught up a voter if it is to be one.
-    Join(u64, Rank),
-    /// A member leaves for ever.
+pub enum MembershipChange {
+    /// Add an empty node as a learner, and promote it after catching up if it is to be a voter.
+    Join(u64, JoinRole),
+    /// Remove a member permanently.
     Leave(u64),
-    /// Whoever leads has another lead.
-    HandOver,
+    /// Transfer leadership to another node.
+    TransferLeadership,
 }
 
-/// What a node joins as.
+/// The role that a node joins with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rank {
-    /// It receives the log.
+pub enum JoinRole {
+    /// It replicates the log without voting.
     Learner,
-    /// It has a vote.
+    /// It votes.
     Voter,
 }
 
-/// The members, and what is still to be done to them.
+/// The current members and the queue of pending changes.
 #[derive(Debug, Default)]
 pub struct Membership(Mutex<Roster>);
 
 #[derive(Debug, Default)]
 struct Roster {
     members: BTreeSet<u64>,
-    orders: VecDeque<Order>,
+    pending: VecDeque<MembershipChange>,
     lost: BTreeSet<u64>,
     done: u64,
 }
 
 impl Membership {
-    /// The founders.
-    pub fn found(&self, nodes: &[u64]) {
+    /// Registers the initial members.
+    pub fn set_initial_members(&self, nodes: &[u64]) {
         self.roster().members.extend(nodes);
     }
 
-    /// Something more that is to be done. Hand-overs that wait are one: carried out one after another, when the
-    /// cluster can again, they would leave it no leader.
-    pub fn order(&self, order: Order) {
+    /// Queues a change. Pending leadership transfers are merged, because running them back to back
+    /// after an outage would leave the cluster without a leader.
+    pub fn request(&self, change: MembershipChange) {
         let mut roster = self.roster();
-        if order != Order::HandOver || !roster.orders.contains(&order) {
-            roster.orders.push_back(order);
+        if change != MembershipChange::TransferLeadership || !roster.pending.contains(&change) {
+            roster.pending.push_back(change);
         }
     }
 
-    /// A node will never run again: it has to leave, and need not have joined first.
+    /// Queues the removal of a node that will never run again, even if it has not finished joining.
     pub fn lose(&self, node: u64) {
         self.roster().lost.insert(node);
-        self.order(Order::Leave(node));
+        self.request(MembershipChange::Leave(node));
     }
 
-    /// What is to be done next.
-    pub fn next(&self) -> Option<Order> {
-        self.roster().orders.front().copied()
+    /// Returns the next pending change.
+    pub fn next(&self) -> Option<MembershipChange> {
+        self.roster().pending.front().copied()
     }
 
-    /// Who is a member, as far as orders were carried out.
+    /// Returns the members according to the completed changes.
     pub fn members(&self) -> BTreeSet<u64> {
         self.roster().members.clone()
     }
 
-    /// How many orders were carried out.
+    /// Returns the number of completed changes.
     pub fn done(&self) -> u64 {
         self.roster().done
     }
@@ -83,14 +83,14 @@ impl Membership {
         self.roster().lost.contains(&node)
     }
 
-    fn carried_out(&self, order: Order) {
+    fn complete(&self, change: MembershipChange) {
         let mut roster = self.roster();
-        match order {
-            Order::Join(node, _) => _ = roster.members.insert(node),
-            Order::Leave(node) => _ = roster.members.remove(&node),
-            Order::HandOver => {}
+        match change {
+            MembershipChange::Join(node, _) => _ = roster.members.insert(node),
+            MembershipChange::Leave(node) => _ = roster.members.remove(&node),
+            MembershipChange::TransferLeadership => {}
         }
-        roster.orders.pop_front();
+        roster.pending.pop_front();
         roster.done += 1;
     }
 
@@ -99,71 +99,78 @@ impl Membership {
     }
 }
 
-/// One try; whatever it leaves half done the next one finds so.
+/// Makes one attempt at a change. The next attempt picks up wherever a failed one stopped.
 ///
 /// # Errors
-/// Why it is not done yet.
-pub async fn carry_out(
+/// Returns the reason why the change is not complete yet.
+pub async fn execute_change(
     membership: &Membership,
-    order: Order,
+    change: MembershipChange,
     operator: impl Fn(u64) -> anyhow::Result<Operator>,
 ) -> anyhow::Result<()> {
     let mut nodes = membership.members();
-    if let Order::Join(node, _) = order {
-        // An earlier try may have come so far that it leads by now.
+    if let MembershipChange::Join(node, _) = change {
+        // An earlier attempt may have got far enough for the new node to be the leader.
         nodes.insert(node);
     }
     let leader = leader(nodes, &operator).await?;
-    match order {
-        Order::Join(node, _) if membership.is_lost(node) => {}
-        Order::Join(node, rank) => join(&leader, node, &operator(node)?, rank).await?,
-        Order::Leave(node) => {
-            // Nobody removes itself.
+    match change {
+        MembershipChange::Join(node, _) if membership.is_lost(node) => {}
+        MembershipChange::Join(node, role) => join(&leader, node, &operator(node)?, role).await?,
+        MembershipChange::Leave(node) => {
+            // A leader cannot remove itself.
             if leader.status().await?.node_id == node {
                 leader.transfer_leadership(None).await?;
             }
-            if let Err(problem) = leader.remove_node(node).await {
-                // What was lost may never have come so far as to be named. Any other refusal is for now.
-                let is_refused = problem.to_string().contains(REFUSED);
+            if let Err(error) = leader.remove_node(node).await {
+                // A lost node may never have been added. Any other refusal is temporary.
+                let is_refused = error.to_string().contains(REFUSED);
                 let members = leader.status().await?.members;
                 ensure!(
-                    membership.is_lost(node) && is_refused && !is_named(&members, node),
-                    problem
+                    membership.is_lost(node) && is_refused && !is_member(&members, node),
+                    error
                 );
             }
         }
-        Order::HandOver => _ = leader.transfer_leadership(None).await?,
+        MembershipChange::TransferLeadership => _ = leader.transfer_leadership(None).await?,
     }
-    membership.carried_out(order);
+    membership.complete(change);
     Ok(())
 }
 
-fn is_named(members: &[MemberStatus], node: u64) -> bool {
+fn is_member(members: &[MemberStatus], node: u64) -> bool {
     let mut members = members.iter().filter_map(|member| member.node.as_ref());
     members.any(|member| member.node_id == node)
 }
 
-async fn join(leader: &Operator, node: u64, joining: &Operator, rank: Rank) -> anyhow::Result<()> {
+async fn join(
+    leader: &Operator,
+    node: u64,
+    joining: &Operator,
+    role: JoinRole,
+) -> anyhow::Result<()> {
     let known = |members: &[MemberStatus]| {
         let mut members = members.iter();
         members
             .find(|member| member.node.as_ref().is_some_and(|it| it.node_id == node))
             .map(|member| member.voter)
     };
-    let told = leader.identity().await?;
-    let itself = node_of(joining.identity().await?)?;
-    joining.prepare_genesis(told.genesis.to_vec()).await?;
+    let leader_identity = leader.identity().await?;
+    let identity = member_from_identity(joining.identity().await?)?;
+    joining
+        .prepare_genesis(leader_identity.genesis.to_vec())
+        .await?;
     if known(&leader.status().await?.members).is_none() {
-        leader.add_node(itself).await?;
+        leader.add_node(identity).await?;
     }
-    if rank == Rank::Voter {
+    if role == JoinRole::Voter {
         let voters = leader.promote_node(node).await?;
-        ensure!(voters.contains(&node), "it does not vote yet");
+        ensure!(voters.contains(&node), "the node is not a voter yet");
     }
     Ok(())
 }
 
-/// Whoever is said to lead by itself.
+/// Finds the node that reports itself as leader.
 async fn leader(
     nodes: BTreeSet<u64>,
     operator: impl Fn(u64) -> anyhow::Result<Operator>,
@@ -178,5 +185,5 @@ async fn leader(
             return Ok(operator);
         }
     }
-    None.context("nobody leads")
+    None.context("there is no leader")
 }

@@ -1,6 +1,6 @@
-//! Recorded runs: clients that ask everything, what they saw on one clock, and the folder it is stored in.
+//! Recording a run: the workload, the history on a single clock, and the directory that stores it.
 //!
-//! Where the nodes run, on a machine or in a simulation, is the business of whoever records.
+//! These work the same with real and simulated nodes.
 
 mod clients;
 mod leaders;
@@ -9,9 +9,9 @@ mod recorder;
 pub mod served_checkpoint;
 mod store;
 
-pub use candor_local::lines_of;
-pub use clients::{Ask, Clients, TIMEOUT, TRY_TIMEOUT};
+pub use candor_local::complete_lines;
+pub use clients::{ClientPlan, Clients, TIMEOUT, TRY_TIMEOUT};
 pub use leaders::Leaders;
-pub use membership::{Membership, Order, Rank, carry_out};
-pub use recorder::{Recorder, Taken};
-pub use store::Stored;
+pub use membership::{JoinRole, Membership, MembershipChange, execute_change};
+pub use recorder::{Recorder, Recording};
+pub use store::RunFiles;

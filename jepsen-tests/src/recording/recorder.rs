@@ -1,81 +1,85 @@
-//! The history of a run while it is made.
+//! Records the history of a run in progress.
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::check::{Blamed, Given, Seen};
-use crate::history::{Asked, Completion, Event, Fault, History, Process, Step, What};
+use crate::check::{Blamed, IssuedReceipt, ObservedCheckpoint};
+use crate::history::{Completion, Event, EventKind, Fault, History, Invocation, Process, Step};
 
-/// Takes down what clients, nemesis and observer do and see, in one order and on one clock.
+/// Records the events of the clients, the nemesis and the observer, in one order and on one clock.
 ///
-/// A question is written down before it is sent, an answer after it was read: between the two times of
-/// an operation lies all that it did.
+/// An invocation is recorded before it is sent and a completion after it is received, so the two
+/// times enclose all of the operation's effects.
 pub struct Recorder {
     clock: Box<dyn Fn() -> Duration + Send + Sync>,
-    taken: Mutex<Taken>,
+    recording: Mutex<Recording>,
 }
 
-/// What was taken down.
+/// The recorded data.
 #[derive(Debug, Default)]
-pub struct Taken {
-    /// What was asked, answered, broken and mended.
+pub struct Recording {
+    /// The invocations, completions and faults.
     pub history: History,
-    /// Every checkpoint that a node showed.
-    pub checkpoints: Vec<Seen>,
-    /// Every receipt that came with an answer.
-    pub receipts: Vec<Given>,
-    /// Whoever a client did not believe.
+    /// Every checkpoint that a node served.
+    pub checkpoints: Vec<ObservedCheckpoint>,
+    /// Every receipt that came with a response.
+    pub receipts: Vec<IssuedReceipt>,
+    /// The endpoints whose responses a client could not verify.
     pub blamed: Vec<Blamed>,
 }
 
 impl Recorder {
-    /// Times are those of this clock, which never goes back.
+    /// Creates a recorder that uses this monotonic clock.
     pub fn new(clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self {
             clock: Box::new(clock),
-            taken: Mutex::default(),
+            recording: Mutex::default(),
         }
     }
 
-    /// A client is about to ask; the index of its question.
-    pub fn asked(&self, process: u64, node: u64, asked: Asked) -> u64 {
-        self.write(Process::Client(process), Some(node), What::Asked(asked))
+    /// Records an invocation and returns its index.
+    pub fn invoke(&self, process: u64, node: u64, invocation: Invocation) -> u64 {
+        self.write(
+            Process::Client(process),
+            Some(node),
+            EventKind::Invoke(invocation),
+        )
     }
 
-    /// A client was answered, or gave up.
-    pub fn ended(&self, question: u64, process: u64, node: u64, end: Completion) {
-        let Completion { what, receipt } = end;
-        self.write(Process::Client(process), Some(node), what);
-        let index = question;
-        let receipt = receipt.map(|receipt| Given { index, receipt });
-        self.taken().receipts.extend(receipt);
+    /// Records the completion of the invocation with index `invocation_index`.
+    pub fn complete(&self, invocation_index: u64, process: u64, node: u64, completion: Completion) {
+        let Completion { kind, receipt } = completion;
+        self.write(Process::Client(process), Some(node), kind);
+        let index = invocation_index;
+        let receipt = receipt.map(|receipt| IssuedReceipt { index, receipt });
+        self.recording().receipts.extend(receipt);
     }
 
-    /// A client is done, and says whom it did not believe.
+    /// Records the endpoints that a finished client could not verify.
     pub fn blamed(&self, blamed: Vec<candor_client::Blamed>) {
         let blamed = blamed.into_iter().map(|one| Blamed {
             endpoint: one.endpoint,
             answers: one.answers,
             last: one.last,
         });
-        self.taken().blamed.extend(blamed);
+        self.recording().blamed.extend(blamed);
     }
 
-    /// Something broke, or was mended.
+    /// Records the start or end of a fault.
     pub fn fault(&self, name: &str, step: Step, nodes: &[u64]) {
         let fault = Fault {
             name: name.to_owned(),
             step,
             nodes: nodes.to_vec(),
         };
-        self.write(Process::Nemesis, None, What::Fault(fault));
+        self.write(Process::Nemesis, None, EventKind::Fault(fault));
     }
 
-    /// A node showed a checkpoint; written down if it is another than the last time.
+    /// Records a checkpoint that a node served, unless it is the same as that node's last one.
     pub fn saw(&self, node: u64, checkpoint: String) {
-        let mut taken = self.taken();
-        let mut of_node = taken
+        let mut recording = self.recording();
+        let mut of_node = recording
             .checkpoints
             .iter()
             .rev()
@@ -84,30 +88,30 @@ impl Recorder {
             return;
         }
         let time = self.now_ns();
-        taken.checkpoints.push(Seen {
+        recording.checkpoints.push(ObservedCheckpoint {
             node,
             time,
             note: checkpoint,
         });
     }
 
-    /// All that was taken down so far; nothing follows.
-    pub fn finish(&self) -> Taken {
-        std::mem::take(&mut self.taken())
+    /// Takes everything recorded so far. Call it once, at the end.
+    pub fn finish(&self) -> Recording {
+        std::mem::take(&mut self.recording())
     }
 
-    fn write(&self, process: Process, node: Option<u64>, what: What) -> u64 {
-        let mut taken = self.taken();
-        let events = &mut taken.history.events;
+    fn write(&self, process: Process, node: Option<u64>, kind: EventKind) -> u64 {
+        let mut recording = self.recording();
+        let events = &mut recording.history.events;
         let index = u64::try_from(events.len()).unwrap_or(u64::MAX);
-        // Under the lock, so that no later event has an earlier time.
+        // Read the clock under the lock, so that times never decrease.
         let time_ns = self.now_ns();
         events.push(Event {
             index,
             time_ns,
             process,
             node,
-            what,
+            kind,
         });
         index
     }
@@ -116,14 +120,16 @@ impl Recorder {
         u64::try_from((self.clock)().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn recording(&self) -> MutexGuard<'_, Recording> {
+        self.recording
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl fmt::Debug for Recorder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let events = self.taken().history.events.len();
+        let events = self.recording().history.events.len();
         f.debug_struct("Recorder").field("events", &events).finish()
     }
 }

@@ -1,21 +1,23 @@
-//! The checkpoint that a node shows over HTTP.
+//! Reads the checkpoint that a node serves over HTTP.
 
 use anyhow::{Context as _, ensure};
-pub use candor_local::http::question;
+pub use candor_local::http::get_request;
 
-/// Where it is.
+/// The checkpoint's URL path.
 pub const PATH: &str = "/checkpoint";
 
-/// The note in an HTTP answer, head and body.
+/// Extracts the note from a raw HTTP response.
 ///
 /// # Errors
-/// When it is no whole answer, or says something else than 200.
-pub fn note_of(answer: &str) -> anyhow::Result<String> {
-    let (head, note) = answer.split_once("\r\n\r\n").context("no answer")?;
+/// Fails if the response is incomplete or its status is not 200.
+pub fn note_of(response: &str) -> anyhow::Result<String> {
+    let (head, note) = response
+        .split_once("\r\n\r\n")
+        .context("incomplete HTTP response")?;
     let length = head
         .lines()
         .find_map(|line| line.strip_prefix("content-length: "));
-    let length: usize = length.context("no length")?.parse()?;
+    let length: usize = length.context("missing content length")?.parse()?;
     ensure!(head.starts_with("HTTP/1.1 200") && note.len() == length);
     Ok(note.to_owned())
 }

@@ -5,12 +5,12 @@ mod reconcile;
 mod run;
 mod samples;
 
-pub use load::{Asks, Counts, Pace, new_name};
-pub use reconcile::Counted;
+pub use load::{Counts, GetMix, Pace, new_name};
+pub use reconcile::Reconciliation;
 pub(crate) use reconcile::count;
-pub use run::Strain;
+pub use run::LoadPlan;
 pub(crate) use run::{Run, lead};
-pub use samples::Spread;
+pub use samples::Summary;
 pub(crate) use samples::folder_bytes;
 
 /// Converts bytes to whole MiB.
@@ -19,7 +19,7 @@ pub fn mib(bytes: u64) -> u64 {
 }
 
 /// Prints a table row per node with the size of its Raft log and its memory use.
-pub fn print_spreads(nodes: &[(u64, Spread, Spread)]) {
+pub fn print_usage(nodes: &[(u64, Summary, Summary)]) {
     for (node, log, memory) in nodes {
         let [log, memory] = [log, memory].map(|of| {
             let [min, median, max] = [of.min, of.median, of.max].map(mib);

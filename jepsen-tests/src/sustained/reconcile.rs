@@ -1,4 +1,4 @@
-//! What the clients were told against what the ledger holds, read entry by entry.
+//! Reconciles the acknowledged requests with the ledger, entry by entry.
 
 use std::fs;
 use std::path::Path;
@@ -8,69 +8,80 @@ use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Entry, Op};
 use candor_ledger::ids::{RequestId, Seq};
 
-use crate::harness::folders;
+use crate::harness::directories;
 
-/// A ledger counted.
+/// The ledger's entries, counted by origin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counted {
-    /// Entries.
+pub struct Reconciliation {
+    /// All entries.
     pub entries: u64,
-    /// Requests that were acknowledged; each has an entry, and a set exactly one.
+    /// Acknowledged requests. Each has an entry, and a set exactly one.
     pub acknowledged: u64,
-    /// More entries of acknowledged gets, which were sent again: each disclosure has its own.
+    /// Additional entries from retries of acknowledged gets, since every disclosure is recorded.
     pub again: u64,
-    /// Entries of requests whose answer was lost.
-    pub unanswered: u64,
-    /// Entries of the log itself: genesis, seals, members, expiries.
-    pub of_the_log: u64,
+    /// Entries of requests whose response was lost.
+    pub failed: u64,
+    /// Internal entries: genesis, seals, membership changes and expiries.
+    pub internal: u64,
 }
 
-/// Reads all entries of a node that stands still: each follows the one before, each acknowledged
-/// request has one, and a set no other.
+/// Reads all entries of an idle node. Checks that they form a chain, that each acknowledged request
+/// has an entry, and that a set has only one.
 ///
 /// # Errors
-/// Names what is missing, doubled or broken.
-pub(crate) fn count(ledger: &Path, mut acknowledged: Vec<RequestId>) -> anyhow::Result<Counted> {
+/// Reports the first entry that is missing, duplicated or invalid.
+pub(crate) fn count(
+    ledger: &Path,
+    mut acknowledged: Vec<RequestId>,
+) -> anyhow::Result<Reconciliation> {
     acknowledged.sort_unstable();
-    let given = acknowledged.len();
+    let total = acknowledged.len();
     acknowledged.dedup();
-    ensure!(acknowledged.len() == given, "an id was acknowledged twice");
-    let mut found = vec![false; given];
-    let mut counted = Counted::default();
+    ensure!(
+        acknowledged.len() == total,
+        "a request ID was acknowledged twice"
+    );
+    let mut has_entry = vec![false; total];
+    let mut reconciliation = Reconciliation::default();
     let mut prev = ChainHash::EMPTY;
     let folder = ledger.join("entries");
-    for name in folders::files_below(&folder)? {
+    for name in directories::list_files(&folder)? {
         if name.extension().is_none_or(|kind| kind != "jsonl") {
             continue;
         }
         let bytes = fs::read(folder.join(&name))?;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let line = line.strip_suffix(b"\n").context("a line without its end")?;
-            let entry = Entry::parse(line).with_context(|| format!("entry {}", counted.entries))?;
-            let follows = entry.seq == Seq(counted.entries) && entry.prev == prev;
-            ensure!(follows, "entry {} does not follow", counted.entries);
+            let line = line.strip_suffix(b"\n").context("incomplete last line")?;
+            let entry =
+                Entry::parse(line).with_context(|| format!("entry {}", reconciliation.entries))?;
+            let follows = entry.seq == Seq(reconciliation.entries) && entry.prev == prev;
+            ensure!(
+                follows,
+                "entry {} does not link to the previous one",
+                reconciliation.entries
+            );
             prev = ChainHash::of(line);
-            counted.entries += 1;
+            reconciliation.entries += 1;
             let Some(id) = entry.request_id else {
-                counted.of_the_log += 1;
+                reconciliation.internal += 1;
                 continue;
             };
             let Ok(at) = acknowledged.binary_search(&id) else {
-                counted.unanswered += 1;
+                reconciliation.failed += 1;
                 continue;
             };
-            let seen = found.get_mut(at).context("a place found")?;
+            let seen = has_entry.get_mut(at).context("index out of range")?;
             if *seen {
                 let is_read = matches!(entry.op(), Op::CacheReadHit | Op::CacheReadMiss);
                 ensure!(is_read, "request {id} has two entries of `{}`", entry.op());
-                counted.again += 1;
+                reconciliation.again += 1;
                 continue;
             }
             *seen = true;
-            counted.acknowledged += 1;
+            reconciliation.acknowledged += 1;
         }
     }
-    let lost = found.iter().filter(|seen| !**seen).count();
+    let lost = has_entry.iter().filter(|seen| !**seen).count();
     ensure!(lost == 0, "{lost} acknowledged requests have no entry");
-    Ok(counted)
+    Ok(reconciliation)
 }

@@ -1,4 +1,4 @@
-//! A cluster under load for long, and what its nodes take up meanwhile.
+//! Runs sustained load on a cluster and samples the nodes' resource use.
 
 use std::time::Duration;
 
@@ -8,52 +8,52 @@ use candor_ledger::ids::RequestId;
 use candor_local::load::Load;
 use tokio::time::Instant;
 
-use super::load::{self, Counts, Pace, Questions};
-use super::samples::{Samples, Spread};
-use crate::harness::{Cluster, PATIENCE};
+use super::load::{self, Counts, Pace, SustainedWorkload};
+use super::samples::{Samples, Summary};
+use crate::harness::{Cluster, WAIT_TIMEOUT};
 
-/// The write-ahead log's files end at this length.
+/// The size of a write-ahead log segment.
 const SEGMENT_BYTES: u64 = 64 << 20;
-/// What a node may write between two looks at the length of its log, half a second.
-const LOOK_BYTES: u64 = 4 << 20;
+/// The amount that a node may write in the half second between two checks of its log's size.
+const CHECK_INTERVAL_BYTES: u64 = 4 << 20;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
-const SAY_EVERY: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Load for long.
+/// The parameters of sustained load.
 #[derive(Clone, Debug)]
-pub struct Strain {
-    /// It lasts at least this long ..
+pub struct LoadPlan {
+    /// The minimum duration.
     pub duration: Duration,
-    /// .. and until the ledger has so many entries.
+    /// The minimum ledger size to reach.
     pub entries: u64,
-    /// Workers at once.
+    /// The number of concurrent workers.
     pub workers: usize,
-    /// How hard they work.
+    /// Their intensity.
     pub pace: Pace,
     /// `raft.purge_bytes` of every node.
     pub purge_bytes: u64,
-    /// Whatever is waited for takes less.
-    pub patience: Duration,
+    /// The timeout for every wait.
+    pub timeout: Duration,
 }
 
-impl Strain {
-    /// What the Raft log of a node may take on disk: two purge sizes, a segment, and what is written
-    /// between two looks of the purger.
+impl LoadPlan {
+    /// Returns the bound on a node's Raft log size: two purge sizes, one segment, and the writes
+    /// between two checks by the purger.
     pub fn log_bound(&self) -> u64 {
-        2 * self.purge_bytes + SEGMENT_BYTES + LOOK_BYTES
+        2 * self.purge_bytes + SEGMENT_BYTES + CHECK_INTERVAL_BYTES
     }
 }
 
-/// One run.
+/// Sustained load in progress.
 pub(crate) struct Run<'a> {
     pub(crate) cluster: &'a mut Cluster,
-    pub(crate) strain: &'a Strain,
-    /// Leads at first; how far the ledger is goes by its word.
+    pub(crate) load_plan: &'a LoadPlan,
+    /// The initial leader, whose status is used to track the ledger's size.
     pub(crate) first: u64,
-    pub(crate) load: Load<Questions>,
-    /// Before the load began.
+    pub(crate) load: Load<SustainedWorkload>,
+    /// Requests acknowledged before the load started.
     pub(crate) acknowledged: Vec<RequestId>,
     pub(crate) samples: Samples,
 }
@@ -62,14 +62,14 @@ impl<'a> Run<'a> {
     /// Starts the load.
     pub(crate) async fn begin(
         cluster: &'a mut Cluster,
-        strain: &'a Strain,
+        load_plan: &'a LoadPlan,
         clients: &[Client],
         first: u64,
     ) -> anyhow::Result<Self> {
-        let (load, acknowledged) = load::start(clients, strain.workers, strain.pace).await?;
+        let (load, acknowledged) = load::start(clients, load_plan.workers, load_plan.pace).await?;
         Ok(Self {
             cluster,
-            strain,
+            load_plan,
             first,
             load,
             acknowledged,
@@ -77,38 +77,38 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Lets the load work for so long and until there are so many entries.
+    /// Runs the load for at least `duration`, and until the ledger has `entries` entries.
     pub(crate) async fn grow(&mut self, duration: Duration, entries: u64) -> anyhow::Result<()> {
-        let deadline = Instant::now() + self.strain.patience + duration;
-        let mut said = Instant::now();
+        let deadline = Instant::now() + self.load_plan.timeout + duration;
+        let mut printed_at = Instant::now();
         loop {
-            self.breathe()?;
+            self.poll()?;
             let status = self.cluster.status(self.first).await;
             let size = status.map_or(0, |status| status.ledger_size);
             if size >= entries && self.samples.elapsed() >= duration {
                 return Ok(());
             }
-            if said.elapsed() >= SAY_EVERY {
-                said = Instant::now();
-                self.say(size);
+            if printed_at.elapsed() >= PROGRESS_INTERVAL {
+                printed_at = Instant::now();
+                self.print_progress(size);
             }
-            ensure!(Instant::now() < deadline, "only {size} entries came");
-            tokio::time::sleep(LOOK_EVERY).await;
+            ensure!(Instant::now() < deadline, "timed out at {size} entries");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// What has to be done now and then.
-    pub(crate) fn breathe(&mut self) -> anyhow::Result<()> {
-        self.samples.look(self.cluster);
+    /// Takes a sample if one is due, and checks the workers.
+    pub(crate) fn poll(&mut self) -> anyhow::Result<()> {
+        self.samples.poll(self.cluster);
         self.load.check()
     }
 
-    fn say(&self, size: u64) {
+    fn print_progress(&self, size: u64) {
         let Counts {
             gets,
             misses,
             sets,
-            unanswered,
+            failed,
         } = self.load.work().counts();
         let nodes: String = self
             .cluster
@@ -120,17 +120,18 @@ impl<'a> Run<'a> {
             })
             .collect();
         println!(
-            "{:>5} s: {size} entries; {gets} hits, {misses} misses, {sets} sets, {unanswered} unanswered{nodes} MiB",
+            "{:>5} s: {size} entries; {gets} hits, {misses} misses, {sets} sets, \
+                 {failed} failed{nodes} MiB",
             self.samples.elapsed().as_secs()
         );
     }
 
-    /// Raft log on disk and memory of each node, from a number of looks on.
-    pub(crate) fn spreads(
+    /// Returns each selected node's Raft log size and memory use, starting at sample `from`.
+    pub(crate) fn usage(
         &self,
         from: usize,
         of: impl Fn(u64) -> bool,
-    ) -> Vec<(u64, Spread, Spread)> {
+    ) -> Vec<(u64, Summary, Summary)> {
         let nodes = self.cluster.nodes().filter(|node| of(*node));
         let spread = |node| {
             (
@@ -142,25 +143,25 @@ impl<'a> Run<'a> {
         nodes.map(spread).collect()
     }
 
-    /// The log stayed below its bound, was purged, and holds nothing up to an index; returns how often
-    /// the first node found that it may be purged.
+    /// Checks that each Raft log stayed within its bound and was purged beyond the index `away`.
+    /// Returns the number of purges on the first node.
     pub(crate) async fn check_log(
         &self,
-        nodes: &[(u64, Spread, Spread)],
+        nodes: &[(u64, Summary, Summary)],
         away: u64,
     ) -> anyhow::Result<usize> {
-        let bound = self.strain.log_bound();
+        let bound = self.load_plan.log_bound();
         for (node, log, _) in nodes {
             ensure!(
                 log.max <= bound,
-                "the log of node {node} took {} bytes; the bound is {bound}",
+                "the log of node {node} reached {} bytes; the bound is {bound}",
                 log.max
             );
             let purged = self.cluster.status(*node).await?.purged_index;
             ensure!(
                 purged > away,
-                "node {node} has purged to {purged}, below the absent node's {away}: a longer run or \
-                 a smaller purge size is needed"
+                "node {node} has only purged to {purged}, below the absent node's {away}: \
+                     use a longer run or a smaller purge size"
             );
         }
         let log = self.cluster.log_text(self.first);
@@ -168,15 +169,18 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Hands leadership to a node.
+/// Transfers leadership to a node.
 pub(crate) async fn lead(cluster: &Cluster, node: u64) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while cluster.leader().await? != node {
-        ensure!(Instant::now() < deadline, "node {node} does not lead");
+        ensure!(
+            Instant::now() < deadline,
+            "node {node} did not become leader"
+        );
         let leader = cluster.operator(cluster.leader().await?)?;
-        // Refused while the node lags; then again.
+        // The transfer is refused while the node lags, so retry.
         let _ = leader.transfer_leadership(Some(node)).await;
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

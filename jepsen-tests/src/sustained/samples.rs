@@ -1,4 +1,4 @@
-//! What the nodes take up, looked at again and again.
+//! Periodic samples of the nodes' resource use.
 
 use std::fs;
 use std::time::Duration;
@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 use crate::harness::Cluster;
 
-/// Looks at all nodes that run.
+/// The samples of all running nodes.
 #[derive(Debug)]
 pub(crate) struct Samples {
     began: Instant,
     due: Instant,
     every: Duration,
-    taken: Vec<Sample>,
+    history: Vec<Sample>,
 }
 
 /// One node at one moment.
@@ -27,72 +27,72 @@ pub(crate) struct Sample {
     pub(crate) rss_bytes: u64,
 }
 
-/// Least, middle and most of what was seen.
+/// The minimum, median and maximum of some samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Spread {
-    /// Least.
+pub struct Summary {
+    /// The minimum.
     pub min: u64,
-    /// Middle.
+    /// The median.
     pub median: u64,
-    /// Most.
+    /// The maximum.
     pub max: u64,
 }
 
 impl Samples {
-    /// Looks this often, when it is given the chance.
+    /// Samples at this interval, provided that [`Samples::poll`] is called often enough.
     pub(crate) fn new(every: Duration) -> Self {
         let now = Instant::now();
         Self {
             began: now,
             due: now,
             every,
-            taken: Vec::new(),
+            history: Vec::new(),
         }
     }
 
-    /// Since the first look.
+    /// Returns the time since sampling started.
     pub(crate) fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// How many looks at a node there were.
+    /// Returns the number of samples.
     pub(crate) fn count(&self) -> usize {
-        self.taken.len()
+        self.history.len()
     }
 
-    /// Takes a look if one is due.
-    pub(crate) fn look(&mut self, cluster: &Cluster) {
+    /// Takes a sample of each node if one is due.
+    pub(crate) fn poll(&mut self, cluster: &Cluster) {
         let now = Instant::now();
         if now < self.due {
             return;
         }
         self.due = now + self.every;
         let seen = cluster.nodes().filter_map(|node| sample(cluster, node));
-        self.taken.extend(seen);
+        self.history.extend(seen);
     }
 
-    /// What the log of a node took, from a number of looks on.
-    pub(crate) fn log(&self, node: u64, from: usize) -> Spread {
+    /// Summarizes a node's Raft log size, starting at sample `from`.
+    pub(crate) fn log(&self, node: u64, from: usize) -> Summary {
         self.spread(node, from, |sample| sample.log_bytes)
     }
 
-    /// What the memory of a node took, from a number of looks on.
-    pub(crate) fn rss(&self, node: u64, from: usize) -> Spread {
+    /// Summarizes a node's resident memory, starting at sample `from`.
+    pub(crate) fn rss(&self, node: u64, from: usize) -> Summary {
         self.spread(node, from, |sample| sample.rss_bytes)
     }
 
-    /// The last look at a node.
+    /// Returns a node's latest sample.
     pub(crate) fn last(&self, node: u64) -> Option<Sample> {
-        let mut newest = self.taken.iter().rev();
+        let mut newest = self.history.iter().rev();
         newest.find(|sample| sample.node == node).copied()
     }
 
-    fn spread(&self, node: u64, from: usize, of: impl Fn(&Sample) -> u64) -> Spread {
-        let taken = self.taken.get(from..).unwrap_or_default().iter();
-        let mut all: Vec<u64> = taken.filter(|one| one.node == node).map(of).collect();
+    fn spread(&self, node: u64, from: usize, of: impl Fn(&Sample) -> u64) -> Summary {
+        let history = self.history.get(from..).unwrap_or_default().iter();
+        let mut all: Vec<u64> = history.filter(|item| item.node == node).map(of).collect();
         all.sort_unstable();
         let at = |index: usize| all.get(index).copied().unwrap_or_default();
-        Spread {
+        Summary {
             min: at(0),
             median: at(all.len() / 2),
             max: at(all.len().saturating_sub(1)),
@@ -100,12 +100,12 @@ impl Samples {
     }
 }
 
-/// Bytes of the files in a folder; one that is deleted meanwhile counts nothing.
+/// Sums the sizes of the files in a directory, ignoring any that are deleted meanwhile.
 pub(crate) fn folder_bytes(folder: &std::path::Path) -> u64 {
-    let Ok(found) = fs::read_dir(folder) else {
+    let Ok(entries) = fs::read_dir(folder) else {
         return 0;
     };
-    let sizes = found.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
+    let sizes = entries.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
     sizes.sum()
 }
 

@@ -1,7 +1,8 @@
-//! The corpus: stored runs of known verdict, in `jepsen-tests/corpus/`.
+//! The corpus of stored runs with known verdicts, in `jepsen-tests/corpus/`.
 //!
-//! Each folder is a run as `candor-jepsen check` reads it, and `expect.json`, which says in words what is wrong
-//! with it and names every checker that must say `false` or `unknown`; all others must say `true`.
+//! Each directory is a run for `candor-jepsen check`, plus `expect.json`. That file describes the
+//! defect and lists the checkers that must return `false` or `unknown`; all others must return
+//! `true`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use std::process::Command;
 use candor_jepsen::check::{self, Run, Verdict};
 use serde::Deserialize;
 
-/// One run with what must be said of it.
+/// One run and its expected verdicts.
 pub(crate) struct Case {
     pub(crate) name: String,
     pub(crate) run: Run,
@@ -43,7 +44,7 @@ pub(crate) fn cases() -> Vec<Case> {
     folders.into_iter().map(case).collect()
 }
 
-/// What the program makes of a run: a folder that is not good must never look so to a script.
+/// A script must never mistake an invalid run for a valid one.
 #[test]
 fn the_program_exits_with_0_only_if_every_verdict_of_every_run_is_true() {
     let folder = tempfile::tempdir().unwrap();
@@ -72,8 +73,8 @@ fn the_program_exits_with_0_only_if_every_verdict_of_every_run_is_true() {
         assert_eq!(output.status.code(), Some(code), "{text}");
         let written = std::fs::read_to_string(runs[0].join("results.edn")).unwrap();
         assert!(written.starts_with(results), "{written}");
-        let touches = std::fs::read_to_string(runs[0].join("porcupine.jsonl")).unwrap();
-        assert!(touches.lines().count() > 10, "{touches}");
+        let register_ops = std::fs::read_to_string(runs[0].join("porcupine.jsonl")).unwrap();
+        assert!(register_ops.lines().count() > 10, "{register_ops}");
         assert_eq!(text.matches("well_formed").count(), runs.len(), "{text}");
     }
 }
@@ -84,29 +85,29 @@ fn every_case_of_the_corpus_gets_its_verdicts_from_the_checkers_that_it_names() 
     let mut problems = Vec::new();
     let cases = cases();
     for Case { name, run, expect } in &cases {
-        let judgements = check::judge(run);
-        let said = |verdict| -> BTreeSet<String> {
-            let these = judgements.iter().filter(|one| one.verdict == verdict);
-            these.map(|one| one.checker.to_owned()).collect()
+        let check_results = check::check_all(run);
+        let with_verdict = |verdict| -> BTreeSet<String> {
+            let these = check_results.iter().filter(|item| item.verdict == verdict);
+            these.map(|item| item.checker.to_owned()).collect()
         };
-        let (wrong, unknown) = (said(Verdict::False), said(Verdict::Unknown));
+        let (wrong, unknown) = (with_verdict(Verdict::False), with_verdict(Verdict::Unknown));
         if (&wrong, &unknown) != (&expect.r#false, &expect.unknown) {
-            let told: Vec<_> = judgements
+            let details: Vec<_> = check_results
                 .iter()
-                .filter(|one| one.verdict != Verdict::True)
-                .map(|one| format!("    {} {}: {:?}", one.verdict, one.checker, one.findings))
+                .filter(|item| item.verdict != Verdict::True)
+                .map(|item| format!("    {} {}: {:?}", item.verdict, item.checker, item.findings))
                 .collect();
             problems.push(format!(
-                "{name} ({}): false {:?}, unknown {:?} wanted; got\n{}",
+                "{name} ({}): expected false {:?}, unknown {:?}; got\n{}",
                 expect.says,
                 expect.r#false,
                 expect.unknown,
-                told.join("\n")
+                details.join("\n")
             ));
         }
         for checker in check::ALL
             .iter()
-            .filter(|one| expect.r#false.contains(one.name))
+            .filter(|item| expect.r#false.contains(item.name))
         {
             *found_by.entry(checker.name).or_default() += 1;
         }
@@ -114,11 +115,11 @@ fn every_case_of_the_corpus_gets_its_verdicts_from_the_checkers_that_it_names() 
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     let idle = check::ALL
         .iter()
-        .filter(|one| !found_by.contains_key(one.name));
+        .filter(|item| !found_by.contains_key(item.name));
     let idle: Vec<_> = idle.map(|checker| checker.name).collect();
     assert!(
         idle.is_empty(),
-        "no case shows that these find anything: {idle:?}"
+        "no case makes these checkers fail: {idle:?}"
     );
     println!(
         "{} cases; violations found by checker: {found_by:?}",

@@ -1,4 +1,4 @@
-//! The checkers against what they must find, what they must not find, and other checkers.
+//! Tests the checkers on invalid runs, on valid runs, and against other checkers.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 mod corpus;

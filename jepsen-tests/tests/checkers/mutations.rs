@@ -1,60 +1,65 @@
-//! The changes by which a right run becomes a wrong one.
+//! Mutations that turn a valid run into an invalid one.
 
 use std::collections::BTreeMap;
 
-use candor_jepsen::history::{Answer, Asked, Event, Found, Miss, Process, Trouble, What};
+use candor_jepsen::history::{
+    Event, EventKind, Invocation, Miss, OpError, OpResult, Process, Response,
+};
 use serde_json::{Value, json};
 
-use crate::scenario::{Stored, Story};
+use crate::scenario::{RunFiles, Scenario};
 use crate::world::output;
 
 // Runs.
 
-pub(crate) fn base() -> Stored {
-    Story::whole().stored()
+pub(crate) fn base() -> RunFiles {
+    Scenario::base().stored()
 }
 
-pub(crate) fn signed() -> Stored {
+pub(crate) fn signed() -> RunFiles {
     changed(|run| {
         run.is_signed = true;
         run.prove();
     })
 }
 
-pub(crate) fn changed(change: impl FnOnce(&mut Stored)) -> Stored {
+pub(crate) fn changed(change: impl FnOnce(&mut RunFiles)) -> RunFiles {
     let mut run = base();
     change(&mut run);
     run
 }
 
-pub(crate) fn told(more: impl FnOnce(&mut Story)) -> Stored {
-    told_then(more, |_| {})
+pub(crate) fn extended(more: impl FnOnce(&mut Scenario)) -> RunFiles {
+    extended_then(more, |_| {})
 }
 
-pub(crate) fn told_then(more: impl FnOnce(&mut Story), change: impl FnOnce(&mut Stored)) -> Stored {
-    let mut story = Story::whole();
-    more(&mut story);
-    let mut run = story.stored();
+pub(crate) fn extended_then(
+    more: impl FnOnce(&mut Scenario),
+    change: impl FnOnce(&mut RunFiles),
+) -> RunFiles {
+    let mut scenario = Scenario::base();
+    more(&mut scenario);
+    let mut run = scenario.stored();
     change(&mut run);
     run
 }
 
-/// The last entry with another member; nothing links to it and no checkpoint covers it.
-pub(crate) fn last_entry(member: &str, value: Value) -> Stored {
+/// Changes a field of the last entry, which nothing links to and no checkpoint covers.
+pub(crate) fn last_entry(field: &str, value: Value) -> RunFiles {
     changed(|run| {
         let line = run.chains.get_mut(&1).unwrap().last_mut().unwrap();
         let mut entry: Value = serde_json::from_str(line).unwrap();
-        entry[member] = value;
+        entry[field] = value;
         *line = entry.to_string();
     })
 }
 
-pub(crate) fn last_answer(run: &mut Stored, change: impl FnOnce(&mut Answer)) {
-    change(answers(run).last().unwrap());
+pub(crate) fn last_response(run: &mut RunFiles, change: impl FnOnce(&mut Response)) {
+    change(responses(run).last().unwrap());
 }
 
-/// The third checkpoint, which no receipt rests on.
-pub(crate) fn third_note(change: impl FnOnce(&str) -> String) -> Stored {
+/// Changes the third checkpoint, which no receipt depends on.
+pub(crate) fn third_note(change: impl FnOnce(&str) -> String) -> RunFiles {
     changed(|run| run.checkpoints[2] = change(&run.checkpoints[2]))
 }
 
@@ -64,33 +69,33 @@ pub(crate) fn lookup_under_the_id_of_a_set(entries: &mut Vec<Value>) {
     entries.last_mut().unwrap()["request_id"] = set["request_id"].clone();
 }
 
-/// The hit on version 2, said to rest on the write of version 1.
-pub(crate) fn hit_of_another_write() -> Stored {
-    let is_it = |found: &Found| matches!(found, Found::Hit { version: 2, .. });
+/// Makes the hit on version 2 refer to the write of version 1.
+pub(crate) fn hit_of_another_write() -> RunFiles {
+    let is_it = |result: &OpResult| matches!(result, OpResult::Hit { version: 2, .. });
     let mut run = base();
-    let seq = answers(&mut run)
-        .find(|answer| is_it(&answer.found))
+    let seq = responses(&mut run)
+        .find(|response| is_it(&response.result))
         .unwrap()
         .seq;
     run.rewrite(|entries| entries[usize::try_from(seq).unwrap()]["body"]["write_seq"] = json!(2));
-    found(&mut run, is_it, |found| {
-        if let Found::Hit { write_seq, .. } = found {
+    change_result(&mut run, is_it, |result| {
+        if let OpResult::Hit { write_seq, .. } = result {
             *write_seq = 2;
         }
     });
     run
 }
 
-// Changes of the ledger.
+// Mutations of the ledger.
 
-pub(crate) fn unknown_on_some_nodes() -> Stored {
-    told_then(
-        |story| story.ask_in_vain(1, &story.set("k2", "A", 60_000), true),
+pub(crate) fn unknown_on_some_nodes() -> RunFiles {
+    extended_then(
+        |scenario| scenario.invoke_unknown(1, &scenario.set("k2", "A", 60_000), true),
         |run| drop(run.second_node().pop()),
     )
 }
 
-/// Repeats an entry at the end, id and all: a renewal that nobody asked for.
+/// Duplicates an entry at the end, including its ID: a renewal that nobody requested.
 pub(crate) fn again(entries: &mut Vec<Value>, op: &str) {
     let last = entries
         .iter()
@@ -102,7 +107,7 @@ pub(crate) fn again(entries: &mut Vec<Value>, op: &str) {
     entries.last_mut().unwrap()["time"] = time;
 }
 
-/// Repeats an entry at the end, as a request of its own.
+/// Duplicates an entry at the end, with a new request ID.
 pub(crate) fn renamed(entries: &mut Vec<Value>, op: &str) {
     let newest = entries
         .iter()
@@ -117,10 +122,10 @@ pub(crate) fn renamed(entries: &mut Vec<Value>, op: &str) {
     last["time"] = time;
 }
 
-pub(crate) fn sent_twice_and_done_twice(story: &mut Story) {
-    let set = story.set("k4", "E", 60_000);
-    let first = story.ask(0, &set);
-    story.ask_as(0, &set, first.request.unwrap());
+pub(crate) fn sent_twice_and_done_twice(scenario: &mut Scenario) {
+    let set = scenario.set("k4", "E", 60_000);
+    let first = scenario.invoke(0, &set);
+    scenario.invoke_with_id(0, &set, first.request.unwrap());
 }
 
 pub(crate) fn expires_at_the_end(entries: &mut Vec<Value>) {
@@ -133,38 +138,44 @@ pub(crate) fn expires_at_the_end(entries: &mut Vec<Value>) {
     entries.push(expire);
 }
 
-// Changes of what was served.
+// Mutations of the served results.
 
-pub(crate) fn is_first_hit(found: &Found) -> bool {
-    matches!(found, Found::Hit { version: 1, .. })
+pub(crate) fn is_first_hit(result: &OpResult) -> bool {
+    matches!(result, OpResult::Hit { version: 1, .. })
 }
 
-pub(crate) fn answers(run: &mut Stored) -> impl Iterator<Item = &mut Answer> {
+pub(crate) fn responses(run: &mut RunFiles) -> impl Iterator<Item = &mut Response> {
     run.history
         .events
         .iter_mut()
-        .filter_map(|event| match &mut event.what {
-            What::Answered { answer, .. } => Some(answer),
+        .filter_map(|event| match &mut event.kind {
+            EventKind::Ok { response, .. } => Some(response),
             _ => None,
         })
 }
 
-pub(crate) fn found(run: &mut Stored, which: fn(&Found) -> bool, change: impl FnOnce(&mut Found)) {
-    let answer = answers(run).find(|answer| which(&answer.found)).unwrap();
-    change(&mut answer.found);
+pub(crate) fn change_result(
+    run: &mut RunFiles,
+    which: fn(&OpResult) -> bool,
+    change: impl FnOnce(&mut OpResult),
+) {
+    let response = responses(run)
+        .find(|response| which(&response.result))
+        .unwrap();
+    change(&mut response.result);
 }
 
-pub(crate) fn set_output(found: &mut Found, name: &str) {
-    if let Found::Hit { output: held, .. } = found {
+pub(crate) fn set_output(result: &mut OpResult, name: &str) {
+    if let OpResult::Hit { output: held, .. } = result {
         *held = output(name);
     }
 }
 
-/// Has a question be asked, and answered, only after everything else: the ledger still says where it stood.
-pub(crate) fn asked_later(run: &mut Stored, which: fn(&Found) -> bool) {
+/// Moves an operation to the end of the history, without changing its position in the ledger.
+pub(crate) fn move_to_end(run: &mut RunFiles, which: fn(&OpResult) -> bool) {
     let events = &mut run.history.events;
-    let is_it = |event: &Event| match &event.what {
-        What::Answered { answer, .. } => which(&answer.found),
+    let is_it = |event: &Event| match &event.kind {
+        EventKind::Ok { response, .. } => which(&response.result),
         _ => false,
     };
     let at = events.iter().position(is_it).unwrap();
@@ -173,26 +184,26 @@ pub(crate) fn asked_later(run: &mut Stored, which: fn(&Found) -> bool) {
     for (step, event) in (1..).zip(&mut moved) {
         event.time_ns = last_ns + step * 1_000_000;
         event.process = Process::Client(100);
-        if let What::Answered { answer, .. } = &mut event.what {
-            answer.size = None;
+        if let EventKind::Ok { response, .. } = &mut event.kind {
+            response.size = None;
         }
     }
     events.extend(moved);
-    // A session of its own, so that only the order is wrong.
+    // Give it its own session, so that only the order is wrong.
     run.plan["concurrency"] = json!(200);
     number(run);
 }
 
-/// Two clients look up what is not there, one after the other; the first is told the second's entry.
-pub(crate) fn swapped_lookups(story: &mut Story) {
-    story.ask(0, &story.get("k2"));
-    story.ask(1, &story.get("k2"));
-    story.swap_last_two_answers();
+/// Two clients miss one after the other, and their responses are swapped.
+pub(crate) fn swapped_lookups(scenario: &mut Scenario) {
+    scenario.invoke(0, &scenario.get("k2"));
+    scenario.invoke(1, &scenario.get("k2"));
+    scenario.swap_last_two_responses();
 }
 
-/// Has the question that lies so many events before the end be asked, and answered, after everything else, by
-/// a client of its own: the ledger still says where it stood.
-pub(crate) fn last_at(run: &mut Stored, at: usize) {
+/// Moves the operation that starts `at` events before the end to the end of the history, in its own
+/// session, without changing its position in the ledger.
+pub(crate) fn last_at(run: &mut RunFiles, at: usize) {
     let events = &mut run.history.events;
     let from = events.len() - at;
     let mut moved: Vec<Event> = events.drain(from..from + 2).collect();
@@ -206,26 +217,31 @@ pub(crate) fn last_at(run: &mut Stored, at: usize) {
     number(run);
 }
 
-/// A hit in place of a miss, in the history and in the ledger.
-pub(crate) fn served_instead(miss: &Miss, name: &str, version: u64) -> Stored {
+/// Replaces a miss with a hit, in both the history and the ledger.
+pub(crate) fn served_instead(miss: &Miss, name: &str, version: u64) -> RunFiles {
     let mut run = base();
-    let is_it = |answer: &&mut Answer| answer.found == Found::Missed(miss.clone());
-    let answer = answers(&mut run).find(is_it).unwrap().clone();
-    hit_instead(run, &answer, name, version)
+    let is_it = |response: &&mut Response| response.result == OpResult::Missed(miss.clone());
+    let response = responses(&mut run).find(is_it).unwrap().clone();
+    hit_instead(run, &response, name, version)
 }
 
-pub(crate) fn served_after_supersession() -> Stored {
+pub(crate) fn served_after_supersession() -> RunFiles {
     let mut run = base();
-    let is_it = |found: &Found| matches!(found, Found::Missed(Miss::Superseded(_)));
-    let answer = answers(&mut run)
-        .find(|answer| is_it(&answer.found))
+    let is_it = |result: &OpResult| matches!(result, OpResult::Missed(Miss::Superseded(_)));
+    let response = responses(&mut run)
+        .find(|response| is_it(&response.result))
         .unwrap()
         .clone();
-    hit_instead(run, &answer, "D", 2)
+    hit_instead(run, &response, "D", 2)
 }
 
-pub(crate) fn hit_instead(mut run: Stored, answer: &Answer, name: &str, version: u64) -> Stored {
-    let at = usize::try_from(answer.seq).unwrap();
+pub(crate) fn hit_instead(
+    mut run: RunFiles,
+    response: &Response,
+    name: &str,
+    version: u64,
+) -> RunFiles {
+    let at = usize::try_from(response.seq).unwrap();
     let digest = format!("sha3-256:{}", output(name));
     let mut write_seq = 0;
     run.rewrite(|entries| {
@@ -244,8 +260,10 @@ pub(crate) fn hit_instead(mut run: Stored, answer: &Answer, name: &str, version:
         entries[at]["body"] =
             json!({"output_hash": digest, "version": version, "write_seq": write_seq});
     });
-    let told = answers(&mut run).find(|one| one.seq == answer.seq).unwrap();
-    told.found = Found::Hit {
+    let target = responses(&mut run)
+        .find(|item| item.seq == response.seq)
+        .unwrap();
+    target.result = OpResult::Hit {
         output: output(name),
         version,
         write_seq,
@@ -253,44 +271,48 @@ pub(crate) fn hit_instead(mut run: Stored, answer: &Answer, name: &str, version:
     run
 }
 
-pub(crate) fn missed_before_expiry() -> Stored {
+pub(crate) fn missed_before_expiry() -> RunFiles {
     miss_instead("k4", &Miss::Expired)
 }
 
-/// A lookup at the end that is told another reason than the state's, by all nodes.
-pub(crate) fn miss_instead(key: &str, miss: &Miss) -> Stored {
-    let mut story = Story::whole();
-    let answer = story.ask(0, &story.get(key));
-    let mut run = story.stored();
+/// Appends a lookup with the wrong miss reason, in both the history and the ledger.
+pub(crate) fn miss_instead(key: &str, miss: &Miss) -> RunFiles {
+    let mut scenario = Scenario::base();
+    let response = scenario.invoke(0, &scenario.get(key));
+    let mut run = scenario.stored();
     run.rewrite(|entries| {
         let last = entries.last_mut().unwrap();
         last["op"] = json!("cache.read_miss");
         last["body"] = json!({"reason": miss.as_str()});
     });
-    let told = answers(&mut run).find(|one| one.seq == answer.seq).unwrap();
-    told.found = Found::Missed(miss.clone());
+    let target = responses(&mut run)
+        .find(|item| item.seq == response.seq)
+        .unwrap();
+    target.result = OpResult::Missed(miss.clone());
     run
 }
 
-/// The conflict left the other bytes behind: the next lookup is served them.
-pub(crate) fn conflict_overwrote() -> Stored {
-    let mut story = Story::whole();
-    story.ask(0, &story.set("k4", "F", 60_000));
-    let answer = story.ask(1, &story.get("k4"));
-    let mut run = story.stored();
+/// Makes a conflicting set overwrite the output, so that the next lookup returns it.
+pub(crate) fn conflict_overwrote() -> RunFiles {
+    let mut scenario = Scenario::base();
+    scenario.invoke(0, &scenario.set("k4", "F", 60_000));
+    let response = scenario.invoke(1, &scenario.get("k4"));
+    let mut run = scenario.stored();
     run.rewrite(|entries| {
         let body = &mut entries.last_mut().unwrap()["body"];
         body["output_hash"] = json!(format!("sha3-256:{}", output("F")));
     });
-    let told = answers(&mut run).find(|one| one.seq == answer.seq).unwrap();
-    set_output(&mut told.found, "F");
+    let target = responses(&mut run)
+        .find(|item| item.seq == response.seq)
+        .unwrap();
+    set_output(&mut target.result, "F");
     run
 }
 
-// Changes of the history.
+// Mutations of the history.
 
-/// Counts the events anew, and has receipts name theirs.
-pub(crate) fn number(run: &mut Stored) {
+/// Renumbers the events and updates the receipts' indices.
+pub(crate) fn number(run: &mut RunFiles) {
     let mut now: BTreeMap<u64, u64> = BTreeMap::new();
     for (index, event) in (0..).zip(&mut run.history.events) {
         now.entry(event.index).or_insert(index);
@@ -301,115 +323,119 @@ pub(crate) fn number(run: &mut Stored) {
     }
 }
 
-pub(crate) fn add(run: &mut Stored, process: u64, whats: Vec<What>) {
+pub(crate) fn add(run: &mut RunFiles, process: u64, kinds: Vec<EventKind>) {
     let events = &mut run.history.events;
-    for what in whats {
+    for kind in kinds {
         let time_ns = events.last().unwrap().time_ns + 1_000_000;
         events.push(Event {
             index: u64::MAX,
             time_ns,
             process: Process::Client(process),
             node: Some(2),
-            what,
+            kind,
         });
     }
     number(run);
 }
 
-pub(crate) fn get_of(run: &Stored) -> Asked {
-    let asked = run
+pub(crate) fn get_of(run: &RunFiles) -> Invocation {
+    let invocation = run
         .history
         .events
         .iter()
-        .find_map(|event| match &event.what {
-            What::Asked(asked @ Asked::Get { .. }) => Some(asked.clone()),
+        .find_map(|event| match &event.kind {
+            EventKind::Invoke(invocation @ Invocation::Get { .. }) => Some(invocation.clone()),
             _ => None,
         });
-    asked.unwrap()
+    invocation.unwrap()
 }
 
-/// A timeout that the harness took for an answer.
-pub(crate) fn unknown_as_success(run: &mut Stored) {
+/// Records a timeout as a success.
+pub(crate) fn unknown_as_success(run: &mut RunFiles) {
     let get = get_of(run);
     let key = get.key().unwrap().to_owned();
-    let asked = Asked::Set {
+    let invocation = Invocation::Set {
         key,
         output: output("B"),
         ttl_ms: 60_000,
     };
-    let answer = Answer {
+    let response = Response {
         seq: 700,
         time_us: None,
         request: Some("019e2600-0000-7000-8000-0000000000ff".to_owned()),
         replayed: false,
         size: None,
-        found: Found::Written {
+        result: OpResult::Written {
             version: 2,
             renewed: true,
             expires_us: 1_778_752_900_000_000,
         },
     };
-    let f = asked.f();
+    let f = invocation.f();
     add(
         run,
         90,
-        vec![What::Asked(asked), What::Answered { f, answer }],
+        vec![EventKind::Invoke(invocation), EventKind::Ok { f, response }],
     );
 }
 
-pub(crate) fn unknown_as_failure(run: &mut Stored) {
+pub(crate) fn unknown_as_failure(run: &mut RunFiles) {
     for event in &mut run.history.events {
-        if let What::Unknown(trouble) = &event.what
-            && trouble.request.is_some()
+        if let EventKind::Info(failure) = &event.kind
+            && failure.request.is_some()
         {
-            event.what = What::Failed(trouble.clone());
+            event.kind = EventKind::Fail(failure.clone());
         }
     }
 }
 
-/// The first set, called a failure.
-pub(crate) fn failure_was_served() -> Stored {
+/// Records the first set as a failure.
+pub(crate) fn failure_was_served() -> RunFiles {
     changed(|run| {
         let event = &mut run.history.events[1];
-        let What::Answered { f, answer } = &event.what else {
-            panic!("the second event is the first answer")
+        let EventKind::Ok { f, response } = &event.kind else {
+            panic!("the second event must be the first response")
         };
-        event.what = What::Failed(Trouble {
+        event.kind = EventKind::Fail(OpError {
             f: *f,
             error: "DEADLINE_PASSED".to_owned(),
-            request: answer.request.clone(),
+            request: response.request.clone(),
         });
         run.receipts.remove(0);
     })
 }
 
-pub(crate) fn session_went_back(run: &mut Stored) {
-    let last = answers(run).last().unwrap();
+pub(crate) fn session_went_back(run: &mut RunFiles) {
+    let last = responses(run).last().unwrap();
     last.size = Some(2);
 }
 
-pub(crate) fn error(run: &mut Stored, code: &str) {
+pub(crate) fn error(run: &mut RunFiles, code: &str) {
     let get = get_of(run);
-    let trouble = Trouble {
+    let failure = OpError {
         f: get.f(),
         error: code.to_owned(),
         request: None,
     };
-    add(run, 90, vec![What::Asked(get), What::Unknown(trouble)]);
+    add(
+        run,
+        90,
+        vec![EventKind::Invoke(get), EventKind::Info(failure)],
+    );
 }
 
-pub(crate) fn speaks_after_info(run: &mut Stored) {
+pub(crate) fn continues_after_info(run: &mut RunFiles) {
     error(run, "UNAVAILABLE");
     let get = get_of(run);
-    add(run, 90, vec![What::Asked(get)]);
+    add(run, 90, vec![EventKind::Invoke(get)]);
 }
 
-pub(crate) fn never_came_back(run: &mut Stored) {
+pub(crate) fn never_completed(run: &mut RunFiles) {
     let get = get_of(run);
-    add(run, 90, vec![What::Asked(get)]);
+    add(run, 90, vec![EventKind::Invoke(get)]);
 }
 
-// Changes of what was signed.
+// Mutations of the signed data.
 
 pub(crate) fn with_other_root(note: &str) -> String {
     let root = note.lines().nth(2).unwrap();
@@ -421,8 +447,8 @@ pub(crate) fn of_size(note: &str, size: u64) -> String {
     note.replacen(&format!("\n{old}\n"), &format!("\n{size}\n"), 1)
 }
 
-/// The receipts and checkpoints of before, with a ledger that was written anew.
-pub(crate) fn receipt_outlived() -> Stored {
+/// Keeps the old receipts and checkpoints with a rewritten ledger.
+pub(crate) fn receipt_outlived() -> RunFiles {
     let mut before = base();
     let mut after = before.clone();
     after.rewrite(|entries| entries[2]["body"]["media_type"] = json!("text/plane"));
@@ -430,7 +456,7 @@ pub(crate) fn receipt_outlived() -> Stored {
     before
 }
 
-pub(crate) fn signature_missing() -> Stored {
+pub(crate) fn signature_missing() -> RunFiles {
     let mut run = signed();
     let note = run.checkpoints.last_mut().unwrap();
     let line = note

@@ -1,13 +1,13 @@
-//! Our search for an order against another's, which shares no line with it: porcupine-rs. On the corpus, on
-//! 102 histories of etcd with known verdicts that it ships, and on random runs.
+//! Compares our linearizability search with the independent porcupine-rs: on the corpus, on random
+//! runs, and on the 102 etcd histories with known verdicts that it ships.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::Command;
 
-use candor_jepsen::check::orders::{Ask, Lives, by_key, start, step};
-use candor_jepsen::check::{Call, Register, Search, Touch, search};
-use candor_jepsen::history::{Found, History, Miss, What};
+use candor_jepsen::check::orders::{ModelStates, SearchOp, by_key, start, step};
+use candor_jepsen::check::{Call, Register, RegisterOp, Search, search};
+use candor_jepsen::history::{EventKind, History, Miss, OpResult};
 use candor_jepsen::workload;
 use porcupine_rs::{Model, check_operations};
 use rand::rngs::Xoshiro256PlusPlus as Rng;
@@ -20,25 +20,25 @@ use crate::world::output;
 /// More than any history here needs.
 const STATES_MAX: usize = 1_000_000;
 
-/// Random runs in CI, half of them with one answer changed.
+/// The number of random runs. Half of them have one response changed.
 const RUNS: u64 = 2_000;
 
 #[derive(Clone)]
 struct Product;
 
 impl Model for Product {
-    type State = Lives;
-    type Op = Ask;
+    type State = ModelStates;
+    type Op = SearchOp;
     type Metadata = ();
 
-    fn init() -> Lives {
+    fn init() -> ModelStates {
         start()
     }
 
-    fn step(lives: &Lives, ask: &Ask) -> (bool, Lives) {
-        match step(lives, ask) {
+    fn step(states: &ModelStates, op: &SearchOp) -> (bool, ModelStates) {
+        match step(states, op) {
             Some(next) => (true, next),
-            None => (false, lives.clone()),
+            None => (false, states.clone()),
         }
     }
 }
@@ -50,20 +50,20 @@ type Registers = BTreeSet<Register>;
 
 impl Model for Plain {
     type State = Registers;
-    type Op = Touch;
+    type Op = RegisterOp;
     type Metadata = ();
 
     fn init() -> Registers {
         Registers::from([None])
     }
 
-    fn step(registers: &Registers, touch: &Touch) -> (bool, Registers) {
-        let next: Registers = registers.iter().flat_map(|one| touch.step(one)).collect();
+    fn step(registers: &Registers, op: &RegisterOp) -> (bool, Registers) {
+        let next: Registers = registers.iter().flat_map(|item| op.step(item)).collect();
         (!next.is_empty(), next)
     }
 }
 
-/// Ours, by any model of theirs.
+/// Runs our search with a porcupine model.
 fn ours<M: Model>(calls: &[Call<M::Op>]) -> bool
 where
     M::State: Ord,
@@ -76,7 +76,7 @@ where
         Search::Linearizable(order) => {
             assert!(
                 is_an_order::<M>(calls, &order),
-                "what was found is no order"
+                "the order found is not a valid linearization"
             );
             true
         }
@@ -85,7 +85,7 @@ where
     }
 }
 
-/// The order that was found, checked by going along it.
+/// Verifies a linearization by replaying it.
 fn is_an_order<M: Model>(calls: &[Call<M::Op>], order: &[usize]) -> bool {
     let mut state = M::init();
     let mut latest = 0;
@@ -101,11 +101,11 @@ fn is_an_order<M: Model>(calls: &[Call<M::Op>], order: &[usize]) -> bool {
         state = next;
     }
     let placed: BTreeSet<_> = order.iter().collect();
-    let answered = calls
+    let acknowledged = calls
         .iter()
         .enumerate()
         .filter(|(_, call)| call.completed.is_some());
-    answered.into_iter().all(|(at, _)| placed.contains(&at))
+    acknowledged.into_iter().all(|(at, _)| placed.contains(&at))
 }
 
 fn theirs<M: Model>(calls: &[Call<M::Op>]) -> bool {
@@ -122,7 +122,8 @@ fn theirs<M: Model>(calls: &[Call<M::Op>]) -> bool {
     check_operations(&operations)
 }
 
-/// The verdicts on all keys of a history, by the model of a result and by that of a register.
+/// Checks that both searches agree on every key. Returns the verdicts for the result model and the
+/// register model.
 pub(crate) fn agree(history: &History, of: &str) -> (bool, bool) {
     let Ok(operations) = history.operations() else {
         return (true, true);
@@ -133,8 +134,8 @@ pub(crate) fn agree(history: &History, of: &str) -> (bool, bool) {
         assert_eq!(verdict, theirs::<Product>(&calls), "{of}, key {key}");
         product &= verdict;
     }
-    let projected = read_touches(&Touch::to_jsonl(&operations));
-    for (key, calls) in Touch::by_key(&operations) {
+    let projected = read_register_ops(&RegisterOp::to_jsonl(&operations));
+    for (key, calls) in RegisterOp::by_key(&operations) {
         let theirs_of = &projected[&key];
         let verdict = ours::<Plain>(&calls);
         assert_eq!(
@@ -146,23 +147,23 @@ pub(crate) fn agree(history: &History, of: &str) -> (bool, bool) {
     }
     assert!(
         plain || !product,
-        "{of}: possible for results, impossible for registers"
+        "{of}: linearizable as results, but not as registers"
     );
     (product, plain)
 }
 
-/// `porcupine.jsonl` as its description says, for another search.
-fn read_touches(text: &str) -> BTreeMap<String, Vec<Call<Touch>>> {
-    let mut keys: BTreeMap<String, Vec<Call<Touch>>> = BTreeMap::new();
+/// Parses `porcupine.jsonl` according to its documentation.
+fn read_register_ops(text: &str) -> BTreeMap<String, Vec<Call<RegisterOp>>> {
+    let mut keys: BTreeMap<String, Vec<Call<RegisterOp>>> = BTreeMap::new();
     for line in text.lines() {
         let line: serde_json::Value = serde_json::from_str(line).unwrap();
         let value = line["value"].as_str().map(str::to_owned);
         let op = match line["touch"].as_str().unwrap() {
-            "is" => Touch::Is(value),
-            "maybe" => Touch::Maybe(value),
-            "nothing" => Touch::Nothing,
-            "start" => Touch::Start(value.unwrap()),
-            "write" => Touch::Write(value),
+            "is" => RegisterOp::Is(value),
+            "maybe" => RegisterOp::Maybe(value),
+            "nothing" => RegisterOp::Nothing,
+            "start" => RegisterOp::Start(value.unwrap()),
+            "write" => RegisterOp::Write(value),
             other => panic!("{other}"),
         };
         let key = line["key"].as_str().unwrap().to_owned();
@@ -176,7 +177,7 @@ fn read_touches(text: &str) -> BTreeMap<String, Vec<Call<Touch>>> {
 }
 
 #[test]
-fn two_searches_agree_on_random_runs_and_on_runs_with_one_answer_changed() {
+fn two_searches_agree_on_random_runs_and_on_runs_with_one_response_changed() {
     let seed = workload::seed();
     let mut rng = Rng::seed_from_u64(seed);
     let (mut possible, mut impossible, mut by_register) = (0, 0, 0);
@@ -185,83 +186,84 @@ fn two_searches_agree_on_random_runs_and_on_runs_with_one_answer_changed() {
         let shape = Shape {
             threads: rng.random_range(2..=6),
             keys: rng.random_range(1..=3),
-            // Each call without an answer doubles what there is to try where no order is possible.
+            // Each unknown call doubles the search space of a non-linearizable history.
             operations: rng.random_range(10..=if unknown_one_in == 6 { 20 } else { 40 }),
             unknown_one_in,
         };
         let mut history = random::run(rng.random(), shape).history;
-        let changed = run % 2 == 1 && change_one_answer(&mut history, &mut rng);
+        let changed = run % 2 == 1 && change_one_response(&mut history, &mut rng);
         let (product, plain) = agree(&history, &format!("run {run}"));
         assert!(
             product || changed,
-            "run {run}: a right cluster is called wrong"
+            "run {run}: a correct cluster was reported as invalid"
         );
         possible += u32::from(product);
         impossible += u32::from(!product);
         by_register += u32::from(!plain);
     }
     println!(
-        "{RUNS} runs: {possible} possible, {impossible} not, {by_register} not even for registers"
+        "{RUNS} runs: {possible} linearizable, {impossible} not, {by_register} not even as \
+             registers"
     );
     assert!(impossible > 300 && by_register > 100 && possible > 1_000);
 }
 
-/// Has one answer say something else of its kind; whether there was one.
-fn change_one_answer(history: &mut History, rng: &mut Rng) -> bool {
-    let mut founds: Vec<&mut Found> = history
+/// Changes one response to another of the same function. Returns whether anything changed.
+fn change_one_response(history: &mut History, rng: &mut Rng) -> bool {
+    let mut results: Vec<&mut OpResult> = history
         .events
         .iter_mut()
-        .filter_map(|event| match &mut event.what {
-            What::Answered { answer, .. } => Some(&mut answer.found),
+        .filter_map(|event| match &mut event.kind {
+            EventKind::Ok { response, .. } => Some(&mut response.result),
             _ => None,
         })
         .collect();
-    if founds.is_empty() {
+    if results.is_empty() {
         return false;
     }
-    let at = rng.random_range(0..founds.len());
+    let at = rng.random_range(0..results.len());
     let other = output(["a", "b", "c", "never set"][rng.random_range(0..4)]);
-    let was = founds[at].clone();
+    let was = results[at].clone();
     let now = match was.clone() {
-        Found::Hit { version, .. } if rng.random() => Found::Hit {
+        OpResult::Hit { version, .. } if rng.random() => OpResult::Hit {
             output: other,
             version,
             write_seq: 0,
         },
-        Found::Hit { .. } => {
-            Found::Missed([Miss::Absent, Miss::Revoked][rng.random_range(0..2)].clone())
+        OpResult::Hit { .. } => {
+            OpResult::Missed([Miss::Absent, Miss::Revoked][rng.random_range(0..2)].clone())
         }
-        Found::Missed(_) if rng.random() => Found::Hit {
+        OpResult::Missed(_) if rng.random() => OpResult::Hit {
             output: other,
             version: 1,
             write_seq: 0,
         },
-        Found::Missed(Miss::Revoked) => Found::Missed(Miss::Absent),
-        Found::Missed(_) => Found::Missed(Miss::Revoked),
-        Found::Written {
+        OpResult::Missed(Miss::Revoked) => OpResult::Missed(Miss::Absent),
+        OpResult::Missed(_) => OpResult::Missed(Miss::Revoked),
+        OpResult::Written {
             version,
             renewed,
             expires_us,
-        } => Found::Written {
+        } => OpResult::Written {
             version: version + 1,
             renewed,
             expires_us,
         },
-        Found::Conflict { .. } => Found::Conflict { held: other },
-        Found::Refused { successor, .. } => Found::Refused {
+        OpResult::Conflict { .. } => OpResult::Conflict { held: other },
+        OpResult::Refused { successor, .. } => OpResult::Refused {
             reason: "revoked".to_owned(),
             successor,
         },
-        Found::Revoked { version } => Found::Revoked {
+        OpResult::Revoked { version } => OpResult::Revoked {
             version: version + 1,
         },
-        Found::Reinstated { version } => Found::Reinstated {
+        OpResult::Reinstated { version } => OpResult::Reinstated {
             version: version + 1,
         },
         same => same,
     };
     let changed = now != was;
-    *founds[at] = now;
+    *results[at] = now;
     changed
 }
 
@@ -272,7 +274,10 @@ fn two_searches_agree_on_the_corpus() {
         let (product, _) = agree(&case.run.history, &case.name);
         impossible += u32::from(!product);
     }
-    assert!(impossible >= 5, "only {impossible} cases are impossible");
+    assert!(
+        impossible >= 5,
+        "only {impossible} cases are not linearizable"
+    );
 }
 
 /// etcd's register: read, write, compare and swap.
@@ -284,7 +289,7 @@ enum EtcdOp {
     Read(Option<u32>),
     Write(u32),
     Cas(u32, u32, bool),
-    /// Of unknown outcome.
+    /// A compare-and-swap with an unknown outcome.
     MayCas(u32, u32),
     Unread,
 }
@@ -363,24 +368,24 @@ fn etcd_calls(log: &str) -> Vec<Call<EtcdOp>> {
             });
             continue;
         }
-        let Some((at, asked)) = open.remove(&process) else {
+        let Some((at, argument)) = open.remove(&process) else {
             continue;
         };
-        calls[at].op = etcd_op(f, &asked, &value, kind);
+        calls[at].op = etcd_op(f, &argument, &value, kind);
         let is_read = f == ":read";
         calls[at].completed = (kind != ":info" && !(is_read && kind == ":fail")).then_some(time);
     }
     calls
 }
 
-fn etcd_op(f: &str, asked: &str, value: &str, kind: &str) -> EtcdOp {
+fn etcd_op(f: &str, argument: &str, value: &str, kind: &str) -> EtcdOp {
     let number = |text: &str| text.trim_matches(['[', ']']).parse::<u32>().ok();
     match (f, kind) {
         (":read", ":ok") => EtcdOp::Read(number(value)),
         (":read", _) => EtcdOp::Unread,
-        (":write", _) => EtcdOp::Write(number(asked).unwrap()),
+        (":write", _) => EtcdOp::Write(number(argument).unwrap()),
         _ => {
-            let (from, to) = asked.split_once(' ').unwrap();
+            let (from, to) = argument.split_once(' ').unwrap();
             let (from, to) = (number(from).unwrap(), number(to).unwrap());
             match kind {
                 ":ok" => EtcdOp::Cas(from, to, true),
@@ -391,7 +396,7 @@ fn etcd_op(f: &str, asked: &str, value: &str, kind: &str) -> EtcdOp {
     }
 }
 
-/// Where the package's sources lie, its test data among them.
+/// Returns the package's source directory, which includes its test data.
 fn porcupine_folder() -> PathBuf {
     let cargo = |arguments: &[&str]| {
         let output = Command::new(env!("CARGO"))
@@ -405,9 +410,9 @@ fn porcupine_folder() -> PathBuf {
         );
         String::from_utf8(output.stdout).unwrap()
     };
-    // Of this platform only: what others need was not downloaded.
-    let about = cargo(&["-vV"]);
-    let host = about
+    // Restrict to this platform, since other platforms' dependencies are not downloaded.
+    let version = cargo(&["-vV"]);
+    let host = version
         .lines()
         .find_map(|line| line.strip_prefix("host: "))
         .unwrap();
@@ -421,10 +426,10 @@ fn porcupine_folder() -> PathBuf {
     ]);
     let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap();
     let packages = metadata["packages"].as_array().unwrap();
-    let found = packages
+    let package_info = packages
         .iter()
         .find(|package| package["name"] == "porcupine-rs")
         .unwrap();
-    let manifest = PathBuf::from(found["manifest_path"].as_str().unwrap());
+    let manifest = PathBuf::from(package_info["manifest_path"].as_str().unwrap());
     manifest.parent().unwrap().to_path_buf()
 }

@@ -1,43 +1,44 @@
-//! How the corpus is made: one run that is right, and one thing changed at a time.
+//! Generates the corpus from one valid run, with one mutation per case.
 //!
-//! `CANDOR_CORPUS=write cargo test -p candor-jepsen --test checkers the_corpus` writes it anew, after a change
-//! of a format or of the story. What must be said of each case is written here by hand, never by a checker.
+//! After changing a format or the scenario, regenerate it with `CANDOR_CORPUS=write cargo test -p
+//! candor-jepsen --test checkers the_corpus`. The expected verdicts are listed here, never computed
+//! by a checker. The descriptions are stored in the corpus.
 
 use std::collections::BTreeMap;
 
 use candor_jepsen::check::{self, Run, Verdict};
-use candor_jepsen::history::{Found, Miss};
+use candor_jepsen::history::{Miss, OpResult};
 use serde_json::json;
 
 use crate::corpus;
 use crate::mutations::{
-    again, asked_later, base, changed, conflict_overwrote, error, expires_at_the_end,
-    failure_was_served, found, hit_of_another_write, is_first_hit, last_answer, last_entry,
-    lookup_under_the_id_of_a_set, missed_before_expiry, never_came_back, of_size, receipt_outlived,
-    renamed, sent_twice_and_done_twice, served_after_supersession, served_instead,
-    session_went_back, set_output, signature_missing, signed, speaks_after_info, swapped_lookups,
-    third_note, told, told_then, unknown_as_failure, unknown_as_success, unknown_on_some_nodes,
-    with_other_root,
+    again, base, change_result, changed, conflict_overwrote, continues_after_info, error,
+    expires_at_the_end, extended, extended_then, failure_was_served, hit_of_another_write,
+    is_first_hit, last_entry, last_response, lookup_under_the_id_of_a_set, missed_before_expiry,
+    move_to_end, never_completed, of_size, receipt_outlived, renamed, sent_twice_and_done_twice,
+    served_after_supersession, served_instead, session_went_back, set_output, signature_missing,
+    signed, swapped_lookups, third_note, unknown_as_failure, unknown_as_success,
+    unknown_on_some_nodes, with_other_root,
 };
 use crate::random::{self, Shape};
-use crate::scenario::Stored;
+use crate::scenario::RunFiles;
 
 struct Plant {
     name: &'static str,
     says: &'static str,
     wrong: &'static [&'static str],
     unknown: &'static [&'static str],
-    make: fn() -> Stored,
+    make: fn() -> RunFiles,
 }
 
-/// Most cases are not signed, and so are never good as a whole.
+/// Most cases are unsigned, so their `signatures` verdict is unknown.
 const UNSIGNED: &[&str] = &["signatures"];
 
 const fn plant(
     name: &'static str,
     says: &'static str,
     wrong: &'static [&'static str],
-    make: fn() -> Stored,
+    make: fn() -> RunFiles,
 ) -> Plant {
     Plant {
         name,
@@ -75,7 +76,7 @@ fn good() -> Vec<Plant> {
             "valid_sent_twice",
             "A set was sent twice under one id, and took effect once",
             &[],
-            || told(|story| story.ask_twice(0, &story.set("k2", "A", 60_000))),
+            || extended(|scenario| scenario.invoke_twice(0, &scenario.set("k2", "A", 60_000))),
         ),
         plant(
             "valid_two_nodes",
@@ -121,7 +122,7 @@ fn in_the_ledger() -> Vec<Plant> {
             "duplicated_with_two_answers",
             "One id was answered with two entries",
             &["exactly_once"],
-            || told(sent_twice_and_done_twice),
+            || extended(sent_twice_and_done_twice),
         ),
         plant(
             "phantom",
@@ -188,19 +189,19 @@ fn in_what_was_served() -> Vec<Plant> {
             "stale_read",
             "A lookup was answered with what was so long before it was asked",
             &["cache_validity", "ledger_order", "ttl", "wgl"],
-            || changed(|run| asked_later(run, is_first_hit)),
+            || changed(|run| move_to_end(run, is_first_hit)),
         ),
         plant(
             "order_of_lookups",
             "Two lookups stand in the ledger the other way round than they were answered: no client could tell",
             &["ledger_order"],
-            || told(swapped_lookups),
+            || extended(swapped_lookups),
         ),
         plant(
             "wrong_value",
             "A lookup was answered with an output that nobody recorded",
             &["cache_validity", "ledger_order", "wgl"],
-            || changed(|run| found(run, is_first_hit, |found| set_output(found, "X"))),
+            || changed(|run| change_result(run, is_first_hit, |result| set_output(result, "X"))),
         ),
         plant(
             "wrong_version",
@@ -208,8 +209,8 @@ fn in_what_was_served() -> Vec<Plant> {
             &["ledger_order", "wgl"],
             || {
                 changed(|run| {
-                    found(run, is_first_hit, |found| {
-                        if let Found::Hit { version, .. } = found {
+                    change_result(run, is_first_hit, |result| {
+                        if let OpResult::Hit { version, .. } = result {
                             *version += 1;
                         }
                     });
@@ -255,7 +256,7 @@ fn in_the_history() -> Vec<Plant> {
             "unknown_as_success",
             "A set whose outcome nobody knew is called a success",
             &["ledger_order", "set_full"],
-            || told_then(|_| {}, unknown_as_success),
+            || extended_then(|_| {}, unknown_as_success),
         ),
         plant(
             "unknown_as_failure",
@@ -298,7 +299,7 @@ fn in_the_history() -> Vec<Plant> {
                 "speaks_after_info",
                 "A process asks again after `:info`: so what it asked before may come after",
                 &["coverage", "liveness", "well_formed"],
-                || changed(speaks_after_info),
+                || changed(continues_after_info),
             )
         },
         Plant {
@@ -378,7 +379,7 @@ fn in_the_run() -> Vec<Plant> {
             "never_came_back",
             "A call never ended",
             &["liveness"],
-            || changed(never_came_back),
+            || changed(never_completed),
         ),
         plant(
             "never_recovered",
@@ -401,7 +402,7 @@ fn in_the_run() -> Vec<Plant> {
     ]
 }
 
-/// What one rule alone finds; most other cases break several.
+/// Returns cases that violate a single rule; most others violate several.
 #[expect(clippy::too_many_lines, reason = "a list")]
 fn single_rules() -> Vec<Plant> {
     vec![
@@ -441,8 +442,8 @@ fn single_rules() -> Vec<Plant> {
             &["ledger_order"],
             || {
                 changed(|run| {
-                    last_answer(run, |answer| {
-                        answer.time_us = answer.time_us.map(|us| us + 1);
+                    last_response(run, |response| {
+                        response.time_us = response.time_us.map(|us| us + 1);
                     });
                 })
             },
@@ -451,17 +452,17 @@ fn single_rules() -> Vec<Plant> {
             "time_of_a_session",
             "An answer tells a time before the last",
             &["ledger_order", "session", "ttl"],
-            || changed(|run| last_answer(run, |answer| answer.time_us = Some(1))),
+            || changed(|run| last_response(run, |response| response.time_us = Some(1))),
         ),
         plant(
             "order_of_a_session",
             "A client's two lookups stand the other way round",
             &["ledger_order", "session"],
             || {
-                told(|story| {
-                    story.ask(0, &story.get("k2"));
-                    story.ask(0, &story.get("k2"));
-                    story.swap_last_two_answers();
+                extended(|scenario| {
+                    scenario.invoke(0, &scenario.get("k2"));
+                    scenario.invoke(0, &scenario.get("k2"));
+                    scenario.swap_last_two_responses();
                 })
             },
         ),
@@ -531,7 +532,7 @@ fn single_rules() -> Vec<Plant> {
 }
 
 #[test]
-fn the_corpus_is_what_these_stories_tell() {
+fn the_corpus_matches_its_generator() {
     let writes = std::env::var("CANDOR_CORPUS").is_ok_and(|word| word == "write");
     let mut names = Vec::new();
     for plant in plants() {
@@ -550,7 +551,7 @@ fn the_corpus_is_what_these_stories_tell() {
             }
         }
         assert!(
-            kept(&folder) == files,
+            read_files(&folder) == files,
             "`{}` differs: CANDOR_CORPUS=write",
             plant.name
         );
@@ -562,7 +563,7 @@ fn the_corpus_is_what_these_stories_tell() {
     assert_eq!(names, there);
 }
 
-fn kept(folder: &std::path::Path) -> BTreeMap<String, String> {
+fn read_files(folder: &std::path::Path) -> BTreeMap<String, String> {
     let entries = std::fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
     let paths = entries.map(|entry| entry.unwrap().path());
     paths
@@ -573,9 +574,9 @@ fn kept(folder: &std::path::Path) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// The checkers' model, held against the product's own rules.
+/// Tests the checkers' model against the product's own rules.
 #[test]
-fn random_runs_of_a_right_cluster_are_called_right() {
+fn random_runs_of_a_correct_cluster_are_valid() {
     let seed = candor_jepsen::workload::seed();
     let folder = tempfile::tempdir().unwrap();
     for run in 0..60 {
@@ -593,15 +594,15 @@ fn random_runs_of_a_right_cluster_are_called_right() {
         stored.chains = BTreeMap::from([(1, made.world.lines)]);
         let path = folder.path().join(run.to_string());
         stored.write(&path);
-        let judgements = check::judge(&Run::read(&path).unwrap());
-        // No receipts were taken, and the checkpoints are of another run.
-        for judgement in judgements {
+        let check_results = check::check_all(&Run::read(&path).unwrap());
+        // No receipts were recorded, and the checkpoints belong to another run.
+        for check_result in check_results {
             let is_about_it =
-                !["checkpoints", "receipts", "signatures"].contains(&judgement.checker);
-            let good = judgement.verdict == Verdict::True;
+                !["checkpoints", "receipts", "signatures"].contains(&check_result.checker);
+            let good = check_result.verdict == Verdict::True;
             assert!(
                 good || !is_about_it,
-                "run {run} of seed {seed}: {judgement:?}"
+                "run {run} of seed {seed}: {check_result:?}"
             );
         }
     }

@@ -1,45 +1,47 @@
-//! Random runs of a cluster that is right, with clients that overlap, time out and are too late.
+//! Random runs of a correct cluster, with operations that overlap, time out and take effect late.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use candor_jepsen::history::{Answer, Asked, Event, F, History, Process, Trouble, What};
+use candor_jepsen::history::{
+    Event, EventKind, F, History, Invocation, OpError, Process, Response,
+};
 use candor_ledger::ids::RequestId;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::world::{World, output};
 
-/// How a run is to be.
+/// The parameters of a run.
 #[derive(Clone, Copy)]
 pub(crate) struct Shape {
     pub(crate) threads: u64,
     pub(crate) keys: u64,
     pub(crate) operations: u64,
-    /// One call in so many brings no answer; 0 for none.
+    /// One in this many calls gets no response; 0 for none.
     pub(crate) unknown_one_in: u64,
 }
 
-/// What happens next, at which time.
+/// A scheduled step of the simulation.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Next {
-    Ask { thread: u64 },
+    Invoke { thread: u64 },
     TakeEffect { call: usize },
-    Answer { call: usize },
+    Response { call: usize },
 }
 
 #[derive(Clone)]
-struct CallUnderWay {
+struct PendingCall {
     thread: u64,
-    asked: Asked,
+    invocation: Invocation,
     id: RequestId,
-    /// If it gets no answer, its error tells the id.
-    tells: bool,
-    answer: Option<Answer>,
+    /// Whether its error includes the request ID, if it gets no response.
+    reports_id: bool,
+    response: Option<Response>,
     is_unknown: bool,
 }
 
-/// A run: what clients saw, and the ledger that it made.
+/// The history of a run and the ledger that it produced.
 pub(crate) struct RandomRun {
     pub(crate) history: History,
     pub(crate) world: World,
@@ -51,14 +53,14 @@ struct Running {
     world: World,
     keys: Vec<String>,
     agenda: BinaryHeap<Reverse<(u64, u64, Next)>>,
-    calls: Vec<CallUnderWay>,
+    calls: Vec<PendingCall>,
     process: BTreeMap<u64, u64>,
     history: History,
-    /// Things put on the agenda: breaks ties, so that a seed is one run.
+    /// The number of steps scheduled so far. It breaks ties, to keep runs deterministic.
     planned: u64,
 }
 
-/// The run of a seed.
+/// Generates the run for a seed.
 pub(crate) fn run(seed: u64, shape: Shape) -> RandomRun {
     let mut world = World::new();
     let keys = (0..shape.keys)
@@ -76,7 +78,7 @@ pub(crate) fn run(seed: u64, shape: Shape) -> RandomRun {
         planned: 0,
     };
     for thread in 0..shape.threads {
-        running.plan(thread + 1, Next::Ask { thread });
+        running.plan(thread + 1, Next::Invoke { thread });
     }
     while let Some(Reverse((now_ns, _, next))) = running.agenda.pop() {
         running.happen(now_ns, next);
@@ -93,46 +95,46 @@ impl Running {
         self.agenda.push(Reverse((at_ns, self.planned, next)));
     }
 
-    /// Up to so many microseconds from now, and never at the same time as anything else.
+    /// Returns a unique time at most `us_max` microseconds from now.
     fn soon(&mut self, now_ns: u64, us_max: u64) -> u64 {
         let wait = self.rng.random_range(1..=us_max) * 1_000;
         now_ns - now_ns % 1_000 + wait + self.planned % 1_000
     }
 
-    #[expect(clippy::needless_pass_by_value, reason = "what happens is over then")]
+    #[expect(clippy::needless_pass_by_value, reason = "the step is consumed")]
     fn happen(&mut self, now_ns: u64, next: Next) {
         match next {
-            Next::Ask { thread } => self.ask(now_ns, thread),
+            Next::Invoke { thread } => self.invoke(now_ns, thread),
             Next::TakeEffect { call } => {
                 if self.rng.random_range(0..8) == 0 {
                     self.world.tick(now_ns);
                 }
-                let CallUnderWay { asked, id, .. } = self.calls[call].clone();
-                self.calls[call].answer = Some(self.world.ask(now_ns, id, &asked));
+                let PendingCall { invocation, id, .. } = self.calls[call].clone();
+                self.calls[call].response = Some(self.world.invoke(now_ns, id, &invocation));
             }
-            Next::Answer { call } => self.answer(now_ns, call),
+            Next::Response { call } => self.response(now_ns, call),
         }
     }
 
-    fn ask(&mut self, now_ns: u64, thread: u64) {
-        let asked_so_far = u64::try_from(self.calls.len()).unwrap();
-        if asked_so_far == self.shape.operations {
+    fn invoke(&mut self, now_ns: u64, thread: u64) {
+        let invoked_so_far = u64::try_from(self.calls.len()).unwrap();
+        if invoked_so_far == self.shape.operations {
             return;
         }
-        let (asked, id) = match self.again() {
-            Some(before) => (before.asked, before.id),
-            None => (self.question(), self.world.fresh_id(now_ns)),
+        let (invocation, id) = match self.pick_retry() {
+            Some(before) => (before.invocation, before.id),
+            None => (self.random_invocation(), self.world.fresh_id(now_ns)),
         };
-        self.record(now_ns, thread, What::Asked(asked.clone()));
+        self.record(now_ns, thread, EventKind::Invoke(invocation.clone()));
         let one_in = self.shape.unknown_one_in;
         let is_unknown = one_in > 0 && self.rng.random_range(0..one_in) == 0;
         let call = self.calls.len();
-        self.calls.push(CallUnderWay {
+        self.calls.push(PendingCall {
             thread,
-            tells: asked.f().is_change() && self.rng.random(),
-            asked,
+            reports_id: invocation.f().is_change() && self.rng.random(),
+            invocation,
             id,
-            answer: None,
+            response: None,
             is_unknown,
         });
         let effect_ns = self.soon(now_ns, 2_000);
@@ -141,7 +143,7 @@ impl Running {
         } else {
             self.soon(effect_ns, 2_000)
         };
-        // What is unknown takes effect before, after, much later, or never.
+        // An unknown operation takes effect before its timeout, after it, much later, or never.
         match is_unknown.then(|| self.rng.random_range(0..4)) {
             Some(0) => {}
             Some(1) => {
@@ -150,72 +152,72 @@ impl Running {
             }
             _ => self.plan(effect_ns, Next::TakeEffect { call }),
         }
-        self.plan(answer_ns, Next::Answer { call });
+        self.plan(answer_ns, Next::Response { call });
     }
 
-    /// A change of before, now and then, to be sent once more under its id.
-    fn again(&mut self) -> Option<CallUnderWay> {
+    /// Occasionally picks an earlier change to retry with the same ID.
+    fn pick_retry(&mut self) -> Option<PendingCall> {
         if self.calls.is_empty() || self.rng.random_range(0..12) > 0 {
             return None;
         }
         let before = &self.calls[self.rng.random_range(0..self.calls.len())];
-        let is_known = before.tells || !before.is_unknown;
-        (is_known && before.asked.f().is_change()).then(|| before.clone())
+        let is_known = before.reports_id || !before.is_unknown;
+        (is_known && before.invocation.f().is_change()).then(|| before.clone())
     }
 
-    fn answer(&mut self, now_ns: u64, call: usize) {
-        let CallUnderWay {
+    fn response(&mut self, now_ns: u64, call: usize) {
+        let PendingCall {
             thread,
-            asked,
+            invocation,
             id,
-            tells,
-            answer,
+            reports_id,
+            response,
             is_unknown,
         } = &self.calls[call];
-        let (thread, f) = (*thread, asked.f());
-        let what = match answer {
-            Some(answer) if !is_unknown => What::Answered {
+        let (thread, f) = (*thread, invocation.f());
+        let kind = match response {
+            Some(response) if !is_unknown => EventKind::Ok {
                 f,
-                answer: answer.clone(),
+                response: response.clone(),
             },
-            _ => unknown(f, tells.then(|| id.to_string())),
+            _ => unknown(f, reports_id.then(|| id.to_string())),
         };
-        self.record(now_ns, thread, what.clone());
-        if matches!(what, What::Unknown(_)) {
+        self.record(now_ns, thread, kind.clone());
+        if matches!(kind, EventKind::Info(_)) {
             *self.process.get_mut(&thread).unwrap() += self.shape.threads;
         }
         let next_ns = self.soon(now_ns, 1_500);
-        self.plan(next_ns, Next::Ask { thread });
+        self.plan(next_ns, Next::Invoke { thread });
     }
 
-    fn record(&mut self, now_ns: u64, thread: u64, what: What) {
+    fn record(&mut self, now_ns: u64, thread: u64, kind: EventKind) {
         self.history.events.push(Event {
             index: u64::try_from(self.history.events.len()).unwrap(),
             time_ns: now_ns,
             process: Process::Client(self.process[&thread]),
             node: Some(thread % 3 + 1),
-            what,
+            kind,
         });
     }
 
-    fn question(&mut self) -> Asked {
+    fn random_invocation(&mut self) -> Invocation {
         let key = self.any_key();
         let output = output(["a", "b", "c"][self.rng.random_range(0..3)]);
         match self.rng.random_range(0..20) {
-            0..=8 => Asked::Get { key },
-            9..=14 => Asked::Set {
+            0..=8 => Invocation::Get { key },
+            9..=14 => Invocation::Set {
                 key,
                 output,
                 ttl_ms: [8, 60_000][self.rng.random_range(0..2)],
             },
-            15..=16 => Asked::Revoke { key, output },
-            17..=18 => Asked::Reinstate { key, output },
+            15..=16 => Invocation::Revoke { key, output },
+            17..=18 => Invocation::Reinstate { key, output },
             _ => {
                 let successor = self.any_key();
                 if successor == key {
-                    Asked::Get { key }
+                    Invocation::Get { key }
                 } else {
-                    Asked::Supersede { key, successor }
+                    Invocation::Supersede { key, successor }
                 }
             }
         }
@@ -227,8 +229,8 @@ impl Running {
     }
 }
 
-fn unknown(f: F, request: Option<String>) -> What {
-    What::Unknown(Trouble {
+fn unknown(f: F, request: Option<String>) -> EventKind {
+    EventKind::Info(OpError {
         f,
         error: "OUTCOME_UNKNOWN".to_owned(),
         request,

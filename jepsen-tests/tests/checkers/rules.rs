@@ -1,5 +1,5 @@
-//! Each finding of each checker by itself: a run with one thing changed, so that the checker has this to say
-//! and nothing else. Without the finding the checker would call the run right.
+//! Tests each finding of each checker in isolation. Each run has one mutation that causes only that
+//! finding, so without it the checker would accept the run.
 
 mod order;
 mod requests;
@@ -9,29 +9,33 @@ mod signed;
 use candor_jepsen::check::{self, Run, Verdict};
 use serde_json::{Value, json};
 
-use crate::mutations::{answers, base, changed, last_entry, told, told_then};
-use crate::scenario::{Stored, Story};
+use crate::mutations::{base, changed, extended, extended_then, last_entry, responses};
+use crate::scenario::{RunFiles, Scenario};
 
-/// Results outlive the story.
+/// A TTL that outlasts the scenario.
 const LONG_MS: u64 = 3_600_000;
 
 struct Rule {
-    says: &'static str,
-    /// Who finds something, and what all its findings say.
-    found: &'static [(&'static str, &'static str)],
-    make: fn() -> Stored,
+    description: &'static str,
+    /// The checkers that must fail, each with text that all of its findings must contain.
+    expected: &'static [(&'static str, &'static str)],
+    make: fn() -> RunFiles,
 }
 
 const fn rule(
-    says: &'static str,
-    found: &'static [(&'static str, &'static str)],
-    make: fn() -> Stored,
+    description: &'static str,
+    expected: &'static [(&'static str, &'static str)],
+    make: fn() -> RunFiles,
 ) -> Rule {
-    Rule { says, found, make }
+    Rule {
+        description,
+        expected,
+        make,
+    }
 }
 
 #[test]
-fn each_finding_is_what_one_change_alone_brings_about() {
+fn each_finding_is_triggered_by_a_single_mutation() {
     let folder = tempfile::tempdir().unwrap();
     let mut rules = in_the_ledger();
     rules.extend(requests::all());
@@ -39,22 +43,37 @@ fn each_finding_is_what_one_change_alone_brings_about() {
     rules.extend(signed::all());
     rules.extend(run::all());
     let mut problems = Vec::new();
-    for (at, Rule { says, found, make }) in rules.iter().enumerate() {
+    for (
+        at,
+        Rule {
+            description,
+            expected,
+            make,
+        },
+    ) in rules.iter().enumerate()
+    {
         let path = folder.path().join(at.to_string());
         make().write(&path);
-        for judgement in check::judge(&Run::read(&path).unwrap()) {
-            let wanted = found.iter().find(|(name, _)| *name == judgement.checker);
+        for check_result in check::check_all(&Run::read(&path).unwrap()) {
+            let wanted = expected
+                .iter()
+                .find(|(name, _)| *name == check_result.checker);
             let is_right = match wanted {
                 Some((_, text)) => {
-                    let says = |finding: &String| finding.contains(text);
-                    judgement.verdict != Verdict::True && judgement.findings.iter().all(says)
+                    let description = |finding: &String| finding.contains(text);
+                    check_result.verdict != Verdict::True
+                        && check_result.findings.iter().all(description)
                 }
-                // Signatures are 28 KB, so nothing here is signed.
-                None if judgement.checker == "signatures" => judgement.verdict == Verdict::Unknown,
-                None => judgement.verdict == Verdict::True,
+                // Signatures take 28 KB, so these runs are unsigned.
+                None if check_result.checker == "signatures" => {
+                    check_result.verdict == Verdict::Unknown
+                }
+                None => check_result.verdict == Verdict::True,
             };
             if !is_right {
-                problems.push(format!("{says}: want {wanted:?}, got {judgement:?}"));
+                problems.push(format!(
+                    "{description}: want {wanted:?}, got {check_result:?}"
+                ));
             }
         }
     }
@@ -62,33 +81,33 @@ fn each_finding_is_what_one_change_alone_brings_about() {
     println!("{} changes", rules.len());
 }
 
-/// The entry that the last answer rests on.
-fn last(run: &mut Stored, change: fn(&mut Value)) {
+/// Changes the entry that backs the last response.
+fn last(run: &mut RunFiles, change: fn(&mut Value)) {
     run.rewrite(|entries| change(entries.last_mut().unwrap()));
 }
 
-/// A result whose deadline the log notices by itself.
-fn expired_by_the_log(story: &mut Story) {
-    story.ask(0, &story.revoke("k2", "A"));
-    story.ask(0, &story.set("k2", "S", 200));
-    story.wait(1_500);
-    story.tick();
+/// Adds a result that the log expires by itself.
+fn expired_by_the_log(scenario: &mut Scenario) {
+    scenario.invoke(0, &scenario.revoke("k2", "A"));
+    scenario.invoke(0, &scenario.set("k2", "S", 200));
+    scenario.wait(1_500);
+    scenario.tick();
 }
 
 fn in_the_ledger() -> Vec<Rule> {
     vec![
         rule(
-            "An entry in the middle of the chain is about nothing",
+            "An entry has no subject",
             &[
                 ("chain", "no tenant or no subject"),
-                ("exactly_once", "its id stands for something else"),
-                ("ledger_order", "it answers another question"),
+                ("exactly_once", "its ID has an entry for another operation"),
+                ("ledger_order", "it records another operation"),
             ],
             || last_entry("subject", json!(5)),
         ),
         rule(
             "A second genesis",
-            &[("chain", "a genesis elsewhere")],
+            &[("chain", "the genesis entry is misplaced")],
             || {
                 changed(|run| {
                     run.rewrite(|entries| {
@@ -100,53 +119,54 @@ fn in_the_ledger() -> Vec<Rule> {
             },
         ),
         rule(
-            "What came before in the lifecycle is named by a word",
+            "`subject_prev` is a string",
             &[("chain", "is not event")],
             || last_entry("subject_prev", json!("none")),
         ),
         rule(
-            "The log named another write when it let a result expire",
-            &[("ledger_order", "it names another write")],
+            "An expiry refers to the wrong write",
+            &[("ledger_order", "it refers to another write")],
             || {
-                told_then(expired_by_the_log, |run| {
+                extended_then(expired_by_the_log, |run| {
                     last(run, |entry| entry["body"]["write_seq"] = json!(2));
                 })
             },
         ),
         rule(
-            "The log let a result expire twice",
-            &[("ledger_order", "it expires what is EXPIRED")],
+            "A result expires twice",
+            &[("ledger_order", "it expires a result that is EXPIRED")],
             || {
-                told_then(expired_by_the_log, |run| {
+                extended_then(expired_by_the_log, |run| {
                     run.rewrite(|entries| entries.push(entries.last().unwrap().clone()));
                 })
             },
         ),
-        rule("The log did what it should", &[], || {
-            told(expired_by_the_log)
-        }),
+        rule("A correct expiry", &[], || extended(expired_by_the_log)),
         rule(
-            "An entry of a kind that there is not",
+            "An entry has an unknown operation",
             &[
-                ("exactly_once", "nobody asked for it"),
+                ("exactly_once", "no operation requested it"),
                 ("ledger_order", "is not understood"),
             ],
-            || changed(|run| run.rewrite(|entries| strange(entries, "cache.strange"))),
+            || changed(|run| run.rewrite(|entries| append_with_op(entries, "cache.strange"))),
         ),
         rule(
             "An operation on models",
             &[
-                ("exactly_once", "nobody asked for it"),
-                ("ledger_order", "with models or without a lookup"),
+                ("exactly_once", "no operation requested it"),
+                (
+                    "ledger_order",
+                    "is not modelled (model operation or result-only)",
+                ),
             ],
-            || changed(|run| run.rewrite(|entries| strange(entries, "model.supersede"))),
+            || changed(|run| run.rewrite(|entries| append_with_op(entries, "model.supersede"))),
         ),
         rule(
-            "No node holds anything",
+            "Every ledger is empty",
             &[
-                ("chain", "holds no entry"),
+                ("chain", "has no entries"),
                 ("checkpoints", ""),
-                ("exactly_once", "there was nothing to judge"),
+                ("exactly_once", "there was nothing to check"),
                 ("ledger_order", "there is no such entry: lost"),
                 ("receipts", "is not in the ledger any more"),
                 ("set_full", "is lost on nodes"),
@@ -156,8 +176,8 @@ fn in_the_ledger() -> Vec<Rule> {
     ]
 }
 
-/// A copy of the last entry as another request's, of another kind.
-fn strange(entries: &mut Vec<Value>, op: &str) {
+/// Appends a copy of the last entry with a new request ID and another operation.
+fn append_with_op(entries: &mut Vec<Value>, op: &str) {
     let mut entry = entries.last().unwrap().clone();
     let id = entry["request_id"].as_str().unwrap().replace("-8", "-9");
     entry["request_id"] = json!(id);
@@ -165,14 +185,14 @@ fn strange(entries: &mut Vec<Value>, op: &str) {
     entries.push(entry);
 }
 
-/// A folder that is no run is an error, never an empty run.
+/// An invalid directory is an error, never an empty run.
 #[test]
-fn what_is_no_run_is_refused() {
+fn an_invalid_run_directory_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("run");
     let mut run = base();
     run.write(&path);
-    let problem = |name: &str, text: Option<&str>| {
+    let read_error = |name: &str, text: Option<&str>| {
         let file = path.join(name);
         let before = std::fs::read(&file).ok();
         match text {
@@ -186,9 +206,9 @@ fn what_is_no_run_is_refused() {
         }
         error
     };
-    answers(&mut run).next().unwrap().seq += 1;
+    responses(&mut run).next().unwrap().seq += 1;
     let other = run.history.to_jsonl();
-    for (name, text, says) in [
+    for (name, text, description) in [
         ("run.json", None, "is missing"),
         ("run.json", Some("{}"), "missing field"),
         ("chain-1.jsonl", None, "is missing"),
@@ -197,8 +217,8 @@ fn what_is_no_run_is_refused() {
         ("history.jsonl", Some(&*other), "differ"),
         ("receipts.jsonl", Some("{}\n"), "line 1"),
     ] {
-        let error = problem(name, text);
-        assert!(error.contains(says), "{name}: {error}");
+        let error = read_error(name, text);
+        assert!(error.contains(description), "{name}: {error}");
     }
     assert!(Run::read(&path).is_ok());
 }

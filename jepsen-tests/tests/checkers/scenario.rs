@@ -1,10 +1,10 @@
-//! A run told step by step, and the folder that stores it.
+//! Builds a run step by step, and the files that store it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use candor_jepsen::history::{
-    Answer, Asked, Event, Fault, Found, History, Process, Step, Trouble, What,
+    Event, EventKind, Fault, History, Invocation, OpError, OpResult, Process, Response, Step,
 };
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic, assemble_note};
 use candor_ledger::digest::ChainHash;
@@ -20,24 +20,24 @@ use serde_json::{Value, json};
 use crate::world::{ACTOR, COSIGNERS, KEYS, ORIGIN, World, bytes_from, output};
 
 const MS: u64 = 1_000_000;
-/// Results outlive the story.
+/// A TTL that outlasts the scenario.
 const LONG_MS: u64 = 3_600_000;
-/// A result that does not.
+/// A TTL that expires during it.
 const SHORT_MS: u64 = 200;
 
-/// The teller.
-pub(crate) struct Story {
+/// The builder of a run.
+pub(crate) struct Scenario {
     world: World,
     now_ns: u64,
     sealed: Option<u64>,
     process: BTreeMap<u64, u64>,
     history: History,
     receipts: Vec<(u64, u64)>,
-    /// Lines known by a name.
+    /// The keys by name.
     pub(crate) keys: BTreeMap<&'static str, String>,
 }
 
-impl Story {
+impl Scenario {
     pub(crate) fn new() -> Self {
         let mut world = World::new();
         let names = ["k1", "k2", "k3", "k4"];
@@ -61,90 +61,95 @@ impl Story {
         self.sealed = u64::try_from(self.world.lines.len()).ok();
     }
 
-    /// Lets the log notice what is overdue.
+    /// Lets the log expire overdue results.
     pub(crate) fn tick(&mut self) {
         self.world.tick(self.now_ns);
     }
 
-    /// A question that is answered.
-    pub(crate) fn ask(&mut self, thread: u64, asked: &Asked) -> Answer {
-        self.record(thread, What::Asked(asked.clone()));
-        let mut answer = if let Asked::Receipt { seq } = asked {
+    /// Performs a successful operation.
+    pub(crate) fn invoke(&mut self, thread: u64, invocation: &Invocation) -> Response {
+        self.record(thread, EventKind::Invoke(invocation.clone()));
+        let mut response = if let Invocation::Receipt { seq } = invocation {
             let index = self.history.events.last().unwrap().index;
             self.receipts.push((index, *seq));
-            Answer::new(*seq, Found::Proved)
+            Response::new(*seq, OpResult::Proved)
         } else {
             let id = self.world.fresh_id(self.now_ns);
-            self.world.ask(self.now_ns, id, asked)
+            self.world.invoke(self.now_ns, id, invocation)
         };
-        answer.size = self.sealed;
-        self.answer(thread, asked, &answer);
-        answer
+        response.size = self.sealed;
+        self.response(thread, invocation, &response);
+        response
     }
 
-    /// One id, sent twice: the second is answered what the first did.
-    pub(crate) fn ask_twice(&mut self, thread: u64, asked: &Asked) {
+    /// Sends one request ID twice. The second attempt gets the first one's response.
+    pub(crate) fn invoke_twice(&mut self, thread: u64, invocation: &Invocation) {
         let id = self.world.fresh_id(self.now_ns);
         for _ in 0..2 {
-            self.record(thread, What::Asked(asked.clone()));
-            let answer = self.world.ask(self.now_ns, id, asked);
-            self.answer(thread, asked, &answer);
+            self.record(thread, EventKind::Invoke(invocation.clone()));
+            let response = self.world.invoke(self.now_ns, id, invocation);
+            self.response(thread, invocation, &response);
         }
     }
 
-    /// A change done a second time, by a cluster that forgot the first, and answered under the same id.
-    pub(crate) fn ask_as(&mut self, thread: u64, asked: &Asked, id: String) {
+    /// Applies a change a second time under the same ID, like a cluster that forgot the first.
+    pub(crate) fn invoke_with_id(&mut self, thread: u64, invocation: &Invocation, id: String) {
         let again = self.world.fresh_id(self.now_ns);
-        self.record(thread, What::Asked(asked.clone()));
-        let mut answer = self.world.ask(self.now_ns, again, asked);
+        self.record(thread, EventKind::Invoke(invocation.clone()));
+        let mut response = self.world.invoke(self.now_ns, again, invocation);
         let line = self.world.lines.last_mut().unwrap();
         *line = line.replace(&again.to_string(), &id);
-        answer.request = Some(id);
-        self.answer(thread, asked, &answer);
+        response.request = Some(id);
+        self.response(thread, invocation, &response);
     }
 
-    /// Has each of the last two answers tell the other's entry.
-    pub(crate) fn swap_last_two_answers(&mut self) {
-        let answers = self.history.events.iter_mut().rev();
-        let mut answers = answers.filter_map(|event| match &mut event.what {
-            What::Answered { answer, .. } => Some(answer),
+    /// Swaps the last two responses.
+    pub(crate) fn swap_last_two_responses(&mut self) {
+        let responses = self.history.events.iter_mut().rev();
+        let mut responses = responses.filter_map(|event| match &mut event.kind {
+            EventKind::Ok { response, .. } => Some(response),
             _ => None,
         });
-        let (last, before) = (answers.next().unwrap(), answers.next().unwrap());
+        let (last, before) = (responses.next().unwrap(), responses.next().unwrap());
         std::mem::swap(last, before);
     }
 
-    /// A question that is never answered, and takes effect or does not.
-    pub(crate) fn ask_in_vain(&mut self, thread: u64, asked: &Asked, takes_effect: bool) {
-        self.record(thread, What::Asked(asked.clone()));
+    /// Performs an operation that never gets a response, and may or may not take effect.
+    pub(crate) fn invoke_unknown(
+        &mut self,
+        thread: u64,
+        invocation: &Invocation,
+        takes_effect: bool,
+    ) {
+        self.record(thread, EventKind::Invoke(invocation.clone()));
         let id = takes_effect.then(|| {
             let id = self.world.fresh_id(self.now_ns);
-            self.world.ask(self.now_ns, id, asked);
+            self.world.invoke(self.now_ns, id, invocation);
             id
         });
-        let is_change = asked.f().is_change();
+        let is_change = invocation.f().is_change();
         let error = if is_change {
             "OUTCOME_UNKNOWN"
         } else {
             "UNAVAILABLE"
         };
-        let trouble = Trouble {
-            f: asked.f(),
+        let failure = OpError {
+            f: invocation.f(),
             error: error.to_owned(),
             request: id.filter(|_| is_change).map(|id| id.to_string()),
         };
-        self.record(thread, What::Unknown(trouble));
+        self.record(thread, EventKind::Info(failure));
         *self.process.get_mut(&thread).unwrap() += 3;
     }
 
-    pub(crate) fn fail(&mut self, thread: u64, asked: &Asked) {
-        self.record(thread, What::Asked(asked.clone()));
-        let trouble = Trouble {
-            f: asked.f(),
+    pub(crate) fn fail(&mut self, thread: u64, invocation: &Invocation) {
+        self.record(thread, EventKind::Invoke(invocation.clone()));
+        let failure = OpError {
+            f: invocation.f(),
             error: "INVALID_FIELD".to_owned(),
             request: None,
         };
-        self.record(thread, What::Failed(trouble));
+        self.record(thread, EventKind::Fail(failure));
     }
 
     pub(crate) fn fault(&mut self, name: &str, step: Step) {
@@ -154,112 +159,112 @@ impl Story {
             step,
             nodes: vec![3],
         };
-        self.push(Process::Nemesis, None, What::Fault(fault));
+        self.push(Process::Nemesis, None, EventKind::Fault(fault));
     }
 
-    pub(crate) fn get(&self, key: &str) -> Asked {
+    pub(crate) fn get(&self, key: &str) -> Invocation {
         let key = self.keys[key].clone();
-        Asked::Get { key }
+        Invocation::Get { key }
     }
 
-    pub(crate) fn set(&self, key: &str, name: &str, ttl_ms: u64) -> Asked {
-        Asked::Set {
+    pub(crate) fn set(&self, key: &str, name: &str, ttl_ms: u64) -> Invocation {
+        Invocation::Set {
             key: self.keys[key].clone(),
             output: output(name),
             ttl_ms,
         }
     }
 
-    pub(crate) fn revoke(&self, key: &str, name: &str) -> Asked {
+    pub(crate) fn revoke(&self, key: &str, name: &str) -> Invocation {
         let (key, output) = (self.keys[key].clone(), output(name));
-        Asked::Revoke { key, output }
+        Invocation::Revoke { key, output }
     }
 
-    pub(crate) fn reinstate(&self, key: &str, name: &str) -> Asked {
+    pub(crate) fn reinstate(&self, key: &str, name: &str) -> Invocation {
         let (key, output) = (self.keys[key].clone(), output(name));
-        Asked::Reinstate { key, output }
+        Invocation::Reinstate { key, output }
     }
 
-    fn answer(&mut self, thread: u64, asked: &Asked, answer: &Answer) {
-        let (f, answer) = (asked.f(), answer.clone());
-        self.record(thread, What::Answered { f, answer });
+    fn response(&mut self, thread: u64, invocation: &Invocation, response: &Response) {
+        let (f, response) = (invocation.f(), response.clone());
+        self.record(thread, EventKind::Ok { f, response });
     }
 
-    fn record(&mut self, thread: u64, what: What) {
+    fn record(&mut self, thread: u64, kind: EventKind) {
         self.wait(1);
         let process = Process::Client(self.process[&thread]);
-        self.push(process, Some(thread + 1), what);
+        self.push(process, Some(thread + 1), kind);
     }
 
-    fn push(&mut self, process: Process, node: Option<u64>, what: What) {
+    fn push(&mut self, process: Process, node: Option<u64>, kind: EventKind) {
         self.history.events.push(Event {
             index: u64::try_from(self.history.events.len()).unwrap(),
             time_ns: self.now_ns,
             process,
             node,
-            what,
+            kind,
         });
     }
 
-    /// The story that most of the corpus changes one thing of: every operation, every state, a fault, what is
-    /// unknown, and an answer at the end that no checkpoint covers.
-    pub(crate) fn whole() -> Self {
-        let mut story = Self::new();
-        story.first_life();
-        story.unknown_ones();
-        story.second_life();
-        story
+    /// Builds the base scenario of the corpus: every operation and state, a fault, unknown
+    /// outcomes, and a final response that no checkpoint covers.
+    pub(crate) fn base() -> Self {
+        let mut scenario = Self::new();
+        scenario.first_part();
+        scenario.unknown_outcomes();
+        scenario.second_part();
+        scenario
     }
 
-    /// Set, hit, conflict, renewal, revocation, next version.
-    fn first_life(&mut self) {
-        let first = self.ask(0, &self.set("k1", "A", LONG_MS));
+    /// Covers set, hit, conflict, renewal, revocation and a new version.
+    fn first_part(&mut self) {
+        let first = self.invoke(0, &self.set("k1", "A", LONG_MS));
         self.seal();
         let index = 0;
         self.receipts.push((index, first.seq));
-        self.ask(1, &self.get("k1"));
-        self.ask(0, &self.set("k1", "B", LONG_MS));
-        self.ask(1, &self.set("k1", "A", LONG_MS));
+        self.invoke(1, &self.get("k1"));
+        self.invoke(0, &self.set("k1", "B", LONG_MS));
+        self.invoke(1, &self.set("k1", "A", LONG_MS));
         self.fault("kill", Step::Start);
-        self.ask(0, &self.revoke("k1", "A"));
-        self.ask(1, &self.get("k1"));
-        self.ask(0, &self.set("k1", "A", LONG_MS));
-        self.ask(1, &self.set("k1", "B", LONG_MS));
+        self.invoke(0, &self.revoke("k1", "A"));
+        self.invoke(1, &self.get("k1"));
+        self.invoke(0, &self.set("k1", "A", LONG_MS));
+        self.invoke(1, &self.set("k1", "B", LONG_MS));
         self.seal();
-        self.ask(1, &self.get("k1"));
+        self.invoke(1, &self.get("k1"));
     }
 
-    fn unknown_ones(&mut self) {
-        self.ask_in_vain(2, &self.set("k2", "A", LONG_MS), true);
-        self.ask_in_vain(1, &self.get("k4"), true);
-        self.ask_in_vain(0, &self.get("k4"), false);
+    fn unknown_outcomes(&mut self) {
+        self.invoke_unknown(2, &self.set("k2", "A", LONG_MS), true);
+        self.invoke_unknown(1, &self.get("k4"), true);
+        self.invoke_unknown(0, &self.get("k4"), false);
         self.fault("kill", Step::Stop);
         self.fail(0, &self.set("k2", "C", LONG_MS));
         self.seal();
     }
 
-    /// Expiry, supersession, reinstatement, a receipt of long ago.
-    fn second_life(&mut self) {
-        self.ask(0, &self.set("k3", "C", SHORT_MS));
+    /// Covers expiry, supersession, reinstatement and a receipt for an old entry.
+    fn second_part(&mut self) {
+        self.invoke(0, &self.set("k3", "C", SHORT_MS));
         self.seal();
-        self.ask(1, &self.get("k3"));
+        self.invoke(1, &self.get("k3"));
         self.wait(SHORT_MS + 100);
-        self.ask(1, &self.get("k3"));
-        self.ask(0, &self.set("k3", "D", LONG_MS));
+        self.invoke(1, &self.get("k3"));
+        self.invoke(0, &self.set("k3", "D", LONG_MS));
         let (key, successor) = (self.keys["k3"].clone(), self.keys["k1"].clone());
-        self.ask(0, &Asked::Supersede { key, successor });
-        self.ask(1, &self.get("k3"));
-        self.ask(0, &self.set("k3", "C", LONG_MS));
-        self.ask(2, &self.reinstate("k1", "A"));
-        self.ask(1, &Asked::Receipt { seq: 2 });
+        self.invoke(0, &Invocation::Supersede { key, successor });
+        self.invoke(1, &self.get("k3"));
+        self.invoke(0, &self.set("k3", "C", LONG_MS));
+        self.invoke(2, &self.reinstate("k1", "A"));
+        self.invoke(1, &Invocation::Receipt { seq: 2 });
         self.seal();
-        self.ask(0, &self.set("k4", "E", LONG_MS));
+        self.invoke(0, &self.set("k4", "E", LONG_MS));
     }
 
-    /// What is stored of it.
-    pub(crate) fn stored(self) -> Stored {
+    /// Converts the scenario to the contents of its files.
+    pub(crate) fn stored(self) -> RunFiles {
         let chains = BTreeMap::from([(1, self.world.lines)]);
-        let mut stored = Stored {
+        let mut stored = RunFiles {
             plan: plan(),
             history: self.history,
             chains,
@@ -294,28 +299,28 @@ fn plan() -> Value {
     })
 }
 
-/// The files of a run before they are files.
+/// The in-memory contents of a run's files.
 #[derive(Clone)]
-pub(crate) struct Stored {
+pub(crate) struct RunFiles {
     pub(crate) plan: Value,
     pub(crate) history: History,
     pub(crate) chains: BTreeMap<u64, Vec<String>>,
     pub(crate) checkpoints: Vec<String>,
     pub(crate) receipts: Vec<(u64, String)>,
-    /// Ledgers of nodes that left.
+    /// The ledgers of removed nodes.
     pub(crate) left: BTreeMap<u64, Vec<String>>,
-    /// Whom clients did not believe.
+    /// The endpoints that clients could not verify.
     pub(crate) blamed: Vec<Value>,
-    /// In place of the cluster's own.
+    /// Overrides the cluster's own policy.
     pub(crate) policy: Option<String>,
-    /// Receipts to be made: operation and entry.
+    /// The receipts to generate, as operation index and sequence number.
     given: Vec<(u64, u64)>,
     pub(crate) is_signed: bool,
 }
 
-impl Stored {
-    /// Makes another ledger of these entries, as a cluster that lies to everybody would: links, checkpoints
-    /// and receipts fit.
+impl RunFiles {
+    /// Rewrites the ledger consistently, like a cluster that lies to everyone: links, checkpoints
+    /// and receipts all match.
     pub(crate) fn rewrite(&mut self, change: impl FnOnce(&mut Vec<Value>)) {
         let parse = |line: &String| serde_json::from_str(line).unwrap();
         let mut entries: Vec<Value> = self.chains[&1].iter().map(parse).collect();
@@ -327,14 +332,14 @@ impl Stored {
         self.prove();
     }
 
-    /// Has a second node hold the same.
+    /// Adds a second node with the same ledger.
     pub(crate) fn second_node(&mut self) -> &mut Vec<String> {
         self.plan["nodes"] = json!([1, 2]);
         let lines = self.chains[&1].clone();
         self.chains.entry(2).or_insert(lines)
     }
 
-    /// Checkpoints of all seals, and the receipts under the newest.
+    /// Generates a checkpoint for every seal, and the receipts.
     pub(crate) fn prove(&mut self) {
         let lines = &self.chains[&1];
         let mut nodes = MemoryNodes::new();
@@ -375,7 +380,7 @@ impl Stored {
         self.receipts = self.given.iter().map(receipt).collect();
     }
 
-    /// Everything by file name.
+    /// Returns the contents by file name.
     pub(crate) fn files(&self) -> BTreeMap<String, String> {
         let lines = |lines: &[String]| lines.iter().map(|line| line.clone() + "\n").collect();
         let seen = |note: &String| json!({"node": 1, "time": 0, "note": note}).to_string();
@@ -418,7 +423,7 @@ impl Stored {
     }
 }
 
-/// Entries in this order, with the links and ordinals that belong to it.
+/// Encodes the entries in this order, with matching links and ordinals.
 fn linked(entries: Vec<Value>) -> Vec<String> {
     let mut prev = ChainHash::EMPTY;
     let mut ends: BTreeMap<(String, String), (u64, u64)> = BTreeMap::new();
@@ -440,7 +445,7 @@ fn linked(entries: Vec<Value>) -> Vec<String> {
     lines
 }
 
-/// Real signatures are 28 KB of text, so most of the corpus does without.
+/// Builds a note. Real signatures take 28 KB, so most of the corpus omits them.
 fn note(checkpoint: &Checkpoint, is_signed: bool) -> Note {
     let text = checkpoint.text();
     if !is_signed {

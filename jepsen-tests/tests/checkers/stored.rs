@@ -1,4 +1,4 @@
-//! A stored run of a cluster, and copies of it with one thing damaged: `jepsen-tests/stored/`.
+//! Checks a stored cluster run in `jepsen-tests/stored/`, and copies of it with one defect each.
 
 use std::path::{Path, PathBuf};
 
@@ -7,59 +7,56 @@ use serde_json::{Value, json};
 
 use crate::orders;
 
-/// What is done to a copy, and by whom that must be found: checker, and a part of what it says.
+/// A defect, and the checkers that must find it, each with part of its finding.
 struct Damage {
-    what: &'static str,
-    done: fn(&Path),
-    found: &'static [(&'static str, &'static str)],
-    /// Whether an order of the answers is possible after it.
+    description: &'static str,
+    apply: fn(&Path),
+    expected_findings: &'static [(&'static str, &'static str)],
+    /// Whether the history is still linearizable.
     orders: bool,
 }
 
 const DAMAGES: [Damage; 5] = [
     Damage {
-        what: "an acknowledged set is in no ledger any more, nor is what followed",
-        done: lose,
-        found: &[
+        description: "an acknowledged set and all later entries are lost",
+        apply: lose,
+        expected_findings: &[
             (
                 "set_full",
                 "set acme/cc4949f7 7dfa817b -> written v2 is lost on nodes [1, 2, 3]",
             ),
             ("ledger_order", "there is no such entry: lost"),
             ("receipts", "entry 168 is not in the ledger any more"),
-            (
-                "checkpoints",
-                "of size 170 is of more entries than any node holds",
-            ),
+            ("checkpoints", "of size 170 is larger than every ledger"),
         ],
         orders: true,
     },
     Damage {
-        what: "a lookup was served another result's value",
-        done: serve_another,
-        found: &[
+        description: "a lookup was served another result's value",
+        apply: serve_another,
+        expected_findings: &[
             (
                 "cache_validity",
-                "get acme/682ef582 -> hit cbbeeb1b v1: nobody had recorded this output",
+                "get acme/682ef582 -> hit cbbeeb1b v1: this output was never stored",
             ),
             (
                 "ledger_order",
-                "-> hit cbbeeb1b v1: it says hit 9c5087a4 v1",
+                "-> hit cbbeeb1b v1: it records hit 9c5087a4 v1",
             ),
             (
                 "wgl",
-                "key `acme/682ef582`: no order of its 22 operations is possible",
+                "key `acme/682ef582`: its 22 operations are not linearizable",
             ),
         ],
         orders: false,
     },
     Damage {
-        what: "a node showed the checkpoint of another history",
-        done: fork,
-        found: &[
+        description: "a node served a checkpoint of another history",
+        apply: fork,
+        expected_findings: &[
             (
                 "checkpoints",
-                "the checkpoint of size 63 has not the root of the ledger there",
+                "the checkpoint of size 63 does not match the ledger's root",
             ),
             (
                 "checkpoints",
@@ -70,48 +67,52 @@ const DAMAGES: [Damage; 5] = [
         orders: true,
     },
     Damage {
-        what: "a lookup was answered from before a supersession that had been acknowledged",
-        done: answer_from_the_past,
-        found: &[
+        description: "a lookup returned a result from before an acknowledged supersession",
+        apply: serve_stale_result,
+        expected_findings: &[
             (
                 "cache_validity",
-                "hit 2e8ec2a4 v2: its key was superseded, answered at 8073.000 ms",
+                "hit 2e8ec2a4 v2: its key was superseded, acknowledged at 8073.000 ms",
             ),
             (
                 "ledger_order",
-                "stands at 129, though [222] was answered before with 155",
+                "is at 129, although [222] completed earlier at 155",
             ),
-            ("session", "it stands at 132, the one before at Some(155)"),
+            ("session", "its entry is 132, after the previous Some(155)"),
             (
                 "wgl",
-                "key `acme/13d84021`: no order of its 20 operations is possible",
+                "key `acme/13d84021`: its 20 operations are not linearizable",
             ),
         ],
         orders: false,
     },
     Damage {
-        what: "a set that took effect is told to have failed for sure",
-        done: deny,
-        found: &[(
+        description: "a set that took effect is recorded as a definite failure",
+        apply: deny,
+        expected_findings: &[(
             "exactly_once",
-            "entry Some(165), `cache.write`: nobody asked for it",
+            "entry Some(165), `cache.write`: no operation requested it",
         )],
         orders: true,
     },
 ];
 
 #[test]
-fn a_stored_run_is_right_and_each_damaged_copy_of_it_wrong_for_its_own_reason() {
+fn a_stored_run_is_valid_and_each_damaged_copy_fails_for_its_own_reason() {
     let good = Run::read(&stored()).unwrap();
-    for judgement in check::judge(&good) {
-        let (checker, findings) = (judgement.checker, &judgement.findings);
-        assert_eq!(judgement.verdict, Verdict::True, "{checker}: {findings:?}");
+    for check_result in check::check_all(&good) {
+        let (checker, findings) = (check_result.checker, &check_result.findings);
+        assert_eq!(
+            check_result.verdict,
+            Verdict::True,
+            "{checker}: {findings:?}"
+        );
     }
 
     for Damage {
-        what,
-        done,
-        found,
+        description,
+        apply,
+        expected_findings,
         orders,
     } in DAMAGES
     {
@@ -120,31 +121,32 @@ fn a_stored_run_is_right_and_each_damaged_copy_of_it_wrong_for_its_own_reason() 
             let entry = entry.unwrap();
             std::fs::copy(entry.path(), folder.path().join(entry.file_name())).unwrap();
         }
-        done(folder.path());
+        apply(folder.path());
         let run = Run::read(folder.path()).unwrap();
-        let judgements = check::judge(&run);
-        for judgement in &judgements {
-            let (checker, findings) = (judgement.checker, &judgement.findings);
-            let due = found.iter().filter(|(by, _)| *by == checker);
+        let check_results = check::check_all(&run);
+        for check_result in &check_results {
+            let (checker, findings) = (check_result.checker, &check_result.findings);
+            let due = expected_findings.iter().filter(|(by, _)| *by == checker);
             for (_, part) in due.clone() {
-                let says = findings.iter().any(|finding| finding.contains(part));
+                let is_reported = findings.iter().any(|finding| finding.contains(part));
                 assert!(
-                    says,
-                    "{what}: {checker} does not say `{part}`: {findings:?}"
+                    is_reported,
+                    "{description}: {checker} does not report `{part}`: {findings:?}"
                 );
             }
             let expected = [Verdict::True, Verdict::False][usize::from(due.count() > 0)];
             assert_eq!(
-                judgement.verdict, expected,
-                "{what}: {checker}: {findings:?}"
+                check_result.verdict, expected,
+                "{description}: {checker}: {findings:?}"
             );
         }
-        let (product, _) = orders::agree(&run.history, what);
-        assert_eq!(product, orders, "{what}");
+        let (product, _) = orders::agree(&run.history, description);
+        assert_eq!(product, orders, "{description}");
     }
 }
 
-/// And for others, which are too large to be kept here: `CANDOR_RUNS=DIR:DIR cargo test -p candor-jepsen --test checkers order`.
+/// To check other runs too: `CANDOR_RUNS=DIR:DIR cargo test -p candor-jepsen --test checkers
+/// order`.
 #[test]
 fn both_searches_find_an_order_for_the_stored_run() {
     let named = std::env::var_os("CANDOR_RUNS").unwrap_or_else(|| stored().into());
@@ -159,7 +161,7 @@ fn stored() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("stored/sim-2")
 }
 
-/// Rewrites a file of lines.
+/// Rewrites a file line by line.
 fn edit(file: &Path, change: impl FnOnce(&mut Vec<String>)) {
     let text = std::fs::read_to_string(file).unwrap();
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
@@ -212,16 +214,16 @@ fn fork(folder: &Path) {
     });
 }
 
-fn answer_from_the_past(folder: &Path) {
+fn serve_stale_result(folder: &Path) {
     edit_events(folder, [243, 294], |[before, later]| {
         std::mem::swap(&mut before["value"], &mut later["value"]);
     });
 }
 
 fn deny(folder: &Path) {
-    edit_events(folder, [312], |[answer]| {
-        answer["type"] = json!("fail");
-        answer["error"] = json!("INVALID_FIELD");
-        answer["value"] = json!({});
+    edit_events(folder, [312], |[response]| {
+        response["type"] = json!("fail");
+        response["error"] = json!("INVALID_FIELD");
+        response["value"] = json!({});
     });
 }

@@ -1,13 +1,13 @@
-//! A cluster that is always right: the product's own rules over a ledger in memory.
+//! A cluster that is always correct: the product's own rules over an in-memory ledger.
 //!
-//! What it answers is the measure of the checkers' own model: a run of it that a checker refuses shows that
-//! the model is not the product's.
+//! It is the reference for the checkers' model. If a checker rejects one of its runs, the model
+//! differs from the product.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use candor_client::Fields as _;
-use candor_jepsen::history::{Answer, Asked, Found};
+use candor_jepsen::history::{Invocation, OpResult, Response};
 use candor_jepsen::workload;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Subject, Told};
@@ -24,10 +24,10 @@ pub(crate) const ORIGIN: &str = "log.example/acme";
 pub(crate) const TENANT: &str = "acme";
 pub(crate) const ACTOR: &str = "service-a";
 
-/// Where ledger time stands when the harness's clock stands at 0: 2026-05-14T10:00:00Z.
+/// The ledger's time when the harness's clock is 0: 2026-05-14T10:00:00Z.
 const START_US: u64 = 1_778_752_800_000_000;
 
-/// Making the keys takes longer than everything else.
+/// Shared, because generating the keys takes longer than everything else.
 pub(crate) static KEYS: LazyLock<SigningKeys> =
     LazyLock::new(|| SigningKeys::generate(ORIGIN, &mut bytes_from("log")).unwrap());
 
@@ -39,7 +39,7 @@ pub(crate) static COSIGNERS: LazyLock<Vec<CosignerKey>> = LazyLock::new(|| {
     (1..=3).map(key).collect()
 });
 
-/// A ledger of its genesis.
+/// A ledger with only its genesis entry.
 static FIRST: LazyLock<World> = LazyLock::new(|| {
     let mut world = World {
         state: MemoryState::new(),
@@ -72,7 +72,7 @@ pub(crate) struct World {
     pub(crate) lines: Vec<String>,
     commands: u64,
     requests: u64,
-    /// What each key is the fingerprint of.
+    /// The fingerprint fields of each key.
     fields: BTreeMap<String, FingerprintFields>,
 }
 
@@ -81,7 +81,7 @@ impl World {
         FIRST.clone()
     }
 
-    /// The key of a computation known by a name.
+    /// Returns the key of a named result.
     pub(crate) fn key(&mut self, name: &str) -> String {
         let fields = workload::fields(name).to_fingerprint_fields().unwrap();
         let key = format!("{TENANT}/{}", fields.fingerprint().to_hex());
@@ -89,7 +89,7 @@ impl World {
         key
     }
 
-    /// An id that no request had.
+    /// Returns an unused request ID.
     pub(crate) fn fresh_id(&mut self, now_ns: u64) -> RequestId {
         self.requests += 1;
         let mut bytes = [0; 16];
@@ -101,26 +101,31 @@ impl World {
         RequestId::from_bytes(bytes).unwrap()
     }
 
-    /// Lets a request take effect; answers it.
-    pub(crate) fn ask(&mut self, now_ns: u64, id: RequestId, asked: &Asked) -> Answer {
+    /// Applies a request and returns its response.
+    pub(crate) fn invoke(
+        &mut self,
+        now_ns: u64,
+        id: RequestId,
+        invocation: &Invocation,
+    ) -> Response {
         let request = Request {
             tenant: TENANT.to_owned(),
             actor: ACTOR.to_owned(),
             request_id: id,
-            operation: self.operation(asked),
+            operation: self.operation(invocation),
         };
         let outcome = self.command(now_ns, &[Item::Client(request)], false);
-        let answer = answer(outcome, id);
-        assert!(matches!(asked, Asked::Receipt { .. }) || !self.lines.is_empty());
-        answer
+        let response = response(outcome, id);
+        assert!(matches!(invocation, Invocation::Receipt { .. }) || !self.lines.is_empty());
+        response
     }
 
-    /// Lets time take effect.
+    /// Applies a tick, which expires overdue results.
     pub(crate) fn tick(&mut self, now_ns: u64) {
         self.command(now_ns, &[Item::Tick], false);
     }
 
-    /// Closes the group; the size is then due for a checkpoint.
+    /// Appends a seal, so that the current size is due for a checkpoint.
     pub(crate) fn seal(&mut self, now_ns: u64) {
         self.command(now_ns, &[], true);
     }
@@ -140,18 +145,18 @@ impl World {
         decision.outcomes.pop()
     }
 
-    fn operation(&self, asked: &Asked) -> Operation {
+    fn operation(&self, invocation: &Invocation) -> Operation {
         let revoke = |key: &str, output: &str| Revoke {
             fingerprint: fingerprint(key),
             output_hash: hex::decode(output).unwrap().try_into().unwrap(),
             reason: "wrong".to_owned(),
         };
-        match asked {
-            Asked::Get { key } => Operation::Get(Get {
+        match invocation {
+            Invocation::Get { key } => Operation::Get(Get {
                 fingerprint: fingerprint(key),
                 semantic: None,
             }),
-            Asked::Set {
+            Invocation::Set {
                 key,
                 output,
                 ttl_ms,
@@ -164,24 +169,24 @@ impl World {
                 told: Told::default(),
                 semantic: None,
             })),
-            Asked::Revoke { key, output } => Operation::Revoke(revoke(key, output)),
-            Asked::Reinstate { key, output } => Operation::Reinstate(revoke(key, output)),
-            Asked::Supersede { key, successor } => Operation::Supersede(Supersede {
+            Invocation::Revoke { key, output } => Operation::Revoke(revoke(key, output)),
+            Invocation::Reinstate { key, output } => Operation::Reinstate(revoke(key, output)),
+            Invocation::Supersede { key, successor } => Operation::Supersede(Supersede {
                 fingerprint: fingerprint(key),
                 successor: fingerprint(successor),
                 reason: "newer".to_owned(),
             }),
-            Asked::Attest { .. } | Asked::Receipt { .. } => unreachable!("not asked here"),
+            Invocation::Attest { .. } | Invocation::Receipt { .. } => unreachable!("not used here"),
         }
     }
 }
 
-/// The digest of an output known by a name.
+/// Returns the digest of a named output.
 pub(crate) fn output(name: &str) -> String {
     hex::encode(sha3_256(name.as_bytes()))
 }
 
-/// The same bytes for the same seed.
+/// Returns a deterministic byte source for a seed.
 pub(crate) fn bytes_from(seed: &str) -> impl FnMut(&mut [u8]) + use<> {
     let (seed, mut block) = (seed.to_owned(), 0_u64);
     move |target: &mut [u8]| {
@@ -198,53 +203,53 @@ fn fingerprint(key: &str) -> Fingerprint {
     Fingerprint::parse(hex).unwrap()
 }
 
-fn answer(outcome: Option<Outcome>, id: RequestId) -> Answer {
-    let (seq, time, replayed, found) = match outcome.unwrap() {
+fn response(outcome: Option<Outcome>, id: RequestId) -> Response {
+    let (seq, time, replayed, result) = match outcome.unwrap() {
         Outcome::Hit(hit) => {
-            let found = Found::Hit {
+            let result = OpResult::Hit {
                 output: hex::encode(hit.held.output_hash),
                 version: hit.held.version,
                 write_seq: hit.held.write_seq.0,
             };
-            (hit.seq, hit.time, false, found)
+            (hit.seq, hit.time, false, result)
         }
         Outcome::Miss(miss) => {
             let reason = miss.reason.map(|by| key_of(&by));
-            (miss.seq, miss.time, false, Found::Missed(reason))
+            (miss.seq, miss.time, false, OpResult::Missed(reason))
         }
         Outcome::Answered(answered) => {
-            let found = found(answered.answer);
-            (answered.seq, answered.time, answered.replayed, found)
+            let result = op_result(answered.answer);
+            (answered.seq, answered.time, answered.replayed, result)
         }
         other => unreachable!("{other:?}"),
     };
-    Answer {
+    Response {
         seq: seq.0,
         time_us: Some(time.0),
         request: Some(id.to_string()),
         replayed,
         size: None,
-        found,
+        result,
     }
 }
 
-fn found(answer: rules::Answer) -> Found {
-    match answer {
-        rules::Answer::Conflict { held, .. } => Found::Conflict {
+fn op_result(response: rules::Answer) -> OpResult {
+    match response {
+        rules::Answer::Conflict { held, .. } => OpResult::Conflict {
             held: hex::encode(held),
         },
-        rules::Answer::Refused { refusal, .. } => Found::Refused {
+        rules::Answer::Refused { refusal, .. } => OpResult::Refused {
             reason: refusal.code().to_owned(),
             successor: refusal.successor().map(|by| key_of(&by)),
         },
-        rules::Answer::Reinstated { version, .. } => Found::Reinstated { version },
-        rules::Answer::Revoked { version } => Found::Revoked { version },
-        rules::Answer::Superseded { .. } => Found::Superseded,
+        rules::Answer::Reinstated { version, .. } => OpResult::Reinstated { version },
+        rules::Answer::Revoked { version } => OpResult::Revoked { version },
+        rules::Answer::Superseded { .. } => OpResult::Superseded,
         rules::Answer::Written {
             version,
             renewed,
             deadline,
-        } => Found::Written {
+        } => OpResult::Written {
             version,
             renewed,
             expires_us: deadline.0,
@@ -252,7 +257,7 @@ fn found(answer: rules::Answer) -> Found {
         rules::Answer::Attested
         | rules::Answer::Erased
         | rules::Answer::ModelSuperseded
-        | rules::Answer::Recorded => unreachable!("not asked here"),
+        | rules::Answer::Recorded => unreachable!("not used here"),
     }
 }
 

@@ -1,5 +1,5 @@
-//! A node that was away for longer than the Raft log reaches back, and one that is new, get the ledger by
-//! verified files: with clients writing, leaders dying and a source that lies.
+//! A node that was down beyond the Raft log's retention and a new node catch up by verified
+//! snapshot, while clients write, leaders are killed and a peer serves forged data.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -7,22 +7,22 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use candor_client::Client;
-use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_jepsen::workload::{self, Acknowledged, Load, get_all};
 use candor_ledger::tree::leaf_hash;
 
-/// The smallest that a node accepts: the log is purged after about a hundred requests.
+/// The minimum that a node accepts, so the log is purged after about 100 requests.
 const PURGE: &str = "purge_bytes = 65536";
-/// The liar has the lowest number, so it is asked first.
-const LIAR: u64 = 1;
+/// The forger has the lowest ID, so peers try it first.
+const FORGER: u64 = 1;
 const CHANGED: usize = 5;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_absent_and_a_new_node_catch_up_from_files_while_leaders_die_and_a_source_lies() {
+async fn an_absent_and_a_new_node_catch_up_despite_killed_leaders_and_a_forging_peer() {
     let started = Instant::now();
     let mut cluster = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen"))
         .raft(PURGE)
-        .found()
+        .bootstrap()
         .await
         .unwrap();
     let clients = clients(&cluster);
@@ -31,21 +31,21 @@ async fn an_absent_and_a_new_node_catch_up_from_files_while_leaders_die_and_a_so
     let absent = lead_elsewhere(&cluster).await;
     cluster.kill(absent).unwrap();
 
-    // What the absent node has last is gone from both logs; node 1 has a changed entry.
-    let last = cluster.status(LIAR).await.unwrap().last_log_index;
+    // Wait until both logs are purged beyond the absent node, then forge an entry on node 1.
+    let last = cluster.status(FORGER).await.unwrap().last_log_index;
     for node in (1..=3).filter(|node| *node != absent) {
         purged_above(&cluster, node, last, &mut load).await;
     }
-    // A start puts the last block of each file back from its marker: the change lies below it.
-    while cluster.status(LIAR).await.unwrap().ledger_size < 300 {
+    // Startup restores each file's last block from the marker, so the forgery must be before it.
+    while cluster.status(FORGER).await.unwrap().ledger_size < 300 {
         load.wait_for(20).await.unwrap();
     }
-    cluster.stop(LIAR).await.unwrap();
-    let patches = change(&cluster.folder(LIAR));
-    cluster.start(LIAR).await.unwrap();
+    cluster.stop(FORGER).await.unwrap();
+    let patches = change(&cluster.folder(FORGER));
+    cluster.start(FORGER).await.unwrap();
     load.wait_for(20).await.unwrap();
 
-    let joining = cluster.make_node().unwrap();
+    let joining = cluster.create_node().unwrap();
     cluster.start(joining).await.unwrap();
     cluster.add(joining).await.unwrap();
     cluster.start(absent).await.unwrap();
@@ -56,37 +56,41 @@ async fn an_absent_and_a_new_node_catch_up_from_files_while_leaders_die_and_a_so
         cluster.start(leader).await.unwrap();
     }
     load.wait_for(40).await.unwrap();
-    let unanswered = load.unanswered();
+    let failed = load.failed_rounds();
     let acknowledged = load.finish().await.unwrap();
 
     let log = cluster.log_text(joining);
     let refused = "a peer sent entries that are not those that were sealed node=1";
-    assert!(log.contains(refused), "the liar was not named");
+    assert!(log.contains(refused), "the forger was not logged");
     for node in [absent, joining] {
         let log = cluster.log_text(node);
         assert!(
             log.contains("a snapshot is installed"),
-            "node {node} did not"
+            "node {node} did not install a snapshot"
         );
     }
-    cluster.stop(LIAR).await.unwrap();
+    cluster.stop(FORGER).await.unwrap();
     for patch in patches {
         patch.undo();
     }
-    cluster.start(LIAR).await.unwrap();
+    cluster.start(FORGER).await.unwrap();
     cluster.settle().await.unwrap();
-    let same = cluster.same_ledgers().unwrap();
-    let found = found(&cluster, joining, &acknowledged);
+    let same = cluster.compare_ledgers().unwrap();
+    let present = present(&cluster, joining, &acknowledged);
     println!(
-        "{:.1?}: {} requests acknowledged, {found} found, {unanswered} calls without an answer; four \
-         equal ledgers of {} files, {} bytes",
+        "{:.1?}: {} requests acknowledged, {present} found, {failed} failed calls; four \
+             identical ledgers of {} files, {} bytes",
         started.elapsed(),
         acknowledged.len(),
         same.files,
         same.bytes
     );
-    assert_eq!(found, acknowledged.len(), "acknowledged requests were lost");
-    let names: Vec<String> = acknowledged.iter().map(|one| one.name.clone()).collect();
+    assert_eq!(
+        present,
+        acknowledged.len(),
+        "acknowledged requests were lost"
+    );
+    let names: Vec<String> = acknowledged.iter().map(|item| item.name.clone()).collect();
     for some in names.chunks(50).take(4) {
         get_all(&clients[0], some).await.unwrap();
     }
@@ -103,7 +107,7 @@ fn clients(cluster: &Cluster) -> [Client; 2] {
 /// Makes node 2 or 3 lead, and returns the other one.
 async fn lead_elsewhere(cluster: &Cluster) -> u64 {
     let leader = cluster.leader().await.unwrap();
-    if leader == LIAR {
+    if leader == FORGER {
         let operator = cluster.operator(leader).unwrap();
         operator.transfer_leadership(Some(2)).await.unwrap();
         return 3;
@@ -112,7 +116,7 @@ async fn lead_elsewhere(cluster: &Cluster) -> u64 {
 }
 
 async fn purged_above(cluster: &Cluster, node: u64, index: u64, load: &mut Load) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let status = cluster.status(node).await.unwrap();
         if status.purged_index > index {
@@ -120,17 +124,17 @@ async fn purged_above(cluster: &Cluster, node: u64, index: u64, load: &mut Load)
         }
         assert!(
             Instant::now() < deadline,
-            "node {node} purges nothing: {status:?}"
+            "node {node} did not purge its log: {status:?}"
         );
         load.wait_for(20).await.unwrap();
     }
 }
 
-/// Changes one entry and its leaf, so that the node takes it for what it wrote.
+/// Forges one entry and its leaf, so that the node does not notice.
 fn change(folder: &Path) -> Vec<Patch> {
     let entries = folder.join("ledger/entries/000000000000.jsonl");
     let leaves = fs::read_dir(folder.join("ledger/tree")).unwrap();
-    let mut leaves: Vec<PathBuf> = leaves.map(|found| found.unwrap().path()).collect();
+    let mut leaves: Vec<PathBuf> = leaves.map(|entry| entry.unwrap().path()).collect();
     leaves.sort();
     let leaves = leaves.remove(0);
     let mut lines = fs::read(&entries).unwrap();
@@ -145,7 +149,7 @@ fn change(folder: &Path) -> Vec<Patch> {
     ]
 }
 
-/// Bytes that were put into a file, which may have grown since.
+/// A reversible change to a file that may grow afterwards.
 struct Patch {
     file: PathBuf,
     at: usize,
@@ -165,14 +169,14 @@ impl Patch {
     }
 
     fn put(file: &Path, at: usize, bytes: &[u8]) {
-        let mut whole = fs::read(file).unwrap();
-        whole[at..][..bytes.len()].copy_from_slice(bytes);
-        fs::write(file, whole).unwrap();
+        let mut contents = fs::read(file).unwrap();
+        contents[at..][..bytes.len()].copy_from_slice(bytes);
+        fs::write(file, contents).unwrap();
     }
 }
 
-/// How many of the acknowledged requests have an entry in a node's ledger.
-fn found(cluster: &Cluster, node: u64, acknowledged: &[Acknowledged]) -> usize {
+/// Counts the acknowledged requests that have an entry in a node's ledger.
+fn present(cluster: &Cluster, node: u64, acknowledged: &[Acknowledged]) -> usize {
     let entries = cluster.entries(node).unwrap();
     let ids: std::collections::BTreeSet<_> = entries
         .iter()
@@ -180,6 +184,6 @@ fn found(cluster: &Cluster, node: u64, acknowledged: &[Acknowledged]) -> usize {
         .collect();
     acknowledged
         .iter()
-        .filter(|one| ids.contains(&one.id))
+        .filter(|item| ids.contains(&item.id))
         .count()
 }

@@ -1,49 +1,50 @@
-//! What several of these tests do: three nodes, patient clients, results known by a number.
+//! Shared helpers: three-node clusters, clients with long timeouts, and numbered results.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::time::{Duration, Instant};
 
 use candor_client::{Client, FingerprintFields};
-use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_jepsen::workload::{self, TTL};
 
-/// What nodes run.
+/// The node program.
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_candor-jepsen");
 
-/// Three nodes that serve.
-pub(crate) async fn founded() -> Cluster {
-    Setup::new(PROGRAM).found().await.unwrap()
+/// Starts and initializes three nodes.
+pub(crate) async fn new_cluster() -> Cluster {
+    Setup::new(PROGRAM).bootstrap().await.unwrap()
 }
 
-/// The same, with more in their configuration.
-pub(crate) async fn founded_with(sections: &str) -> Cluster {
+/// Starts and initializes three nodes with additional configuration.
+pub(crate) async fn new_cluster_with(sections: &str) -> Cluster {
     let setup = Setup::new(PROGRAM).sections(sections);
-    setup.found().await.unwrap()
+    setup.bootstrap().await.unwrap()
 }
 
-/// Waits until a node names no trouble. A busy disk or a slow answer passes; damage would stay.
-pub(crate) async fn untroubled(cluster: &Cluster, node: u64) {
-    let until = Instant::now() + PATIENCE;
+/// Waits until a node has no alarms. Those for a busy disk or slow peer clear; corruption would
+/// not.
+pub(crate) async fn wait_for_no_alarms(cluster: &Cluster, node: u64) {
+    let until = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let trouble = cluster.status(node).await.unwrap().trouble;
-        if trouble.is_empty() {
+        let alarms = cluster.status(node).await.unwrap().trouble;
+        if alarms.is_empty() {
             return;
         }
-        assert!(Instant::now() < until, "{trouble:?}");
+        assert!(Instant::now() < until, "{alarms:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Whoever does not lead.
+/// Returns a node that is not the leader.
 pub(crate) async fn follower(cluster: &Cluster) -> u64 {
     let leader = cluster.leader().await.unwrap();
     cluster.nodes().find(|node| *node != leader).unwrap()
 }
 
-/// A client that asks this node first, and waits for as long as a cluster may take.
-pub(crate) fn patient(cluster: &Cluster, first: u64) -> Client {
+/// Creates a client with a long timeout that tries the node `first` first.
+pub(crate) fn patient_client(cluster: &Cluster, first: u64) -> Client {
     let builder = cluster.client_builder("service-a", first).unwrap();
-    builder.timeout(PATIENCE).build().unwrap()
+    builder.timeout(WAIT_TIMEOUT).build().unwrap()
 }
 
 pub(crate) async fn set(client: &Client, number: u32) {
@@ -52,10 +53,10 @@ pub(crate) async fn set(client: &Client, number: u32) {
     set.unwrap();
 }
 
-/// Demands the right answer.
+/// Gets a result and asserts that it has the expected output.
 pub(crate) async fn get(client: &Client, number: u32) {
-    let found: Option<String> = client.get_verified(&fields(number)).await.unwrap();
-    assert_eq!(found, Some(output(number)));
+    let result: Option<String> = client.get_verified(&fields(number)).await.unwrap();
+    assert_eq!(result, Some(output(number)));
 }
 
 pub(crate) fn output(number: u32) -> String {

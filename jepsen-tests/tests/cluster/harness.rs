@@ -1,4 +1,4 @@
-//! The harness itself: a cluster of processes is founded, serves, loses nodes and ends.
+//! Tests the harness itself: a cluster is initialized, serves, loses a node and stops.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use candor_client::FingerprintFields;
 use candor_ledger::entry::Op;
 
-use super::common::founded;
+use super::common::new_cluster;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_processes_serves_loses_nodes_and_settles() {
-    let mut cluster = founded().await;
+    let mut cluster = new_cluster().await;
     let client = cluster.client("service-a").unwrap();
     let fields = FingerprintFields {
         model_name: "model".to_owned(),
@@ -24,17 +24,17 @@ async fn a_cluster_of_processes_serves_loses_nodes_and_settles() {
 
     let leader = cluster.leader().await.unwrap();
     cluster.kill(leader).unwrap();
-    let found: Option<String> = client.get_verified(&fields).await.unwrap();
-    assert_eq!(found.as_deref(), Some("Paris"));
+    let result: Option<String> = client.get_verified(&fields).await.unwrap();
+    assert_eq!(result.as_deref(), Some("Paris"));
     cluster.start(leader).await.unwrap();
 
-    // Another tenant sees nothing of it.
+    // Another tenant cannot see the result.
     let stranger = cluster.client("service-g").unwrap();
-    let found: Option<String> = stranger.get_verified(&fields).await.unwrap();
-    assert_eq!(found, None);
+    let result: Option<String> = stranger.get_verified(&fields).await.unwrap();
+    assert_eq!(result, None);
 
     cluster.settle().await.unwrap();
-    assert!(cluster.same_ledgers().unwrap().files > 5);
+    assert!(cluster.compare_ledgers().unwrap().files > 5);
     cluster.stop_all().await.unwrap();
     for node in cluster.nodes() {
         let log = cluster.log_text(node);

@@ -1,23 +1,23 @@
-//! Damaged files heal by themselves: found within one pass of the verifier, fetched from peers, and
-//! nobody is told anything wrong meanwhile.
+//! Corrupted files are repaired automatically: one verifier pass finds them, peers supply the data,
+//! and no client gets a wrong response meanwhile.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use candor_jepsen::harness::folders::{self, flip};
-use candor_jepsen::harness::{Cluster, PATIENCE};
+use candor_jepsen::harness::directories::{self, flip_bit};
+use candor_jepsen::harness::{Cluster, WAIT_TIMEOUT};
 use candor_ledger::tree::{NodeHash, leaf_hash, node_hash};
-use candor_local::load::{Load, Turn, Work};
+use candor_local::load::{Load, RoundContext, Workload};
 
-use super::common::{founded_with, get, patient, set};
+use super::common::{get, new_cluster_with, patient_client, set};
 
-/// Passes follow each other at once, so that what nothing reads is found as well.
+/// Runs verifier passes back to back, so that corruption is found even in data that nobody reads.
 const VERIFIER: &str = "\n[verifier]\npause_s = 1\n";
 
 const LINES: &str = "ledger/entries/000000000000.jsonl";
 
-/// Kinds of files that a node can get back from others, with the byte that is changed.
+/// The kinds of files that peers can restore, each with the offset to corrupt.
 const KINDS: [(&str, usize); 6] = [
     (LINES, 40),
     ("ledger/entries/000000000000.offsets", 8),
@@ -29,8 +29,8 @@ const KINDS: [(&str, usize); 6] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_changed_byte_of_any_kind_heals_on_a_follower_and_on_the_leader_under_load() {
-    let cluster = founded_with(VERIFIER).await;
-    let client = patient(&cluster, 1);
+    let cluster = new_cluster_with(VERIFIER).await;
+    let client = patient_client(&cluster, 1);
     for number in 0..12 {
         set(&client, number).await;
     }
@@ -39,21 +39,24 @@ async fn one_changed_byte_of_any_kind_heals_on_a_follower_and_on_the_leader_unde
     rewrites(&cluster).await;
     log_groups(&cluster).await;
     let served = load.finish().await.unwrap().len();
-    written_anew(&cluster).await;
+    rewritten_from_memory(&cluster).await;
     println!("{served} rounds of requests served meanwhile");
     for node in cluster.nodes() {
-        let direct = patient(&cluster, node);
+        let direct = patient_client(&cluster, node);
         for number in 0..12 {
             get(&direct, number).await;
         }
-        let kept = std::fs::read_dir(cluster.folder(node).join("quarantine"));
-        assert!(kept.is_ok_and(|mut kept| kept.next().is_some()) || repairs(&cluster, node) == 0);
+        let quarantined = std::fs::read_dir(cluster.folder(node).join("quarantine"));
+        assert!(
+            quarantined.is_ok_and(|mut quarantined| quarantined.next().is_some())
+                || repairs(&cluster, node) == 0
+        );
     }
     cluster.settle().await.unwrap();
-    cluster.same_ledgers().unwrap();
+    cluster.compare_ledgers().unwrap();
 }
 
-/// Each kind of file that peers have, on a follower and on the leader.
+/// Corrupts each kind of file that peers have, on a follower and on the leader.
 async fn flips(cluster: &Cluster) {
     for (kind, at) in KINDS {
         let leader = cluster.leader().await.unwrap();
@@ -62,10 +65,10 @@ async fn flips(cluster: &Cluster) {
             let file = file_of(&cluster.folder(node), kind);
             let before = repairs(cluster, node);
             let was = std::fs::read(&file).unwrap();
-            flip(&file, at).unwrap();
+            flip_bit(&file, at).unwrap();
             healed(cluster, node, before).await;
             let is = std::fs::read(&file).unwrap();
-            // A value is written anew after the others, where its name finds it first.
+            // A repaired value is appended, and lookups find the new copy first.
             assert_eq!(
                 was.get(at) == is.get(at),
                 kind != "values",
@@ -76,7 +79,7 @@ async fn flips(cluster: &Cluster) {
     }
 }
 
-/// An entry with every hash above it, on each node.
+/// Rewrites an entry together with every hash above it, on each node.
 async fn rewrites(cluster: &Cluster) {
     for node in cluster.nodes() {
         let (lines, before) = (cluster.folder(node).join(LINES), repairs(cluster, node));
@@ -88,19 +91,19 @@ async fn rewrites(cluster: &Cluster) {
             is.starts_with(&was),
             "the edit of node {node} is still there"
         );
-        let named = cluster.log_text(node);
-        assert!(named.contains(&format!("file=\"{LINES}\"")) && named.contains("seq=3"));
+        let log = cluster.log_text(node);
+        assert!(log.contains(&format!("file=\"{LINES}\"")) && log.contains("seq=3"));
         println!("an entry of node {node}, with every hash above it: healed");
     }
 }
 
-/// The Raft log, in the middle of its oldest segment and at its end.
+/// Corrupts the Raft log in the middle of its oldest segment and at its end.
 async fn log_groups(cluster: &Cluster) {
     for newest in [false, true] {
         for node in cluster.nodes() {
             let before = repairs(cluster, node);
             let (segment, at) = group_of(&cluster.folder(node), newest);
-            flip(&segment, at).unwrap();
+            flip_bit(&segment, at).unwrap();
             healed(cluster, node, before).await;
             assert!(!segment.exists(), "`{}` is still there", segment.display());
             println!("{} of node {node}, byte {at}: gone", segment.display());
@@ -108,9 +111,9 @@ async fn log_groups(cluster: &Cluster) {
     }
 }
 
-/// What a node knows by heart.
-async fn written_anew(cluster: &Cluster) {
-    // Under load both are overwritten before anybody looks.
+/// Corrupts the files that a node can rewrite from memory.
+async fn rewritten_from_memory(cluster: &Cluster) {
+    // This runs without load, which would overwrite both before the verifier saw them.
     for (file, at) in [
         ("raft/vote", 20),
         ("raft/vote", 4096 + 20),
@@ -120,35 +123,35 @@ async fn written_anew(cluster: &Cluster) {
         for node in cluster.nodes() {
             let (path, before) = (cluster.folder(node).join(file), repairs(cluster, node));
             if path.metadata().unwrap().len() > u64::try_from(at).unwrap() {
-                flip(&path, at).unwrap();
+                flip_bit(&path, at).unwrap();
                 healed(cluster, node, before).await;
-                println!("{file} of node {node}, byte {at}: written anew");
+                println!("{file} of node {node}, byte {at}: rewritten");
             }
         }
     }
 }
 
-/// Sets and reads, and demands the right answer each time.
+/// Sets and gets results, and asserts that each response is correct.
 struct Served;
 
-impl Work for Served {
+impl Workload for Served {
     type Answer = ();
 
-    async fn round(&self, turn: Turn<'_, ()>) -> anyhow::Result<()> {
+    async fn round(&self, turn: RoundContext<'_, ()>) -> anyhow::Result<()> {
         let number = 100 + u32::try_from(turn.round)?;
         set(turn.client, number).await;
         get(turn.client, number).await;
         get(turn.client, number % 12).await;
         turn.answers.push(());
-        // The verifier and the repairs need the machine too.
+        // Leave some CPU for the verifier and the repairs.
         tokio::time::sleep(Duration::from_millis(20)).await;
         Ok(())
     }
 }
 
-/// Waits until a node has repaired something and has no damage left.
+/// Waits until a node has made a repair and reports no more corruption.
 async fn healed(cluster: &Cluster, node: u64, before: u64) {
-    let looking = async {
+    let poll = async {
         loop {
             if repairs(cluster, node) > before
                 && cluster
@@ -165,8 +168,8 @@ async fn healed(cluster: &Cluster, node: u64, before: u64) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let healed = tokio::time::timeout(PATIENCE, looking).await;
-    healed.expect("the damage is neither found nor healed");
+    let healed = tokio::time::timeout(WAIT_TIMEOUT, poll).await;
+    healed.expect("the corruption was not found or not repaired");
 }
 
 fn repairs(cluster: &Cluster, node: u64) -> u64 {
@@ -176,19 +179,19 @@ fn repairs(cluster: &Cluster, node: u64) -> u64 {
     line.unwrap().parse().unwrap()
 }
 
-/// The file itself, or the first one below a folder.
+/// Returns the file itself, or the first file under a directory.
 fn file_of(folder: &Path, kind: &str) -> PathBuf {
     let path = folder.join(kind);
     if path.is_file() {
         return path;
     }
-    path.join(folders::files_below(&path).unwrap().first().unwrap())
+    path.join(directories::list_files(&path).unwrap().first().unwrap())
 }
 
-/// A group of the Raft log: in the middle of the oldest segment, or the last of the newest.
+/// Locates a Raft log group: the middle one of the oldest segment, or the last of the newest.
 fn group_of(folder: &Path, newest: bool) -> (PathBuf, usize) {
     let raft = folder.join("raft");
-    let mut segments = folders::files_below(&raft).unwrap();
+    let mut segments = directories::list_files(&raft).unwrap();
     segments.retain(|path| path.extension().is_some_and(|kind| kind == "wal"));
     let segment = if newest {
         segments.last()
@@ -204,19 +207,19 @@ fn group_of(folder: &Path, newest: bool) -> (PathBuf, usize) {
     } else {
         groups.get(groups.len() / 2)
     };
-    // In its header: a group that only closes the log has no records.
+    // Use its header, since a group that only closes the log has no records.
     (path, group.unwrap() + 20)
 }
 
-/// Edits an entry as somebody does who owns the disk: with its leaf and every complete node above, so
-/// that all files agree with each other.
+/// Edits an entry as someone with disk access would: with its leaf and every complete tree node
+/// above it, so that all files agree.
 fn rewrite(folder: &Path, seq: usize) {
     use std::os::unix::fs::FileExt as _;
     let path = folder.join(LINES);
     let lines = std::fs::read(&path).unwrap();
     let mut all = lines.split_inclusive(|byte| *byte == b'\n');
     let start: usize = all.by_ref().take(seq).map(<[u8]>::len).sum();
-    flip(&path, start + 40).unwrap();
+    flip_bit(&path, start + 40).unwrap();
     let edited = std::fs::read(&path).unwrap();
     let line = edited.get(start..).unwrap().split(|byte| *byte == b'\n');
     let mut hash = leaf_hash(line.into_iter().next().unwrap());

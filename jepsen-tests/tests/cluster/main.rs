@@ -1,4 +1,5 @@
-//! Clusters of real processes, in one program: most of each test is waiting, so they run beside each other.
+//! Tests on clusters of real processes. They mostly wait, so they share one program and run in
+//! parallel.
 
 mod catch_up;
 #[cfg(feature = "outside-tools")]

@@ -1,5 +1,5 @@
-//! Membership: a node joins, votes and vouches; one leaves and is refused; and no folder that lost
-//! its memory comes back under its old number.
+//! Membership changes: a node joins, votes and cosigns; a removed node is refused; and a node that
+//! lost its data cannot return under its old ID.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::path::PathBuf;
@@ -7,30 +7,30 @@ use std::time::Duration;
 
 use candor_client::operator::messages::GetStatusResponse;
 use candor_client::{Blamed, Client, SetOptions, WaitFor};
-use candor_jepsen::harness::{Cluster, PATIENCE, folders};
+use candor_jepsen::harness::{Cluster, WAIT_TIMEOUT, directories};
 use candor_jepsen::workload::TTL;
 use candor_ledger::entry::{Body, MemberChange};
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Outcome;
 
-use super::common::{fields, follower, founded, get, patient, set};
+use super::common::{fields, follower, get, new_cluster, patient_client, set};
 use super::range::{replay, source};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_joins_votes_and_vouches_and_one_that_left_counts_no_more() {
-    let mut cluster = founded().await;
-    let client = patient(&cluster, 1);
+async fn a_new_node_votes_and_cosigns_and_a_removed_one_no_longer_counts() {
+    let mut cluster = new_cluster().await;
+    let client = patient_client(&cluster, 1);
     for number in 0..5 {
         set(&client, number).await;
     }
-    let joined = cluster.make_node().unwrap();
+    let joined = cluster.create_node().unwrap();
     cluster.start(joined).await.unwrap();
     cluster.add(joined).await.unwrap();
     set(&client, 10).await;
     cluster.settle().await.unwrap();
-    cluster.same_ledgers().unwrap();
+    cluster.compare_ledgers().unwrap();
 
-    // With one of the first three down a majority of four needs the new one.
+    // With one of the first three down, a majority of four needs the new node.
     let leader = cluster.leader().await.unwrap();
     let mut first = (1..=3).filter(|node| *node != leader);
     let (down, leaving) = (first.next().unwrap(), first.next().unwrap());
@@ -43,12 +43,13 @@ async fn a_node_joins_votes_and_vouches_and_one_that_left_counts_no_more() {
     assert_eq!(vouched(&of_four).await, without_one);
     cluster.start(down).await.unwrap();
 
-    // One leaves: the ledger says so, after which the majority is of three again.
+    // Remove one node. The ledger records it, and the majority is out of three again.
     let operator = cluster.operator(cluster.leader().await.unwrap()).unwrap();
     let removed = operator.remove_node(leaving).await.unwrap();
     let left: Vec<u64> = (1..=4).filter(|node| *node != leaving).collect();
     assert_eq!(removed.voters, left);
-    // A client that pinned the first three would believe two of them only: it needs the new policy.
+    // A client that pinned the first three would trust only two of the members, so it needs the new
+    // policy.
     let policy = operator.policy().await.unwrap();
     assert!(policy.contains("group nodes 2 ") && !policy.contains(&format!("node-{leaving} ")));
     let of_three = with_policy(&cluster, &policy);
@@ -58,7 +59,7 @@ async fn a_node_joins_votes_and_vouches_and_one_that_left_counts_no_more() {
     }
     let again = cluster.add(leaving).await.unwrap_err().to_string();
     assert!(again.contains("MEMBERSHIP_REFUSED"), "{again}");
-    // What it sends on for a client is refused: for this cluster it is nobody.
+    // Requests that the removed node forwards are refused.
     let service = cluster.principal("service-a").unwrap();
     let through = Client::builder()
         .tenant(&service.tenant)
@@ -82,7 +83,7 @@ async fn a_node_joins_votes_and_vouches_and_one_that_left_counts_no_more() {
         .iter()
         .map(|node| cluster.folder(*node).join("ledger"))
         .collect();
-    folders::same(&ledgers).unwrap();
+    directories::compare(&ledgers).unwrap();
     let changes: Vec<_> = cluster
         .entries(joined)
         .unwrap()
@@ -100,21 +101,23 @@ async fn a_node_joins_votes_and_vouches_and_one_that_left_counts_no_more() {
     cluster.stop_all().await.unwrap();
 }
 
-/// It takes itself for a voter until a peer tells it, and would ask for votes for ever.
+/// The node considers itself a voter until a peer tells it otherwise, and would campaign forever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_away_when_it_was_removed_says_so_and_stands_for_no_election() {
-    let mut cluster = founded().await;
+async fn a_node_removed_while_down_reports_it_and_does_not_campaign() {
+    let mut cluster = new_cluster().await;
     let gone = follower(&cluster).await;
     cluster.stop(gone).await.unwrap();
     let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
     leader.remove_node(gone).await.unwrap();
     cluster.start(gone).await.unwrap();
-    let is_told = async {
+    let logs_removal = async {
         while !cluster.log_text(gone).contains("was removed") {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, is_told).await.unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, logs_removal)
+        .await
+        .unwrap();
     let lines = || cluster.log_text(gone).lines().count();
     let before = lines();
     // Longer than any election timeout.
@@ -125,15 +128,15 @@ async fn a_node_that_was_away_when_it_was_removed_says_so_and_stands_for_no_elec
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_and_auditors_who_know_only_the_first_members_follow_to_the_last() {
-    let mut cluster = founded().await;
-    let given = Policy::parse(cluster.policy()).unwrap();
+    let mut cluster = new_cluster().await;
+    let initial = Policy::parse(cluster.policy()).unwrap();
     let replaced: Vec<(u64, u64)> = (1..=3)
-        .map(|old| (old, cluster.make_node().unwrap()))
+        .map(|old| (old, cluster.create_node().unwrap()))
         .collect();
     let remembered = cluster.root().join("checkpoint.note");
     let remembering = |cluster: &Cluster| {
         let builder = cluster.client_builder("service-a", 1).unwrap();
-        let builder = builder.checkpoint_file(&remembered).timeout(PATIENCE);
+        let builder = builder.checkpoint_file(&remembered).timeout(WAIT_TIMEOUT);
         builder.build().unwrap()
     };
     let client = remembering(&cluster);
@@ -165,40 +168,41 @@ async fn clients_and_auditors_who_know_only_the_first_members_follow_to_the_last
     let (client, number) = load.await.unwrap();
     set(&client, number).await;
     let last: Vec<u64> = replaced.iter().map(|(_, new)| *new).collect();
-    // As far as was needed: two of its members may still be enough.
+    // The client updates only as far as needed, and two of its members may still be enough.
     let followed = client.present_policy();
     assert!(nodes(&followed).iter().any(|node| last.contains(node)));
-    assert_eq!(client.policy(), &given);
-    // A member that was just removed may still answer, and can tell no more who came after it.
+    assert_eq!(client.policy(), &initial);
+    // A member that was just removed may still respond, but cannot prove who succeeded it.
     let removed = |endpoint: &str| {
         let mut old = replaced.iter().map(|(old, _)| cluster.client_address(*old));
         old.any(|address| endpoint.ends_with(address))
     };
     let blamed = client.blamed();
-    let only_removed = |one: &Blamed| one.endpoint.as_deref().is_some_and(removed);
+    let only_removed = |item: &Blamed| item.endpoint.as_deref().is_some_and(removed);
     assert!(blamed.iter().all(only_removed), "{blamed:?}");
     drop(client);
 
-    // The next start needs nobody, and a client that remembers nothing begins with the first members.
+    // A restarted client needs no update, and a client without saved state starts from the first
+    // members.
     assert_eq!(remembering(&cluster).present_policy(), followed);
-    get(&patient(&cluster, 1), number).await;
+    get(&patient_client(&cluster, 1), number).await;
     let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
-    let present = leader.policy_from(&given).await.unwrap().unwrap();
+    let present = leader.policy_from(&initial).await.unwrap().unwrap();
     assert_eq!(nodes(&present), last);
-    // With the present policy, a checkpoint remembered from the first members is no obstacle.
+    // With the current policy, a saved checkpoint from the first members is still accepted.
     let builder = cluster.client_builder("service-a", 1).unwrap();
     let builder = builder.policy(present.to_text()).checkpoint_file(&early);
-    get(&builder.timeout(PATIENCE).build().unwrap(), number).await;
-    let (outcome, _) = replay(&source(&cluster, last[0], "operator"), &given).await;
+    get(&builder.timeout(WAIT_TIMEOUT).build().unwrap(), number).await;
+    let (outcome, _) = replay(&source(&cluster, last[0], "operator"), &initial).await;
     assert_eq!(outcome, Outcome::Proved);
 
-    // Nobody whom these trust has signed for the change: each goes by another's key.
-    let mut others = given.members().unwrap();
+    // With the keys rotated among the members, no trusted key has signed the change.
+    let mut others = initial.members().unwrap();
     let first = others[0].key;
     others[0].key = others[1].key;
     others[1].key = others[2].key;
     others[2].key = first;
-    let stranger = given.with_members(&others).unwrap();
+    let stranger = initial.with_members(&others).unwrap();
     assert_eq!(leader.policy_from(&stranger).await.unwrap(), None);
 }
 
@@ -209,13 +213,14 @@ fn nodes(policy: &Policy) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seal_that_waits_for_members_who_are_gone_comes_when_they_are_removed() {
-    let mut cluster = founded().await;
-    // Two that have no vote: of five members three must vouch, of three voters two decide.
+    let mut cluster = new_cluster().await;
+    // Add two learners: cosigning then needs three of five members, but Raft only two of three
+    // voters.
     let mut gone = Vec::new();
     for _ in 0..2 {
-        let guest = cluster.make_node().unwrap();
+        let guest = cluster.create_node().unwrap();
         cluster.start(guest).await.unwrap();
-        cluster.admit(guest).await.unwrap();
+        cluster.add_learner(guest).await.unwrap();
         gone.push(guest);
     }
     let leader = cluster.leader().await.unwrap();
@@ -227,44 +232,47 @@ async fn a_seal_that_waits_for_members_who_are_gone_comes_when_they_are_removed(
         wait_for: Some(WaitFor::Committed),
         ..SetOptions::default()
     };
-    let client = patient(&cluster, 1);
+    let client = patient_client(&cluster, 1);
     let set = client.set(&fields(0), "an output", TTL, committed).await;
     let seq = set.unwrap().recorded.seq().0;
-    // Long enough to have asked all of them.
+    // Wait long enough for the leader to have tried all of them.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let sealed = async || cluster.status(leader).await.unwrap().sealed_size;
-    assert!(sealed().await <= seq, "two of five have sealed");
+    assert!(
+        sealed().await <= seq,
+        "two of five members sealed a checkpoint"
+    );
 
     let operator = cluster.operator(leader).unwrap();
     for guest in gone {
         operator.remove_node(guest).await.unwrap();
     }
-    let until = tokio::time::Instant::now() + PATIENCE;
+    let until = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while sealed().await <= seq {
         let in_time = tokio::time::Instant::now() < until;
-        assert!(in_time, "two of three do not seal");
+        assert!(in_time, "two of three members did not seal");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_cloned_or_rolled_back_folder_is_refused_under_its_old_number() {
-    let mut cluster = founded().await;
-    let client = patient(&cluster, 1);
+async fn a_wiped_cloned_or_rolled_back_node_is_refused_under_its_old_id() {
+    let mut cluster = new_cluster().await;
+    let client = patient_client(&cluster, 1);
     set(&client, 0).await;
     let victim = follower(&cluster).await;
     let folder = cluster.folder(victim);
     let copy = |name: &str| cluster.root().join(name);
     let (old, honest, wiped) = (copy("old"), copy("honest"), copy("wiped"));
     cluster.stop(victim).await.unwrap();
-    folders::copy(&folder, &old).unwrap();
+    directories::copy(&folder, &old).unwrap();
     cluster.start(victim).await.unwrap();
     for number in 1..5 {
         set(&client, number).await;
     }
     cluster.settle().await.unwrap();
 
-    // A member that has not met the original since that start would take the copy for it.
+    // A member that has not met the original since that start would accept the copy.
     let meets_all = async {
         let met = |status: &GetStatusResponse| {
             let members = status.members.iter();
@@ -276,15 +284,15 @@ async fn a_wiped_cloned_or_rolled_back_folder_is_refused_under_its_old_number() 
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, meets_all).await.unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, meets_all).await.unwrap();
 
-    // A copy from before the last start, running beside the original: the original stays.
-    let clone = cluster.make_node().unwrap();
+    // Run a copy from before the last start beside the original. The original stays a member.
+    let clone = cluster.create_node().unwrap();
     let config = cluster.root().join(format!("node-{clone}.toml"));
     let text = std::fs::read_to_string(&config).unwrap();
     let text = text.replace(&format!("id = {clone}\n"), &format!("id = {victim}\n"));
     std::fs::write(&config, text).unwrap();
-    folders::replace(&cluster.folder(clone), &old).unwrap();
+    directories::replace(&cluster.folder(clone), &old).unwrap();
     cluster.start(clone).await.unwrap();
     refused(&cluster, "its folder is a copy").await;
     set(&client, 10).await;
@@ -292,38 +300,38 @@ async fn a_wiped_cloned_or_rolled_back_folder_is_refused_under_its_old_number() 
     assert_eq!(cluster.status(victim).await.unwrap().trouble, [""; 0]);
     cluster.kill(clone).unwrap();
 
-    // The folder rolled back: refused, and no part of a quorum. The honest folder is welcome.
+    // A rolled-back directory is refused and counts for no quorum. The current one is accepted.
     cluster.stop(victim).await.unwrap();
-    folders::copy(&folder, &honest).unwrap();
-    folders::replace(&folder, &old).unwrap();
+    directories::copy(&folder, &honest).unwrap();
+    directories::replace(&folder, &old).unwrap();
     cluster.start(victim).await.unwrap();
     set(&client, 11).await;
     assert_no_part(&cluster, victim).await;
     let mut others = (1..=3).filter(|node| *node != victim);
     let (one, other) = (others.next().unwrap(), others.next().unwrap());
     cluster.kill(one).unwrap();
-    let alone = cluster
+    let minority = cluster
         .client_builder("service-a", other)
         .unwrap()
         .timeout(Duration::from_secs(6))
         .build()
         .unwrap();
-    let lost = alone.set_attested(&fields(12), "x", TTL).await;
+    let lost = minority.set_attested(&fields(12), "x", TTL).await;
     assert!(
         lost.is_err(),
-        "two nodes of which one lost its memory: no majority"
+        "two nodes, one of them rolled back, must not form a majority"
     );
     cluster.start(one).await.unwrap();
     cluster.kill(victim).unwrap();
-    folders::replace(&folder, &honest).unwrap();
+    directories::replace(&folder, &honest).unwrap();
     cluster.start(victim).await.unwrap();
     set(&client, 13).await;
 
-    // Wiped: even with the genesis stored anew it is another node.
+    // A wiped node is a different node, even with the genesis body stored again.
     cluster.kill(victim).unwrap();
     std::fs::create_dir(&wiped).unwrap();
-    folders::copy(&folder.join("keys"), &wiped.join("keys")).unwrap();
-    folders::replace(&folder, &wiped).unwrap();
+    directories::copy(&folder.join("keys"), &wiped.join("keys")).unwrap();
+    directories::replace(&folder, &wiped).unwrap();
     cluster.start(victim).await.unwrap();
     let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
     let genesis = leader.identity().await.unwrap().genesis.to_vec();
@@ -334,12 +342,12 @@ async fn a_wiped_cloned_or_rolled_back_folder_is_refused_under_its_old_number() 
     assert_no_part(&cluster, victim).await;
 
     cluster.kill(victim).unwrap();
-    folders::replace(&folder, &honest).unwrap();
+    directories::replace(&folder, &honest).unwrap();
     cluster.start(victim).await.unwrap();
     set(&client, 15).await;
 }
 
-/// It knows no leader, and its ledger does not grow.
+/// Asserts that the node knows no leader and that its ledger lags.
 async fn assert_no_part(cluster: &Cluster, node: u64) {
     knows_no_leader(cluster, node).await;
     let leader = cluster.leader().await.unwrap();
@@ -348,9 +356,9 @@ async fn assert_no_part(cluster: &Cluster, node: u64) {
     assert!(status.ledger_size < ahead.ledger_size);
 }
 
-/// Nobody speaks to it any more, and it says so.
+/// Waits until the node knows no leader and raises an alarm.
 async fn knows_no_leader(cluster: &Cluster, node: u64) {
-    let looking = async {
+    let poll = async {
         loop {
             let status = cluster.status(node).await.unwrap();
             if status.leader_id.is_none() && !status.trouble.is_empty() {
@@ -359,24 +367,28 @@ async fn knows_no_leader(cluster: &Cluster, node: u64) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    let found = tokio::time::timeout(PATIENCE, looking).await;
-    found.unwrap_or_else(|_| panic!("node {node} still believes in a leader"));
+    let result = tokio::time::timeout(WAIT_TIMEOUT, poll).await;
+    result.unwrap_or_else(|_| panic!("node {node} still believes in a leader"));
 }
 
-/// Waits until a member says why it refuses.
-async fn refused(cluster: &Cluster, why: &str) {
-    let looking = async {
-        while !(1..=3).any(|node| cluster.log_text(node).contains(why)) {
+/// Waits until some member logs this reason for refusing a peer.
+async fn refused(cluster: &Cluster, reason: &str) {
+    let poll = async {
+        while !(1..=3).any(|node| cluster.log_text(node).contains(reason)) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    let found = tokio::time::timeout(PATIENCE, looking).await;
-    found.unwrap_or_else(|_| panic!("no node says `{why}`"));
+    let result = tokio::time::timeout(WAIT_TIMEOUT, poll).await;
+    result.unwrap_or_else(|_| panic!("no node logged `{reason}`"));
 }
 
 fn with_policy(cluster: &Cluster, policy: &str) -> Client {
     let builder = cluster.client_builder("service-a", 1).unwrap();
-    builder.policy(policy).timeout(PATIENCE).build().unwrap()
+    builder
+        .policy(policy)
+        .timeout(WAIT_TIMEOUT)
+        .build()
+        .unwrap()
 }
 
 async fn vouched(client: &Client) -> Vec<u64> {

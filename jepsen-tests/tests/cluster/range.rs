@@ -1,5 +1,5 @@
-//! What auditors read of a running cluster over gRPC: one of a tenant, one of the whole cluster, and
-//! somebody who is none.
+//! Reads a running cluster's ledger over gRPC as a tenant's auditor, a cluster auditor and a
+//! non-auditor.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::time::Duration;
@@ -15,7 +15,7 @@ use candor_ledger::tree::leaf_hash;
 use candor_ledger::verify::Outcome;
 use candor_node::principal::Right;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn read(client: &Client, from: Seq, to: Seq) -> Vec<RangeItem> {
     let under = client.checkpoint(None).await.unwrap();
@@ -30,10 +30,10 @@ async fn read(client: &Client, from: Seq, to: Seq) -> Vec<RangeItem> {
 pub(crate) fn source(cluster: &Cluster, node: u64, actor: &str) -> Source {
     let uri = format!("http://{}", cluster.client_address(node));
     let token = &cluster.principal(actor).unwrap().token;
-    Source::new(&uri, Some(token), PATIENCE).unwrap()
+    Source::new(&uri, Some(token), WAIT_TIMEOUT).unwrap()
 }
 
-/// The audit that `candor-audit ledger grpc://` makes.
+/// Performs the same audit as `candor-audit ledger grpc://`.
 pub(crate) async fn replay(source: &Source, policy: &Policy) -> (Outcome, TreeSize) {
     let newest = source.newest_note().await.unwrap();
     let mut replay = Replay::new(policy);
@@ -51,8 +51,8 @@ pub(crate) async fn replay(source: &Source, policy: &Policy) -> (Outcome, TreeSi
             }
             assert!(replay.push_entry(&line, &mut |_, _, _| ()));
             if replay.is_sealed_here() && replay.size() < size {
-                let kept = source.kept_note(replay.size()).await.unwrap();
-                replay.push_checkpoint("kept", &kept.unwrap());
+                let retained = source.kept_note(replay.size()).await.unwrap();
+                replay.push_checkpoint("kept", &retained.unwrap());
             }
         }
     }
@@ -63,11 +63,11 @@ pub(crate) async fn replay(source: &Source, policy: &Policy) -> (Outcome, TreeSi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_auditor_is_shown_what_it_has_a_right_to_and_nobody_a_gap() {
+async fn each_auditor_sees_the_entries_it_may_read_without_gaps() {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen"));
     let mut cluster = setup
         .principal("acme", "reader", &[Right::Read])
-        .found()
+        .bootstrap()
         .await
         .unwrap();
     let [acme, globex] = ["service-a", "service-g"].map(|actor| cluster.client(actor).unwrap());
@@ -83,13 +83,13 @@ async fn each_auditor_is_shown_what_it_has_a_right_to_and_nobody_a_gap() {
     let under = auditor.checkpoint(None).await.unwrap();
     let last = under.size().last().unwrap();
 
-    let (shown, all) = (
+    let (visible, all) = (
         read(&auditor, Seq(0), last).await,
         read(&cluster.client("operator").unwrap(), Seq(0), last).await,
     );
-    assert_eq!(shown.len(), all.len());
+    assert_eq!(visible.len(), all.len());
     let mut hidden = 0;
-    for (own, one) in shown.iter().zip(&all) {
+    for (own, one) in visible.iter().zip(&all) {
         let RangeItem::Entry(line) = one else {
             panic!("`audit-all` shows every entry");
         };
@@ -102,9 +102,9 @@ async fn each_auditor_is_shown_what_it_has_a_right_to_and_nobody_a_gap() {
         }
     }
     assert_eq!(hidden, 63);
-    assert_eq!(read(&auditor, Seq(7), last).await, shown[7..]);
+    assert_eq!(read(&auditor, Seq(7), last).await, visible[7..]);
 
-    // Who may only look results up may not read the ledger.
+    // The right to look up results does not include reading the ledger.
     let reader = cluster.client("reader").unwrap();
     let mut range = reader.range(Seq(0), last, under).unwrap();
     assert_eq!(range.page().await.unwrap_err().code(), "PERMISSION_DENIED");

@@ -1,10 +1,10 @@
-//! The ledger as C2SP tlog-tiles, read from a real node by an implementation that shares no code with
-//! ours: Cloudflare's `tlog_tiles` and `signed_note`.
+//! Reads a real node's ledger as C2SP tlog-tiles with an independent implementation: Cloudflare's
+//! `tlog_tiles` and `signed_note`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::time::Duration;
 
-use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_jepsen::workload::get_all;
 use candor_ledger::tile::{TileId, TileKind, bundle_entries};
 use signed_note::{StandardVerifier, VerifierList};
@@ -13,7 +13,7 @@ use tlog_tiles::{
     check_tree, prove_record, prove_tree, record_hash, stored_hash_index, tree_hash,
 };
 
-const FOR_EVER: &str = "max-age=31536000, immutable";
+const IMMUTABLE: &str = "max-age=31536000, immutable";
 
 /// One node's HTTP port.
 struct Node {
@@ -21,8 +21,8 @@ struct Node {
     agent: ureq::Agent,
 }
 
-/// What it answered.
-struct Answer {
+/// An HTTP response.
+struct Response {
     status: u16,
     kind: String,
     cache: String,
@@ -38,7 +38,7 @@ impl Node {
         }
     }
 
-    fn get(&self, path: &str, token: Option<&str>) -> Answer {
+    fn get(&self, path: &str, token: Option<&str>) -> Response {
         let mut request = self.agent.get(format!("{}/{path}", self.prefix));
         if let Some(token) = token {
             request = request.header("authorization", format!("Bearer {token}"));
@@ -50,7 +50,7 @@ impl Node {
                 .get(name)
                 .map(|v| v.to_str().unwrap().to_owned())
         };
-        Answer {
+        Response {
             status: reply.status().as_u16(),
             kind: header("content-type").unwrap_or_default(),
             cache: header("cache-control").unwrap_or_default(),
@@ -63,17 +63,17 @@ impl Node {
         }
     }
 
-    /// A refusal: its status and code, which no cache may keep.
+    /// Returns the status and code of an error response, and asserts that it is not cacheable.
     fn refused(&self, path: &str, token: Option<&str>) -> (u16, String) {
-        let answer = self.get(path, token);
-        assert_eq!(answer.cache, "no-store", "{path}");
-        let body: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
-        (answer.status, body["code"].as_str().unwrap().to_owned())
+        let response = self.get(path, token);
+        assert_eq!(response.cache, "no-store", "{path}");
+        let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
+        (response.status, body["code"].as_str().unwrap().to_owned())
     }
 
-    /// The first checkpoint of so many entries that comes.
+    /// Waits for a checkpoint with at least `entries` entries.
     async fn sealed(&self, vkey: &str, entries: u64) -> Checkpoint {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
             let checkpoint = self.checkpoint(vkey);
             if checkpoint.size() >= entries {
@@ -88,32 +88,32 @@ impl Node {
         }
     }
 
-    /// The checkpoint, of which the outside reader has verified the Ed25519 line.
+    /// Fetches the checkpoint and verifies its Ed25519 signature with the independent reader.
     fn checkpoint(&self, vkey: &str) -> Checkpoint {
-        let answer = self.get("checkpoint", None);
+        let response = self.get("checkpoint", None);
         assert_eq!(
-            (answer.status, answer.kind.as_str()),
+            (response.status, response.kind.as_str()),
             (200, "text/plain; charset=utf-8")
         );
-        let note = signed_note::Note::from_bytes(&answer.body).unwrap();
+        let note = signed_note::Note::from_bytes(&response.body).unwrap();
         let known = VerifierList::new(vec![Box::new(StandardVerifier::new(vkey).unwrap())]);
         let (verified, _) = note.verify(&known).unwrap();
         assert_eq!(verified.len(), 1);
         Checkpoint::from_bytes(note.text()).unwrap()
     }
 
-    /// All entries of a tree, by full bundles and a partial one.
+    /// Fetches all entries of a tree, from full bundles and a partial one.
     fn entries(&self, size: u64, token: &str) -> Vec<Vec<u8>> {
         let mut entries = Vec::new();
         for index in 0.. {
             let tile = TileId::at(TileKind::Entries, index, candor_ledger::ids::TreeSize(size));
             let Some(tile) = tile else { break };
-            let answer = self.get(&tile.to_string(), Some(token));
-            assert_eq!(answer.status, 200);
-            assert_eq!(answer.kind, "application/octet-stream");
-            assert_eq!(answer.cache, format!("private, {FOR_EVER}"));
-            let found = bundle_entries(&answer.body, tile.width).unwrap();
-            entries.extend(found.into_iter().map(<[u8]>::to_vec));
+            let response = self.get(&tile.to_string(), Some(token));
+            assert_eq!(response.status, 200);
+            assert_eq!(response.kind, "application/octet-stream");
+            assert_eq!(response.cache, format!("private, {IMMUTABLE}"));
+            let bundled = bundle_entries(&response.body, tile.width).unwrap();
+            entries.extend(bundled.into_iter().map(<[u8]>::to_vec));
         }
         entries
     }
@@ -126,16 +126,16 @@ impl TileReader for Node {
 
     fn read_tiles(&self, tiles: &[Tile]) -> Result<Vec<Vec<u8>>, Error> {
         let read = |tile: &Tile| {
-            // Theirs is the path of Go's checksum database, with the height in it.
+            // Their path is that of Go's checksum database, which includes the height.
             let path = tile.path().replacen("tile/8/", "tile/", 1);
-            let answer = self.get(&path, None);
+            let response = self.get(&path, None);
             assert_eq!(
-                (answer.status, &*answer.kind),
+                (response.status, &*response.kind),
                 (200, "application/octet-stream"),
                 "{path}"
             );
-            assert_eq!(answer.cache, format!("public, {FOR_EVER}"));
-            Ok(answer.body)
+            assert_eq!(response.cache, format!("public, {IMMUTABLE}"));
+            Ok(response.body)
         };
         tiles.iter().map(read).collect()
     }
@@ -143,7 +143,7 @@ impl TileReader for Node {
     fn save_tiles(&self, _: &[Tile], _: &[Vec<u8>]) {}
 }
 
-/// Everything that a reader of this size can check, with what it asks the node for.
+/// Verifies everything that a reader can check for this checkpoint.
 fn read_all(node: &Node, checkpoint: &Checkpoint, token: &str) {
     let (size, root) = (checkpoint.size(), *checkpoint.hash());
     let tiles = TileHashReader::new(size, root, node);
@@ -173,7 +173,7 @@ async fn misses(cluster: &Cluster, from: u32, to: u32) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outside_reader_rebuilds_the_root_from_tiles_and_entries_are_for_auditors_alone() {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen")).nodes(1);
-    let cluster = setup.found().await.unwrap();
+    let cluster = setup.bootstrap().await.unwrap();
     let keyset = cluster
         .policy()
         .lines()
@@ -184,7 +184,7 @@ async fn an_outside_reader_rebuilds_the_root_from_tiles_and_entries_are_for_audi
     let (auditor, service) = (token("operator"), token("service-a"));
     let node = Node::of(&cluster);
 
-    // A partial tile alone, then full ones and two partial ones above each other.
+    // First a single partial tile; then full tiles with partial ones on two levels.
     misses(&cluster, 0, 120).await;
     let small = node.sealed(vkey, 120).await;
     assert!(small.size() < 256, "{}", small.size());
@@ -194,7 +194,8 @@ async fn an_outside_reader_rebuilds_the_root_from_tiles_and_entries_are_for_audi
     assert!(large.size() < 1_000, "{}", large.size());
     read_all(&node, &large, auditor);
 
-    // The smaller size's tile is still there beside the full one, and proves the smaller tree.
+    // The smaller size's partial tile is still served beside the full one, and proves the smaller
+    // tree.
     read_all(&node, &small, auditor);
     let tiles = TileHashReader::new(large.size(), *large.hash(), &node);
     let path = prove_tree(large.size(), small.size(), &tiles).unwrap();
@@ -207,11 +208,14 @@ async fn an_outside_reader_rebuilds_the_root_from_tiles_and_entries_are_for_audi
     )
     .unwrap();
 
-    // The smaller size's checkpoint is kept under its own name.
-    let kept = node.get(&format!("checkpoint/{}", small.size()), None);
-    let kept = signed_note::Note::from_bytes(&kept.body).unwrap();
-    let kept = Checkpoint::from_bytes(kept.text()).unwrap();
-    assert_eq!((kept.size(), kept.hash()), (small.size(), small.hash()));
+    // The smaller checkpoint is still served under its size.
+    let retained = node.get(&format!("checkpoint/{}", small.size()), None);
+    let retained = signed_note::Note::from_bytes(&retained.body).unwrap();
+    let retained = Checkpoint::from_bytes(retained.text()).unwrap();
+    assert_eq!(
+        (retained.size(), retained.hash()),
+        (small.size(), small.hash())
+    );
     let never = (404, "UNKNOWN_CHECKPOINT".to_owned());
     assert_eq!(node.refused("checkpoint/1000000", None), never);
     assert_eq!(
@@ -219,7 +223,7 @@ async fn an_outside_reader_rebuilds_the_root_from_tiles_and_entries_are_for_audi
         never
     );
 
-    // What is not sealed, not wide enough or not spelled so does not exist.
+    // Tiles that are unsealed, too wide or not canonically named do not exist.
     let beyond = large.size() / 256 + 100;
     for path in [
         &*format!("tile/0/{beyond:03}"),

@@ -1,4 +1,4 @@
-//! A recorded run on real nodes, judged by every checker.
+//! Records a run on real nodes and runs every checker on it.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::collections::BTreeSet;
@@ -6,33 +6,33 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use candor_jepsen::check::{self, Judgement, Run, Verdict};
+use candor_jepsen::check::{self, CheckResult, Run, Verdict};
 use candor_jepsen::faults::trial::{self, Bounds, Plan};
 use candor_jepsen::workload::seed;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_with_overlapping_faults_is_called_right_until_an_answered_entry_is_taken_away() {
+async fn a_run_with_overlapping_faults_is_valid_until_an_acknowledged_entry_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let plan = Plan {
         nodes: 3,
         clients: 8,
         faults: Duration::from_secs(20),
-        calm: Duration::from_secs(5),
-        means: BTreeSet::new(),
-        bounds: Bounds::PATIENT,
-        ok_least: 200,
+        quiet: Duration::from_secs(5),
+        fault_classes: BTreeSet::new(),
+        bounds: Bounds::RELAXED,
+        min_ok: 200,
         seed: seed(),
         program: env!("CARGO_BIN_EXE_candor-jepsen").into(),
         folder: folder.path().join("run"),
     };
     let report = trial::run(&plan).await.unwrap();
-    let wrong = not_true(&report.judgements);
-    if !wrong.is_empty() {
+    let failed = not_true(&report.check_results);
+    if !failed.is_empty() {
         let kept = folder.keep();
-        panic!("{wrong:#?}; the run stays: {}", kept.display());
+        panic!("{failed:#?}; the run is kept in {}", kept.display());
     }
     println!(
-        "{:.1?}: {} operations, {} entries, {} leader changes, {} catch-ups by files",
+        "{:.1?}: {} operations, {} entries, {} leader changes, {} catch-ups by snapshot",
         report.took,
         report.run.all().len(),
         report.run.ledger().len(),
@@ -40,25 +40,27 @@ async fn a_run_with_overlapping_faults_is_called_right_until_an_answered_entry_i
         report.installed
     );
 
-    let answers = report.run.all().iter().filter_map(|one| one.answer());
-    let newest = answers.map(|answer| answer.seq).max().unwrap();
+    let responses = report.run.all().iter().filter_map(|op| op.response());
+    let newest = responses.map(|response| response.seq).max().unwrap();
     for node in &report.run.plan.nodes {
         cut_at(&plan.folder.join(format!("chain-{node}.jsonl")), newest);
     }
-    let judgements = check::judge(&Run::read(&plan.folder).unwrap());
-    let wrong = not_true(&judgements);
-    let lost = |judgement: &&Judgement| ["ledger_order", "set_full"].contains(&judgement.checker);
-    let lost: Vec<_> = wrong.iter().filter(lost).collect();
-    assert_eq!(lost.len(), 2, "{wrong:#?}");
-    assert!(lost.iter().all(|one| one.verdict == Verdict::False));
+    let check_results = check::check_all(&Run::read(&plan.folder).unwrap());
+    let failed = not_true(&check_results);
+    let lost =
+        |check_result: &&CheckResult| ["ledger_order", "set_full"].contains(&check_result.checker);
+    let lost: Vec<_> = failed.iter().filter(lost).collect();
+    assert_eq!(lost.len(), 2, "{failed:#?}");
+    assert!(lost.iter().all(|op| op.verdict == Verdict::False));
 }
 
-fn not_true(judgements: &[Judgement]) -> Vec<Judgement> {
-    let all = judgements.iter().cloned();
-    all.filter(|one| one.verdict != Verdict::True).collect()
+fn not_true(check_results: &[CheckResult]) -> Vec<CheckResult> {
+    let all = check_results.iter().cloned();
+    all.filter(|result| result.verdict != Verdict::True)
+        .collect()
 }
 
-/// Leaves the entries before this one.
+/// Truncates a chain before the entry `seq`.
 fn cut_at(chain: &Path, seq: u64) {
     let text = fs::read_to_string(chain).unwrap();
     let lines = text.split_inclusive('\n');

@@ -1,23 +1,22 @@
-//! Nodes that get another program one after another. Here it is the same one; `candor-jepsen upgrade` takes
-//! that of another release.
+//! A rolling upgrade to the same program. `candor-jepsen upgrade` tests one from another release.
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::time::Duration;
 
 use candor_jepsen::faults::upgrade::{Plan, run};
 
-use super::common::{PROGRAM, founded};
+use super::common::{PROGRAM, new_cluster};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_go_on_while_the_program_of_one_node_after_another_is_replaced() {
-    let mut cluster = founded().await;
+async fn clients_keep_working_during_a_rolling_upgrade() {
+    let mut cluster = new_cluster().await;
     let plan = Plan {
         to: PROGRAM.into(),
         workers: 3,
-        calm: Duration::from_millis(500),
+        quiet: Duration::from_millis(500),
     };
     let report = run(&mut cluster, &plan).await.unwrap();
     println!("{report:?}");
     assert_eq!(report.steps.len(), 7);
-    assert!(report.answers > 0);
+    assert!(report.responses > 0);
 }

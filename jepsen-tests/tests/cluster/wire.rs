@@ -1,11 +1,11 @@
-//! The API as it stands on the wire: errors with their codes and fields, values of full size, and
-//! reflection. Plain gRPC against real processes; the SDK would keep most of these mistakes back.
+//! Tests the wire API: error codes and fields, maximum-size values and reflection. It uses raw gRPC
+//! against real processes, because the SDK would catch most of these mistakes itself.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use candor_jepsen::harness::{Cluster, PATIENCE, freeze};
+use candor_jepsen::harness::{Cluster, WAIT_TIMEOUT, freeze};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Entry, Op};
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
@@ -17,25 +17,25 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 
-use super::common::{founded, founded_with};
+use super::common::{new_cluster, new_cluster_with};
 use super::requests::raw::{self, new_id};
 
 const MIB: usize = 1 << 20;
-/// The default limit of a value.
+/// The default size limit of a value.
 const VALUE_LEN_MAX: usize = 8 * MIB;
-/// Two operations wait, one is on its way: the rest of a crowd is refused.
+/// Allows two queued operations and one in flight, so the rest of a burst is rejected.
 const TINY_QUEUE: &str = "[limits]\nqueue_operations = 2\ncommand_operations = 1\n\
                           commands_in_flight = 1\n";
 const CROWD: usize = 200;
 
-/// What a refused call must say.
+/// The expected details of a rejected call.
 struct Refused {
     grpc: Code,
     reason: &'static str,
     field: Option<&'static str>,
 }
 
-/// A node as `service-a` reaches it.
+/// A connection to a node as `service-a`.
 struct Node {
     channel: Channel,
     token: String,
@@ -58,7 +58,7 @@ impl Node {
         AuditServiceClient::new(self.channel.clone())
     }
 
-    /// With this token and without a deadline.
+    /// Builds a request with this token and no deadline.
     fn bare<M>(token: &str, message: M) -> Request<M> {
         let mut request = Request::new(message);
         let bearer = format!("Bearer {token}").parse().unwrap();
@@ -86,9 +86,9 @@ impl Node {
         Ok(reply.into_inner().result.unwrap())
     }
 
-    /// Elections and starts take their time.
+    /// Gets a value, retrying through elections and restarts.
     async fn value(&self, fingerprint: &str) -> Vec<u8> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
             match self.get(fingerprint).await {
                 Ok(wire::GetResult {
@@ -122,24 +122,24 @@ fn set_item(prompt: &str, output: &[u8]) -> SetItem {
     raw::item(&new_id(), prompt, output)
 }
 
-fn check<T: std::fmt::Debug>(what: &str, answer: Result<T, Status>, want: &Refused) {
-    let status = answer.expect_err(what);
+fn check<T: std::fmt::Debug>(case: &str, response: Result<T, Status>, want: &Refused) {
+    let status = response.expect_err(case);
     let details = status.get_error_details();
     let info = details
         .error_info()
-        .unwrap_or_else(|| panic!("{what}: no ErrorInfo: {status:?}"));
+        .unwrap_or_else(|| panic!("{case}: no ErrorInfo: {status:?}"));
     assert_eq!(
         (status.code(), info.domain.as_str(), info.reason.as_str()),
         (want.grpc, "candor", want.reason),
-        "{what}: {status:?}"
+        "{case}: {status:?}"
     );
     let fields = details.bad_request().map(|bad| &bad.field_violations[..]);
     let field = fields
         .unwrap_or_default()
         .first()
-        .map(|found| found.field.as_str());
-    assert_eq!(field, want.field, "{what}: {status:?}");
-    assert!(!status.message().is_empty(), "{what}");
+        .map(|violation| violation.field.as_str());
+    assert_eq!(field, want.field, "{case}: {status:?}");
+    assert!(!status.message().is_empty(), "{case}");
 }
 
 fn malformed(reason: &'static str, field: &'static str) -> Refused {
@@ -150,7 +150,7 @@ fn malformed(reason: &'static str, field: &'static str) -> Refused {
     }
 }
 
-/// Entries of clients: the seals of silent minutes are the log's own.
+/// Returns the clients' entries, without the seals that an idle log appends by itself.
 fn of_clients(cluster: &Cluster, node: u64) -> Vec<Entry> {
     let mut entries = cluster.entries(node).unwrap();
     entries.retain(|entry| !entry.tenant.is_empty());
@@ -159,7 +159,7 @@ fn of_clients(cluster: &Cluster, node: u64) -> Vec<Entry> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_error_has_its_code_and_field_and_leaves_nothing_behind() {
-    let mut cluster = founded_with(TINY_QUEUE).await;
+    let mut cluster = new_cluster_with(TINY_QUEUE).await;
     let leader = cluster.leader().await.unwrap();
     let follower = cluster.nodes().find(|node| *node != leader).unwrap();
     for node in [leader, follower] {
@@ -174,26 +174,26 @@ async fn each_error_has_its_code_and_field_and_leaves_nothing_behind() {
     }
     ambiguous_prefix(&cluster, &Node::of(&cluster, follower)).await;
     cluster.settle().await.unwrap();
-    cluster.same_ledgers().unwrap();
+    cluster.compare_ledgers().unwrap();
     cluster.stop_all().await.unwrap();
 }
 
-/// Who asks, and until when.
+/// Checks the errors for invalid tokens and deadlines.
 async fn wrong_callers(node: &Node) {
-    let question = || get(&fingerprint("nobody asked"));
+    let new_get = || get(&fingerprint("nobody asked"));
     let unauthenticated = Refused {
         grpc: Code::Unauthenticated,
         reason: "UNAUTHENTICATED",
         field: None,
     };
-    let mut request = Node::bare("not-a-token", question());
+    let mut request = Node::bare("not-a-token", new_get());
     request.set_timeout(Duration::from_secs(30));
     check(
         "wrong token",
         node.cache().get(request).await,
         &unauthenticated,
     );
-    let mut request = Request::new(question());
+    let mut request = Request::new(new_get());
     request.set_timeout(Duration::from_secs(30));
     check(
         "no token",
@@ -206,7 +206,7 @@ async fn wrong_callers(node: &Node) {
         reason: "DEADLINE_MISSING",
         field: None,
     };
-    let request = Node::bare(&node.token, question());
+    let request = Node::bare(&node.token, new_get());
     check("no deadline", node.cache().get(request).await, &missing);
 
     let passed = Refused {
@@ -214,16 +214,17 @@ async fn wrong_callers(node: &Node) {
         reason: "DEADLINE_PASSED",
         field: None,
     };
-    // Too short for an answer's way back, so refused at once; our own end may give up first.
-    let mut answers = 0;
+    // This deadline leaves no time for a response, so it is rejected at once. The client may time
+    // out first.
+    let mut responses = 0;
     for _ in 0..500 {
-        let mut request = Node::bare(&node.token, question());
+        let mut request = Node::bare(&node.token, new_get());
         request.set_timeout(Duration::from_millis(19));
-        let answer = node.cache().get(request).await;
-        let status = answer.as_ref().expect_err("a deadline that has passed");
+        let response = node.cache().get(request).await;
+        let status = response.as_ref().expect_err("a deadline that has passed");
         if status.get_error_details().error_info().is_some() {
-            check("passed deadline", answer, &passed);
-            answers += 1;
+            check("passed deadline", response, &passed);
+            responses += 1;
             break;
         }
         assert!(
@@ -231,10 +232,10 @@ async fn wrong_callers(node: &Node) {
             "{status:?}"
         );
     }
-    assert_eq!(answers, 1, "the node never answered in time");
+    assert_eq!(responses, 1, "the node never responded in time");
 }
 
-/// What they ask.
+/// Checks the errors for invalid messages.
 async fn wrong_messages(node: &Node) {
     let item = set_item("too large", &vec![7; VALUE_LEN_MAX + 1]);
     let refused = node.set(item).await;
@@ -280,39 +281,40 @@ async fn wrong_messages(node: &Node) {
         reason: "UNKNOWN_FINGERPRINT",
         field: None,
     };
-    let answer = node.audit().list_lifecycle(node.timed(request)).await;
-    check("unknown fingerprint", answer, &unknown);
+    let response = node.audit().list_lifecycle(node.timed(request)).await;
+    check("unknown fingerprint", response, &unknown);
     let prefix = ResolveFingerprintRequest {
         prefix: "0123".to_owned(),
     };
-    let answer = node.audit().resolve_fingerprint(node.timed(prefix)).await;
+    let response = node.audit().resolve_fingerprint(node.timed(prefix)).await;
     check(
         "short prefix",
-        answer,
+        response,
         &malformed("INVALID_FIELD", "prefix"),
     );
 }
 
-/// More gets at once than may wait: each is answered with its own entry, or refused without one.
+/// Sends more gets than the queue holds. Each either gets a response and an entry, or is rejected
+/// without one.
 async fn full_queue(cluster: &Cluster, leader: u64, node: &Node) {
     let before = of_clients(cluster, leader).len();
-    let asked = fingerprint("a crowd asks");
+    let key = fingerprint("a crowd asks");
     let crowd = (0..CROWD).map(|_| {
-        let request = get(&asked);
+        let request = get(&key);
         let id = request.item.clone().unwrap().request_id;
         let (mut cache, request) = (node.cache(), node.timed(request));
         tokio::spawn(async move { (id, cache.get(request).await) })
     });
     let crowd: Vec<_> = crowd.collect();
-    let (mut answered, mut refused) = (Vec::new(), 0);
+    let (mut accepted, mut refused) = (Vec::new(), 0);
     let full = Refused {
         grpc: Code::ResourceExhausted,
         reason: "QUEUE_FULL",
         field: None,
     };
-    for one in crowd {
-        match one.await.unwrap() {
-            (id, Ok(_)) => answered.push(id),
+    for item in crowd {
+        match item.await.unwrap() {
+            (id, Ok(_)) => accepted.push(id),
             (_, Err(status)) => {
                 let retry = status.get_error_details().retry_info().cloned();
                 assert!(
@@ -324,7 +326,7 @@ async fn full_queue(cluster: &Cluster, leader: u64, node: &Node) {
             }
         }
     }
-    assert!(refused > 0 && !answered.is_empty(), "{refused} refused");
+    assert!(refused > 0 && !accepted.is_empty(), "{refused} refused");
     let entries = of_clients(cluster, leader);
     let mut recorded: Vec<String> = entries[before..]
         .iter()
@@ -334,15 +336,15 @@ async fn full_queue(cluster: &Cluster, leader: u64, node: &Node) {
         })
         .collect();
     recorded.sort_unstable();
-    answered.sort_unstable();
+    accepted.sort_unstable();
     assert_eq!(
-        recorded, answered,
-        "one entry for each answer, none for a refusal"
+        recorded, accepted,
+        "one entry per response, none for a rejection"
     );
     println!("of {CROWD} gets at once {refused} were refused");
 }
 
-/// The server lists what a prefix may mean; the SDK makes an error of it.
+/// The server lists the matches of a prefix, and the SDK turns several into an error.
 async fn ambiguous_prefix(cluster: &Cluster, node: &Node) {
     let (one, two, digits) = two_of_one_prefix();
     for prompt in [&one, &two] {
@@ -353,14 +355,14 @@ async fn ambiguous_prefix(cluster: &Cluster, node: &Node) {
             "{outcome:?}"
         );
     }
-    // Each node looks through what it has applied, and a follower applies a little later.
+    // Each node searches the entries that it has applied, and followers lag slightly.
     cluster.settle().await.unwrap();
     let prefix = digits.clone();
     let request = node.timed(ResolveFingerprintRequest { prefix });
-    let found = node.audit().resolve_fingerprint(request).await.unwrap();
+    let result = node.audit().resolve_fingerprint(request).await.unwrap();
     let mut both = [fingerprint(&one), fingerprint(&two)];
     both.sort_unstable();
-    assert_eq!(found.into_inner().candidates, both);
+    assert_eq!(result.into_inner().candidates, both);
     let client = cluster.client("service-a").unwrap();
     let refused = client.resolve(&digits).await.unwrap_err();
     assert_eq!(refused.code(), "AMBIGUOUS_PREFIX");
@@ -370,8 +372,8 @@ async fn ambiguous_prefix(cluster: &Cluster, node: &Node) {
     );
 }
 
-/// Two prompts whose fingerprints begin with the same 8 digits: among 200,000 there are about five
-/// such pairs, always the same ones.
+/// Finds two prompts whose fingerprints share their first 8 digits. The 200,000 candidates always
+/// contain the same five or so pairs.
 fn two_of_one_prefix() -> (String, String, String) {
     let mut seen = HashMap::new();
     for number in 0..200_000 {
@@ -381,15 +383,15 @@ fn two_of_one_prefix() -> (String, String, String) {
             return (first, prompt, digits);
         }
     }
-    panic!("no two of 200,000 fingerprints begin alike");
+    panic!("no two of 200,000 fingerprints share a prefix");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_of_full_size_crosses_a_follower_and_a_restart_of_all_nodes() {
-    let mut cluster = founded().await;
+    let mut cluster = new_cluster().await;
     let leader = cluster.leader().await.unwrap();
     let followers: Vec<u64> = cluster.nodes().filter(|node| *node != leader).collect();
-    // Not compressible, and each MiB of it another.
+    // Incompressible, and different in every MiB.
     let output: Vec<u8> = (0..VALUE_LEN_MAX / 32)
         .flat_map(|block| sha3_256(&block.to_be_bytes()))
         .collect();
@@ -402,46 +404,48 @@ async fn a_value_of_full_size_crosses_a_follower_and_a_restart_of_all_nodes() {
         matches!(outcome, set_result::Outcome::Written(_)),
         "{outcome:?}"
     );
-    let asked = fingerprint("large");
+    let key = fingerprint("large");
     for node in cluster.nodes() {
         assert!(
-            Node::of(&cluster, node).value(&asked).await == output,
+            Node::of(&cluster, node).value(&key).await == output,
             "node {node}"
         );
     }
     cluster.stop_all().await.unwrap();
     cluster.start_all().await.unwrap();
     assert!(
-        Node::of(&cluster, followers[1]).value(&asked).await == output,
+        Node::of(&cluster, followers[1]).value(&key).await == output,
         "after a stop"
     );
     cluster.kill_all().unwrap();
     cluster.start_all().await.unwrap();
     for node in cluster.nodes() {
         assert!(
-            Node::of(&cluster, node).value(&asked).await == output,
+            Node::of(&cluster, node).value(&key).await == output,
             "after a kill: {node}"
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_sent_on_to_a_leader_that_stands_still_ends_once_another_leads() {
-    let cluster = founded().await;
+async fn a_call_forwarded_to_a_paused_leader_fails_once_another_leads() {
+    let cluster = new_cluster().await;
     let leader = cluster.leader().await.unwrap();
     let follower = cluster.nodes().find(|node| *node != leader).unwrap();
     let follower = Node::of(&cluster, follower);
     let _ = follower.get(&fingerprint("before")).await.unwrap();
     freeze::pause(&cluster, leader).unwrap();
-    let answer = follower.get(&fingerprint("while it stands still")).await;
-    let status = answer.clone().expect_err("nobody answers");
+    let response = follower.get(&fingerprint("while it stands still")).await;
+    let status = response
+        .clone()
+        .expect_err("the paused leader cannot respond");
     let lost = Refused {
         grpc: Code::Unavailable,
         reason: "OUTCOME_UNKNOWN",
         field: None,
     };
-    check("a leader that stands still", answer, &lost);
-    // By the election, or by the votes that it did not answer; not by the deadline, nor by its connection.
+    check("a paused leader", response, &lost);
+    // The cause must be the election or unanswered votes, not the deadline or the connection.
     let by_silence = ["leads no more", "dialled anew"];
     assert!(
         by_silence.iter().any(|why| status.message().contains(why)),
@@ -450,11 +454,11 @@ async fn a_call_sent_on_to_a_leader_that_stands_still_ends_once_another_leads() 
     freeze::resume(&cluster, leader).unwrap();
 }
 
-/// With a client that nobody here wrote and that knows nothing but what the server says of itself.
+/// Uses a third-party client that knows only what reflection tells it.
 #[cfg(feature = "outside-tools")]
 #[tokio::test(flavor = "multi_thread")]
 async fn reflection_tells_buf_curl_all_it_needs_to_call() {
-    let cluster = founded().await;
+    let cluster = new_cluster().await;
     let url = format!("http://{}", cluster.client_address(1));
     let token = &cluster.principal("service-a").unwrap().token;
     let buf = |more: &[&str], path: &str| {
@@ -465,8 +469,8 @@ async fn reflection_tells_buf_curl_all_it_needs_to_call() {
             .arg(format!("{url}{path}"))
             .output()
             .expect("`buf` on the path: `pip install --requirement .ci/requirements.txt`");
-        let said = [&output.stdout[..], b"\n", &output.stderr].concat();
-        (output.status.success(), String::from_utf8(said).unwrap())
+        let text = [&output.stdout[..], b"\n", &output.stderr].concat();
+        (output.status.success(), String::from_utf8(text).unwrap())
     };
     let (listed, services) = buf(&["--list-services"], "");
     assert!(listed, "{services}");
@@ -491,7 +495,7 @@ async fn reflection_tells_buf_curl_all_it_needs_to_call() {
     let call = "/candor.audit.v1.AuditService/GetCheckpoint";
     let (called, checkpoint) = buf(&["--timeout", "20s", "--data", "{}"], call);
     assert!(called && checkpoint.contains("\"note\""), "{checkpoint}");
-    // Without a deadline; details arrive as bytes: the reason and the domain of an ErrorInfo.
+    // Omit the deadline. The details arrive as bytes: the reason and domain of an ErrorInfo.
     let (called, refused) = buf(&["--data", "{}"], call);
     assert!(!called, "{refused}");
     let info = "ChBERUFETElORV9NSVNTSU5HEgZjYW5kb3I";

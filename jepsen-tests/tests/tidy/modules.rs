@@ -1,17 +1,18 @@
-//! Modules of one crate import each other in one direction, so that a reader can begin somewhere.
+//! Checks that the modules of each crate have no import cycles.
 //!
-//! The rule holds among siblings, at each depth: `a` and all in it, `b` and all in it. A module and its own parent
-//! may know each other. It is read from the text: `use` and inline paths from `crate`, `self` and `super`.
+//! The rule applies to siblings at each depth, each including its descendants. A module and its
+//! parent may import each other. Imports are parsed from the text: `use` and inline paths that
+//! start with `crate`, `self` or `super`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From the crate's root, which is empty.
+/// A module path from the crate's root, which is the empty path.
 type Path = Vec<String>;
-/// Who imports whom, and by which path in which module.
+/// Maps each pair of importer and imported module to a module that contains such an import.
 type Imports = BTreeMap<(String, String), String>;
 
 #[test]
-fn no_modules_import_each_other_in_a_circle() {
+fn modules_have_no_import_cycles() {
     let mut crates: BTreeMap<String, BTreeMap<Path, String>> = BTreeMap::new();
     for (path, text) in super::sources("rs") {
         if let Some((folder, file)) = path.split_once("/src/") {
@@ -20,20 +21,20 @@ fn no_modules_import_each_other_in_a_circle() {
         }
     }
     assert!(crates.len() > 5, "only {} crates were read", crates.len());
-    let circles: Vec<_> = crates
+    let cycles: Vec<_> = crates
         .iter()
         .flat_map(|(name, modules)| {
-            let found = circles(modules);
-            found
+            let results = cycles(modules);
+            results
                 .into_iter()
-                .map(move |circle| format!("{name}: {circle}"))
+                .map(move |cycle| format!("{name}: {cycle}"))
         })
         .collect();
-    assert!(circles.is_empty(), "\n{}", circles.join("\n"));
+    assert!(cycles.is_empty(), "\n{}", cycles.join("\n"));
 }
 
 #[test]
-fn a_circle_is_found_through_folders_braces_and_re_exports() {
+fn a_cycle_is_found_through_directories_braces_and_re_exports() {
     let source = |module: &str, text: &str| (path(module), text.to_owned());
     let mut modules = BTreeMap::from([
         source(
@@ -45,20 +46,20 @@ fn a_circle_is_found_through_folders_braces_and_re_exports() {
         source("b::deep", "fn f() { let _ = super::super::c::new(); }"),
         source("c", "#[cfg(test)] use crate::a;"),
     ]);
-    assert_eq!(circles(&modules), Vec::<String>::new());
+    assert_eq!(cycles(&modules), Vec::<String>::new());
     modules.extend([source(
         "c",
         "use std::{fmt, io}; use super::{\n  d,\n  a::Part,\n};",
     )]);
-    let found = circles(&modules);
-    assert_eq!(found.len(), 1, "{found:?}");
+    let results = cycles(&modules);
+    assert_eq!(results.len(), 1, "{results:?}");
     for part in ["a -> b (a)", "b -> c (b::deep)", "c -> a (c)"] {
-        assert!(found[0].contains(part), "`{part}` is not in {found:?}");
+        assert!(results[0].contains(part), "`{part}` is not in {results:?}");
     }
 }
 
-/// Each circle among siblings, with the imports that make it.
-fn circles(modules: &BTreeMap<Path, String>) -> Vec<String> {
+/// Lists each cycle among siblings, with the imports that form it.
+fn cycles(modules: &BTreeMap<Path, String>) -> Vec<String> {
     let parents: BTreeSet<&[String]> = modules
         .keys()
         .flat_map(|module| (0..module.len()).map(|depth| &module[..depth]))
@@ -70,7 +71,7 @@ fn circles(modules: &BTreeMap<Path, String>) -> Vec<String> {
             uses.push((module, home(used, modules, &exports)));
         }
     }
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     for parent in parents {
         let child = |path: &Path| path.strip_prefix(parent)?.first().cloned();
         let mut imports = Imports::new();
@@ -84,16 +85,16 @@ fn circles(modules: &BTreeMap<Path, String>) -> Vec<String> {
             }
         }
         let within = |(one, other): &(String, String)| reaches(&imports, other, one);
-        let circle: Vec<String> = imports
+        let cycle: Vec<String> = imports
             .iter()
             .filter(|(pair, _)| within(pair))
             .map(|((one, other), by)| format!("{one} -> {other} ({by})"))
             .collect();
-        if !circle.is_empty() {
-            found.push(circle.join(", "));
+        if !cycle.is_empty() {
+            results.push(cycle.join(", "));
         }
     }
-    found
+    results
 }
 
 fn reaches(imports: &Imports, from: &str, to: &str) -> bool {
@@ -110,7 +111,7 @@ fn reaches(imports: &Imports, from: &str, to: &str) -> bool {
     false
 }
 
-/// The module in which a path's item stands, wherever it was exported again.
+/// Resolves a path to the module that defines its item, following re-exports.
 fn home(mut used: Path, modules: &BTreeMap<Path, String>, exports: &BTreeMap<Path, Path>) -> Path {
     for _ in 0..8 {
         let known = (0..=used.len())
@@ -127,7 +128,7 @@ fn home(mut used: Path, modules: &BTreeMap<Path, String>, exports: &BTreeMap<Pat
     used
 }
 
-/// For each name that a module exports from another one, where it comes from.
+/// Maps each re-exported name to its origin.
 fn exports(modules: &BTreeMap<Path, String>) -> BTreeMap<Path, Path> {
     let mut exports = BTreeMap::new();
     for (module, text) in modules {
@@ -153,26 +154,26 @@ fn exports(modules: &BTreeMap<Path, String>) -> BTreeMap<Path, Path> {
     exports
 }
 
-/// All paths in a module's code that begin at a place of this crate.
+/// Lists all paths in a module's code that start within this crate.
 fn paths_in(text: &str, module: &Path) -> Vec<Path> {
     let code = code_of(text);
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     for start in ["crate::", "self::", "super::"] {
         for (at, _) in code.match_indices(start) {
             let before = code[..at].chars().next_back();
             let inner = before.is_some_and(|c| c.is_alphanumeric() || "_:$".contains(c));
             if !inner {
                 let leaves = leaves(&code[at..]).into_iter();
-                found.extend(leaves.map(|(names, _)| absolute(names, module)));
+                results.extend(leaves.map(|(names, _)| absolute(names, module)));
             }
         }
     }
-    found
+    results
 }
 
-/// The paths of a tree such as `a::{b, c::{d as e}}`, each with the name that it gives.
+/// Expands a use tree such as `a::{b, c::{d as e}}` into paths, each with the name that it binds.
 fn leaves(tree: &str) -> Vec<(Path, String)> {
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     let (mut prefix, mut outer): (Path, Vec<usize>) = (Path::new(), Vec::new());
     let mut rest = tree;
     loop {
@@ -195,23 +196,23 @@ fn leaves(tree: &str) -> Vec<(Path, String)> {
         if !name.is_empty() {
             let other = rest.trim_start().strip_prefix("as ");
             let other = other.and_then(|other| other.split([',', '}', ';', ' ']).next());
-            found.push((prefix.clone(), other.unwrap_or(name).trim().to_owned()));
+            results.push((prefix.clone(), other.unwrap_or(name).trim().to_owned()));
         }
-        // To the next element of the innermost group, or out of it.
+        // Move to the next element of the innermost group, or leave the group.
         loop {
             let Some(length) = outer.last().copied() else {
-                return found;
+                return results;
             };
             prefix.truncate(length);
             let Some(at) = rest.find([',', '}', ';']) else {
-                return found;
+                return results;
             };
             let (mark, after) = (rest.as_bytes()[at], &rest[at + 1..]);
             rest = after;
             match mark {
                 b',' => break,
                 b'}' => outer.truncate(outer.len() - 1),
-                _ => return found,
+                _ => return results,
             }
         }
     }
@@ -230,7 +231,7 @@ fn absolute(names: Path, module: &Path) -> Path {
     path
 }
 
-/// Without comments and inline tests.
+/// Strips comments and inline tests.
 fn code_of(text: &str) -> String {
     let lines = super::code_lines(text).map(|(_, line)| line.split(" // ").next().unwrap_or(line));
     lines.collect::<Vec<_>>().join("\n")

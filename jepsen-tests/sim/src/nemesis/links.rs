@@ -1,30 +1,30 @@
-//! What all faults of links together do to each pair of hosts.
+//! Applies the combined effect of all network faults to each pair of hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use turmoil::Sim;
 
-use super::target::Strike;
+use super::target::Effect;
 use crate::cluster::{self, CLIENTS};
 use crate::host::name;
 use crate::swarm::Kind;
 
-/// The links as they are.
+/// The current state of all links.
 pub(super) struct Links {
-    /// What a packet takes at most when nothing is wrong.
+    /// The maximum packet latency without faults.
     latency: Duration,
-    /// Pairs that were ever disturbed, the smaller host first.
+    /// Every pair that has ever had a fault, with the lower host first.
     pairs: BTreeMap<(u64, u64), Link>,
 }
 
-/// What a pair of hosts bears; of several faults the later here.
+/// The state of a link. When faults combine, the later variant wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Link {
     #[default]
-    Whole,
+    Healthy,
     Held,
-    /// Packets from the first to the second are lost.
+    /// Packets are dropped in one direction: from the first host to the second if `true`.
     OneWay(bool),
     Cut,
 }
@@ -37,19 +37,19 @@ impl Links {
         }
     }
 
-    /// Has every pair of hosts bear these faults and no others.
-    pub(super) fn bear<'a>(
+    /// Sets the links to exactly these faults.
+    pub(super) fn apply<'a>(
         &mut self,
         sim: &Sim<'_>,
-        faults: impl Iterator<Item = (Kind, &'a Strike)>,
+        faults: impl Iterator<Item = (Kind, &'a Effect)>,
     ) {
         let mut want: BTreeMap<(u64, u64), Link> = BTreeMap::new();
         let mut latency = self.latency;
-        for (kind, strike) in faults {
-            match strike {
-                Strike::Packets(most) => latency = latency.max(*most),
-                Strike::Nodes(_) => {}
-                Strike::Sides(one, other) => {
+        for (kind, effect) in faults {
+            match effect {
+                Effect::Packets(max) => latency = latency.max(*max),
+                Effect::Nodes(_) => {}
+                Effect::Sides(one, other) => {
                     for (from, to) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
                         let at = want.entry((from.min(to), from.max(to))).or_default();
                         *at = at.and(Link::of(kind, from < to));
@@ -62,7 +62,7 @@ impl Links {
         for pair in pairs {
             let link = want.get(&pair).copied().unwrap_or_default();
             if self.pairs.get(&pair).copied().unwrap_or_default() != link {
-                link.make(sim, &host_name(pair.0), &host_name(pair.1));
+                link.apply(sim, &host_name(pair.0), &host_name(pair.1));
                 self.pairs.insert(pair, link);
             }
         }
@@ -85,11 +85,11 @@ impl Link {
         }
     }
 
-    fn make(self, sim: &Sim<'_>, a: &str, b: &str) {
+    fn apply(self, sim: &Sim<'_>, a: &str, b: &str) {
         sim.release(a, b);
         sim.repair(a, b);
         match self {
-            Self::Whole => {}
+            Self::Healthy => {}
             Self::Held => sim.hold(a, b),
             Self::OneWay(true) => sim.partition_oneway(a, b),
             Self::OneWay(false) => sim.partition_oneway(b, a),

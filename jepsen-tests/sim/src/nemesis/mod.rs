@@ -1,4 +1,4 @@
-//! Breaks the world by a schedule, and mends it.
+//! The nemesis: injects faults according to a schedule, and heals them.
 
 mod links;
 mod schedule;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_jepsen::history::Step;
-use candor_jepsen::recording::{Order, Rank, Recorder};
+use candor_jepsen::recording::{JoinRole, MembershipChange, Recorder};
 use candor_node::env::sim::{Crash, Tear};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
@@ -19,81 +19,84 @@ use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
 use self::links::Links;
-use self::schedule::{Act, schedule};
-use self::target::Strike;
+use self::schedule::{Action, schedule};
+use self::target::Effect;
 use crate::calls::Calls;
 use crate::cluster::Progress;
 use crate::machine::Machine;
 use crate::streams::stream;
 use crate::swarm::{Kind, Swarm};
 
-/// A process that ended by itself is started again after so long.
+/// The delay before restarting a process that exited.
 const RESTART_AFTER_MS: Range<u64> = 200..3_000;
-/// The clocks of two nodes differ by at most the sum of two of these, in microseconds: less than a cluster
-/// takes for one that cannot be right.
+/// The maximum small clock offset in microseconds. Two clocks differ by at most twice this, which a
+/// cluster still tolerates.
 const CLOCK_OFF_MAX: i64 = 900_000;
-/// What no cluster bears in a leader.
+/// Clock offsets that no cluster tolerates in its leader.
 const CLOCK_FAR: Range<i64> = 5_000_000..3_600_000_000;
-/// Microseconds that a wall clock gains in a second, or loses.
+/// The maximum clock drift in microseconds per second.
 const CLOCK_RATE_MAX: i64 = 200_000;
-/// After so long without a fault of processes or links, every node has heard of the last start of every other.
-const ACQUAINTED_AFTER: Duration = Duration::from_secs(5);
-/// The fault that a process names may be over when it ends: behind an error it still hands over, and
-/// waits some seconds for what is on its way.
-const EXCUSED_FOR: Duration = Duration::from_secs(10);
-/// What a simulated disk says when a sync fails, or a write finds no room; a node repeats it when it ends.
+/// After this long without process or network faults, every node knows of every other's latest
+/// start.
+const INFORMED_AFTER: Duration = Duration::from_secs(5);
+/// A process may exit this long after the fault that caused it has ended, because it first
+/// transfers leadership and drains requests.
+const EXIT_GRACE: Duration = Duration::from_secs(10);
+/// The simulated disk's messages for a failed sync and a full disk, which a node repeats when it
+/// exits.
 const SYNC_ERROR: &str = "simulated sync error";
 const FULL_ERROR: &str = "no storage space";
-/// What a node says that finds at a start what only another folder mends.
+/// A node's messages for corruption at startup that it cannot repair.
 const DAMAGE_ERRORS: [&str; 2] = ["is damaged", "no marker can be read"];
-/// Changes and syncs that a node makes before its power goes; each command takes some.
+/// The number of disk operations before a node's power is cut. Each command takes several.
 const STEPS: Range<u64> = 0..40;
-/// A full disk takes so many more bytes; the reserve of a node is in the middle.
+/// The free bytes on a full disk. The node's reserve is in the middle of this range.
 const ROOM: Range<usize> = 0..400_000;
 pub(crate) const RESERVE: u64 = 200_000;
 
-/// What was done, for reports.
+/// Fault counts for the report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Tally {
+pub(crate) struct FaultCounts {
     /// Faults by kind.
     pub(crate) faults: BTreeMap<Kind, u64>,
-    /// Nodes whose power went.
+    /// Power cuts, counted per node.
     pub(crate) power_cuts: u64,
-    /// Processes that were killed, or ended by themselves as they must.
+    /// Processes that were killed or exited as expected.
     pub(crate) crashes: u64,
-    /// Nodes that joined or left, and leaders that handed over.
+    /// Nodes that joined or left, plus leadership transfers.
     pub(crate) membership_changes: u64,
-    /// Nodes that were removed from the cluster: those that found their files damaged at a start, or lost them.
+    /// Nodes that were removed because they lost their files or found them corrupted at startup.
     pub(crate) nodes_lost: u64,
-    /// Places in files that were changed silently.
+    /// Silent corruptions of files.
     pub(crate) corruptions: u64,
 }
 
-/// What breaks things.
+/// The nemesis and the state of its faults.
 pub(crate) struct Nemesis {
     pub(crate) machines: BTreeMap<u64, Machine>,
-    pub(crate) tally: Tally,
-    acts: Vec<(Duration, Act)>,
+    pub(crate) tally: FaultCounts,
+    actions: Vec<(Duration, Action)>,
     next: usize,
     now: Duration,
-    /// When a process last ended or started, or a link changed.
+    /// The last time that a process exited or started, or a link changed.
     moved_at: Duration,
-    mending: bool,
-    founders: usize,
-    /// With the nodes that it named when it began.
-    lasting: BTreeMap<(Kind, u32), (Strike, Vec<u64>)>,
-    /// Whose power goes together, in the midst of what the first of them writes.
+    healing: bool,
+    initial_nodes: usize,
+    /// The active faults, each with the nodes recorded at its start.
+    active: BTreeMap<(Kind, u32), (Effect, Vec<u64>)>,
+    /// The pending power cuts: the node whose disk operations trigger it, and all nodes that lose
+    /// power with it.
     cuts: BTreeMap<(Kind, u32), (u64, Vec<u64>)>,
     links: Links,
     rng: Rng,
     recorder: Arc<Recorder>,
     progress: Arc<Progress>,
     calls: Option<Arc<Calls>>,
-    make: Make,
+    make: MachineFactory,
 }
 
-/// Makes the machine of a node that joins.
-type Make = Box<dyn Fn(&mut Sim<'_>, u64) -> anyhow::Result<Machine>>;
+/// Creates the machine for a joining node.
+type MachineFactory = Box<dyn Fn(&mut Sim<'_>, u64) -> anyhow::Result<Machine>>;
 
 impl Nemesis {
     pub(crate) fn new(
@@ -101,19 +104,19 @@ impl Nemesis {
         machines: BTreeMap<u64, Machine>,
         (recorder, progress): (Arc<Recorder>, Arc<Progress>),
         calls: Option<Arc<Calls>>,
-        make: Make,
+        make: MachineFactory,
     ) -> Self {
         let mut rng = stream(swarm.seed, "nemesis");
         Self {
-            founders: machines.len(),
+            initial_nodes: machines.len(),
             machines,
-            tally: Tally::default(),
-            acts: schedule(swarm, &mut rng),
+            tally: FaultCounts::default(),
+            actions: schedule(swarm, &mut rng),
             next: 0,
             now: Duration::ZERO,
             moved_at: Duration::ZERO,
-            mending: false,
-            lasting: BTreeMap::new(),
+            healing: false,
+            active: BTreeMap::new(),
             cuts: BTreeMap::new(),
             links: Links::new(swarm.latency),
             rng,
@@ -124,30 +127,31 @@ impl Nemesis {
         }
     }
 
-    /// Does what is due, this long after the faults began. Whether all of it is done.
+    /// Performs the actions that are due at `at` since the faults began. Returns whether the
+    /// schedule is finished.
     ///
     /// # Errors
-    /// When a machine cannot be made.
+    /// Fails if a machine cannot be created.
     pub(crate) fn tick(&mut self, sim: &mut Sim<'_>, at: Duration) -> anyhow::Result<bool> {
         self.now = at;
-        while let Some((due, act)) = self.acts.get(self.next).copied() {
+        while let Some((due, action)) = self.actions.get(self.next).copied() {
             if due > at {
                 return Ok(false);
             }
             self.next += 1;
-            match act {
-                Act::Begin(kind, number) => self.begin(sim, kind, number)?,
-                Act::End(kind, number) => self.end(sim, kind, number)?,
+            match action {
+                Action::Begin(kind, number) => self.begin(sim, kind, number)?,
+                Action::End(kind, number) => self.end(sim, kind, number)?,
             }
         }
         Ok(true)
     }
 
-    /// Starts what ended by itself, when its time has come.
+    /// Handles process exits and repairs, and restarts the processes that are due.
     ///
     /// # Errors
-    /// When a process ended that no fault explains.
-    pub(crate) fn look_after(&mut self, sim: &mut Sim<'_>, at: Duration) -> anyhow::Result<()> {
+    /// Fails if a process exited and no fault explains it.
+    pub(crate) fn supervise(&mut self, sim: &mut Sim<'_>, at: Duration) -> anyhow::Result<()> {
         self.now = at;
         self.finish_cuts(sim);
         let nodes: Vec<u64> = self.machines.keys().copied().collect();
@@ -155,7 +159,7 @@ impl Nemesis {
             let Some(machine) = self.machines.get_mut(&node) else {
                 continue;
             };
-            if machine.damaged && self.progress.seen.is_healed(node) {
+            if machine.damaged && self.progress.observations.is_healed(node) {
                 tracing::info!(node, "healed");
                 machine.damaged = false;
                 self.end_damage(sim, node)?;
@@ -164,14 +168,14 @@ impl Nemesis {
                 continue;
             };
             if let Some(why) = machine.host.take_end() {
-                let again = machine.excuses(&why, at);
+                let again = machine.explains_exit(&why, at);
                 let is_damage = DAMAGE_ERRORS.iter().any(|it| why.contains(it));
-                let lost = machine.is_stranger() || machine.damaged && is_damage;
+                let lost = machine.is_impostor() || machine.damaged && is_damage;
                 anyhow::ensure!(
                     again || lost,
-                    "node {node} ended by itself, and no fault explains it: {why}"
+                    "node {node} exited, and no fault explains it: {why}"
                 );
-                tracing::info!(node, why, again, "ended by itself");
+                tracing::info!(node, why, again, "exited unprompted");
                 if again {
                     let after = self.rng.random_range(RESTART_AFTER_MS);
                     machine.restart_at = Some(at + Duration::from_millis(after));
@@ -188,7 +192,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Members that have not healed yet.
+    /// Returns the members with unrepaired corruption.
     pub(crate) fn damaged(&self) -> Vec<u64> {
         let damaged = self
             .machines
@@ -197,14 +201,14 @@ impl Nemesis {
         damaged.map(|(node, _)| *node).collect()
     }
 
-    /// Mends all that is left.
+    /// Heals all remaining faults.
     ///
     /// # Errors
-    /// When a key cannot be put back.
-    pub(crate) fn mend_all(&mut self, sim: &mut Sim<'_>) -> anyhow::Result<()> {
-        self.mending = true;
-        let lasting: Vec<_> = self.lasting.keys().copied().collect();
-        for (kind, number) in lasting {
+    /// Fails if a key cannot be restored.
+    pub(crate) fn heal_all(&mut self, sim: &mut Sim<'_>) -> anyhow::Result<()> {
+        self.healing = true;
+        let active: Vec<_> = self.active.keys().copied().collect();
+        for (kind, number) in active {
             self.end(sim, kind, number)?;
         }
         let down: Vec<u64> = self.machines.keys().copied().collect();
@@ -214,8 +218,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// The power of all members goes and comes back at once: of what was acknowledged, only what is on disks counts
-    /// from here.
+    /// Cuts and restores the power of all members at once, so that only durable data survives.
     pub(crate) fn cut_all(&mut self, sim: &mut Sim<'_>) {
         let staying = self.machines.iter().filter(|(_, machine)| machine.stays());
         let nodes: Vec<u64> = staying.map(|(node, _)| *node).collect();
@@ -229,41 +232,44 @@ impl Nemesis {
     }
 
     fn begin(&mut self, sim: &mut Sim<'_>, kind: Kind, number: u32) -> anyhow::Result<()> {
-        let Some(strike) = self.choose(kind) else {
+        let Some(effect) = self.choose(kind) else {
             return Ok(());
         };
-        tracing::info!(kind = kind.name(), ?strike, "begins");
-        let nodes = strike.nodes(&self.machines);
+        tracing::info!(kind = kind.name(), strike = ?effect, "begins");
+        let nodes = effect.nodes(&self.machines);
         self.recorder.fault(kind.name(), Step::Start, &nodes);
         *self.tally.faults.entry(kind).or_default() += 1;
-        if let Strike::Nodes(nodes) = &strike {
+        if let Effect::Nodes(nodes) = &effect {
             for node in nodes {
-                self.strike(sim, kind, *node)?;
+                self.inject(sim, kind, *node)?;
             }
         }
         match kind {
             Kind::Power | Kind::PowerAll => self.begin_cut(sim, (kind, number), &nodes),
-            Kind::HandOver => self.progress.membership.order(Order::HandOver),
+            Kind::HandOver => self
+                .progress
+                .membership
+                .request(MembershipChange::TransferLeadership),
             Kind::Calls => self.disturb_calls(true),
             _ => {}
         }
-        self.lasting.insert((kind, number), (strike, nodes));
+        self.active.insert((kind, number), (effect, nodes));
         self.disturb(sim);
         Ok(())
     }
 
     fn end(&mut self, sim: &mut Sim<'_>, kind: Kind, number: u32) -> anyhow::Result<()> {
-        let Some((strike, nodes)) = self.lasting.remove(&(kind, number)) else {
+        let Some((effect, nodes)) = self.active.remove(&(kind, number)) else {
             return Ok(());
         };
-        tracing::info!(kind = kind.name(), ?strike, "ends");
+        tracing::info!(kind = kind.name(), strike = ?effect, "ends");
         if let Some((_, nodes)) = self.cuts.remove(&(kind, number)) {
-            // Nobody wrote so much meanwhile.
+            // The node did not write enough to trigger the cut, so cut now.
             self.cut_power(sim, &nodes);
         }
-        if let Strike::Nodes(nodes) = &strike {
+        if let Effect::Nodes(nodes) = &effect {
             for node in nodes {
-                self.mend(sim, kind, *node)?;
+                self.heal(sim, kind, *node)?;
             }
         }
         if kind == Kind::Calls {
@@ -272,8 +278,8 @@ impl Nemesis {
         let damaged = self.damaged();
         if matches!(kind, Kind::Corrupt | Kind::Rot) && nodes.iter().any(|it| damaged.contains(it))
         {
-            // It lasts until the node has healed.
-            self.lasting.insert((kind, number), (strike, nodes));
+            // The fault lasts until the node has repaired its files.
+            self.active.insert((kind, number), (effect, nodes));
             return Ok(());
         }
         self.disturb(sim);
@@ -281,13 +287,13 @@ impl Nemesis {
         Ok(())
     }
 
-    /// A node has healed, or is no member any more: its damage is over.
+    /// Ends the corruption faults of a node that is repaired or no longer a member.
     fn end_damage(&mut self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<()> {
-        let of_node = |((kind, _), (_, nodes)): &(&(Kind, u32), &(Strike, Vec<u64>))| {
+        let of_node = |((kind, _), (_, nodes)): &(&(Kind, u32), &(Effect, Vec<u64>))| {
             matches!(kind, Kind::Corrupt | Kind::Rot) && nodes.contains(&node)
         };
         let over: Vec<_> = self
-            .lasting
+            .active
             .iter()
             .filter(of_node)
             .map(|(at, _)| *at)
@@ -304,14 +310,20 @@ impl Nemesis {
         }
     }
 
-    fn strike(&mut self, sim: &mut Sim<'_>, kind: Kind, node: u64) -> anyhow::Result<()> {
+    fn inject(&mut self, sim: &mut Sim<'_>, kind: Kind, node: u64) -> anyhow::Result<()> {
         match kind {
             Kind::Member => {
                 let machine = (self.make)(sim, node)?;
                 self.machines.insert(node, machine);
                 let votes = self.rng.random_range(0..4) > 0;
-                let rank = if votes { Rank::Voter } else { Rank::Learner };
-                self.progress.membership.order(Order::Join(node, rank));
+                let role = if votes {
+                    JoinRole::Voter
+                } else {
+                    JoinRole::Learner
+                };
+                self.progress
+                    .membership
+                    .request(MembershipChange::Join(node, role));
             }
             Kind::Kill => self.stop(sim, node, None),
             Kind::Clock => {
@@ -346,14 +358,14 @@ impl Nemesis {
             Kind::Full => {
                 let room = self.rng.random_range(ROOM);
                 if let Some(machine) = self.machines.get_mut(&node) {
-                    machine.excuse(FULL_ERROR, Duration::MAX);
+                    machine.allow_exit(FULL_ERROR, Duration::MAX);
                     machine.disk.limit_space(Some(room));
                 }
             }
             Kind::Sync => {
                 let after = self.rng.random_range(0..20);
                 if let Some(machine) = self.machines.get_mut(&node) {
-                    machine.excuse(SYNC_ERROR, Duration::MAX);
+                    machine.allow_exit(SYNC_ERROR, Duration::MAX);
                     machine.disk.fail_sync_after(after);
                     machine.sync_fails = true;
                 }
@@ -370,29 +382,31 @@ impl Nemesis {
         Ok(())
     }
 
-    /// The power of these nodes is to go: now, or behind one of the next steps that one of them takes on its disk, so
-    /// that it may go between a write and its sync.
+    /// Cuts the power of these nodes, either now or after a few more disk operations by one of
+    /// them, so that the cut can fall between a write and its sync.
     fn begin_cut(&mut self, sim: &mut Sim<'_>, fault: (Kind, u32), nodes: &[u64]) {
         let steps = self.rng.random_range(STEPS);
-        let whose = nodes.choose(&mut self.rng).copied();
-        match whose.and_then(|node| self.machines.get(&node)) {
+        let trigger_node = nodes.choose(&mut self.rng).copied();
+        match trigger_node.and_then(|node| self.machines.get(&node)) {
             Some(machine) if steps > 0 && machine.runs() => {
                 machine.disk.cut_power_after(steps);
-                let cut = (whose.unwrap_or_default(), nodes.to_vec());
+                let cut = (trigger_node.unwrap_or_default(), nodes.to_vec());
                 self.cuts.insert(fault, cut);
             }
             _ => self.cut_power(sim, nodes),
         }
     }
 
-    /// The machines whose disks have no power any more stop, and those whose power goes with it.
+    /// Stops the machines whose disks have lost power, together with those that share the cut.
     fn finish_cuts(&mut self, sim: &mut Sim<'_>) {
         let machines = &self.machines;
-        let is_gone = |whose: u64| {
-            let machine = machines.get(&whose);
+        let is_gone = |trigger_node: u64| {
+            let machine = machines.get(&trigger_node);
             machine.is_some_and(|machine| machine.disk.is_without_power())
         };
-        let gone = self.cuts.extract_if(.., |_, (whose, _)| is_gone(*whose));
+        let gone = self
+            .cuts
+            .extract_if(.., |_, (trigger_node, _)| is_gone(*trigger_node));
         let gone: Vec<Vec<u64>> = gone.map(|(_, (_, nodes))| nodes).collect();
         for nodes in gone {
             self.cut_power(sim, &nodes);
@@ -416,7 +430,7 @@ impl Nemesis {
         }
     }
 
-    fn mend(&mut self, sim: &mut Sim<'_>, kind: Kind, node: u64) -> anyhow::Result<()> {
+    fn heal(&mut self, sim: &mut Sim<'_>, kind: Kind, node: u64) -> anyhow::Result<()> {
         match kind {
             Kind::Kill | Kind::Power | Kind::PowerAll | Kind::Rot => self.start(sim, node),
             Kind::Clock | Kind::ClockFar => {
@@ -431,22 +445,22 @@ impl Nemesis {
             }
             Kind::Full => {
                 if let Some(machine) = self.machines.get_mut(&node) {
-                    machine.excuse(FULL_ERROR, self.now + EXCUSED_FOR);
+                    machine.allow_exit(FULL_ERROR, self.now + EXIT_GRACE);
                     machine.disk.limit_space(None);
                 }
             }
             Kind::Key => self.give_keys(sim, node)?,
-            // Unless it came: then the process has ended, and is started again by itself.
+            // If the sync did fail, the process has exited and is restarted automatically.
             Kind::Sync => {
                 if let Some(machine) = self.machines.get_mut(&node) {
-                    machine.excuse(SYNC_ERROR, self.now + EXCUSED_FOR);
+                    machine.allow_exit(SYNC_ERROR, self.now + EXIT_GRACE);
                     machine.disk.fail_sync_after(u64::MAX);
                     machine.sync_fails = false;
                 }
             }
-            // One that joined last may stay.
-            Kind::Member if !self.mending => self.leave(node),
-            // A node mends its files itself.
+            // At the end of the run, the last node to join may stay.
+            Kind::Member if !self.healing => self.leave(node),
+            // A node repairs its own files.
             Kind::Calls
             | Kind::Corrupt
             | Kind::Cut
@@ -460,7 +474,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// A node starts again with other keys in the place of the log's, or with none.
+    /// Restarts a node with wrong log keys, or none.
     fn take_keys(&mut self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<()> {
         self.stop(sim, node, None);
         if let Some(machine) = self.machines.get_mut(&node) {
@@ -474,7 +488,7 @@ impl Nemesis {
         if !self.machines.get(&node).is_some_and(Machine::lacks_keys) {
             return Ok(());
         }
-        // First: a fault that waits for the next steps on its disk is meant for the process, not for who mends it.
+        // Stop first, so that a pending disk fault does not hit the write that restores the keys.
         self.stop(sim, node, None);
         if let Some(machine) = self.machines.get_mut(&node) {
             machine.give_keys()?;
@@ -483,30 +497,33 @@ impl Nemesis {
         Ok(())
     }
 
-    /// A node comes back under its old number, and not with the folder that had it. Others know an older copy by
-    /// a start that it does not remember, so each must have heard of that.
+    /// Restarts a node under its old ID with a different data directory. Peers recognize an older
+    /// copy by a start that it does not remember, so one is only used if all have heard of that
+    /// start.
     fn wipe(&mut self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<()> {
-        let acquainted = self.now > self.moved_at + ACQUAINTED_AFTER;
+        let peers_informed = self.now > self.moved_at + INFORMED_AFTER;
         self.stop(sim, node, None);
         if let Some(machine) = self.machines.get_mut(&node) {
-            let older = machine.lose_folder(acquainted)?;
-            tracing::info!(node, older, "lost its folder");
+            let older = machine.lose_folder(peers_informed)?;
+            tracing::info!(node, older, "lost its directory");
         }
-        self.progress.seen.is_stranger(node);
+        self.progress.observations.mark_impostor(node);
         self.progress.membership.lose(node);
         self.tally.nodes_lost += 1;
         self.start(sim, node);
         Ok(())
     }
 
-    /// Has a member leave for ever.
+    /// Removes a member permanently.
     fn leave(&mut self, node: u64) {
         if self.machines.get_mut(&node).is_some_and(Machine::leave) {
-            self.progress.membership.order(Order::Leave(node));
+            self.progress
+                .membership
+                .request(MembershipChange::Leave(node));
         }
     }
 
-    /// A node is of no use any more.
+    /// Removes a node that can never run again.
     fn lose(&mut self, node: u64) {
         if self.machines.get_mut(&node).is_some_and(Machine::lose) {
             self.progress.membership.lose(node);
@@ -514,19 +531,19 @@ impl Nemesis {
         }
     }
 
-    /// Changes bytes of a running node, in one place or many.
+    /// Corrupts a node's files in one or more places.
     fn corrupt(&mut self, node: u64) {
         let Some(machine) = self.machines.get_mut(&node) else {
             return;
         };
-        let changed = machine.spoil(&mut self.rng);
+        let changed = machine.corrupt(&mut self.rng);
         self.tally.corruptions += changed;
         if changed > 0 {
-            self.progress.seen.watch(node);
+            self.progress.observations.watch(node);
         }
     }
 
-    /// Ends a process, and with a crash the machine under it.
+    /// Kills a process and, with `crash`, cuts its machine's power.
     fn stop(&mut self, sim: &mut Sim<'_>, node: u64, crash: Option<&Crash>) {
         self.moved_at = self.now;
         let Some(machine) = self.machines.get_mut(&node) else {
@@ -534,29 +551,29 @@ impl Nemesis {
         };
         self.tally.crashes += u64::from(machine.stop(sim, crash));
         self.tally.power_cuts += u64::from(crash.is_some());
-        self.progress.seen.gone(node);
+        self.progress.observations.gone(node);
     }
 
-    /// Starts a node whose process does not run, unless a fault still keeps it down.
+    /// Starts a stopped node, unless a fault still keeps it down.
     fn start(&mut self, sim: &mut Sim<'_>, node: u64) {
-        let kept = self.lasting.iter().any(|((kind, _), (strike, _))| {
+        let held_down = self.active.iter().any(|((kind, _), (effect, _))| {
             let kind_keeps = matches!(kind, Kind::Kill | Kind::Power | Kind::PowerAll);
-            kind_keeps && matches!(strike, Strike::Nodes(nodes) if nodes.contains(&node))
+            kind_keeps && matches!(effect, Effect::Nodes(nodes) if nodes.contains(&node))
         });
         let Some(machine) = self.machines.get_mut(&node) else {
             return;
         };
         machine.restart_at = None;
-        if !kept && machine.start(sim) {
+        if !held_down && machine.start(sim) {
             self.moved_at = self.now;
         }
     }
 
-    /// Has the links bear what all lasting faults do to them.
+    /// Applies all active network faults to the links.
     fn disturb(&mut self, sim: &Sim<'_>) {
         self.moved_at = self.now;
-        let lasting = self.lasting.iter();
-        let faults = lasting.map(|((kind, _), (strike, _))| (*kind, strike));
-        self.links.bear(sim, faults);
+        let active = self.active.iter();
+        let faults = active.map(|((kind, _), (effect, _))| (*kind, effect));
+        self.links.apply(sim, faults);
     }
 }

@@ -1,4 +1,4 @@
-//! When each kind of fault begins and ends.
+//! Schedules the start and end of each fault.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -8,41 +8,42 @@ use rand::rngs::Xoshiro256PlusPlus as Rng;
 
 use crate::swarm::{Kind, Swarm};
 
-/// Before the first fault, so that there is something to lose.
-const CALM_MS: u64 = 1_000;
+/// The time before the first fault, so that there is data to lose.
+const WARM_UP_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Act {
+pub(super) enum Action {
     Begin(Kind, u32),
     End(Kind, u32),
 }
 
-/// Acts in their order, each with its time; each kind by itself, so that faults overlap.
-pub(super) fn schedule(swarm: &Swarm, rng: &mut Rng) -> Vec<(Duration, Act)> {
+/// Returns the actions with their times, in order. Each kind is scheduled independently, so faults
+/// overlap.
+pub(super) fn schedule(swarm: &Swarm, rng: &mut Rng) -> Vec<(Duration, Action)> {
     let end = u64::try_from(swarm.length.as_millis()).unwrap_or(u64::MAX);
-    let mut acts = Vec::new();
+    let mut actions = Vec::new();
     for kind in &swarm.faults {
-        let (every, lasts) = rhythm(*kind);
-        let (mut at, mut number) = (CALM_MS, 0);
+        let (every, lasts) = recurrence(*kind);
+        let (mut at, mut number) = (WARM_UP_MS, 0);
         loop {
             at += rng.random_range(every.clone()) / swarm.pace;
             let until = at + 1 + rng.random_range(lasts.clone()) / swarm.pace;
             if until > end {
                 break;
             }
-            acts.push((Duration::from_millis(at), Act::Begin(*kind, number)));
-            acts.push((Duration::from_millis(until), Act::End(*kind, number)));
+            actions.push((Duration::from_millis(at), Action::Begin(*kind, number)));
+            actions.push((Duration::from_millis(until), Action::End(*kind, number)));
             number += 1;
-            // One of a kind at a time; kinds overlap.
+            // Faults of one kind never overlap each other.
             at = until;
         }
     }
-    acts.sort_unstable();
-    acts
+    actions.sort_unstable();
+    actions
 }
 
-/// How often a kind comes and how long it lasts, in milliseconds.
-fn rhythm(kind: Kind) -> (Range<u64>, Range<u64>) {
+/// Returns the interval and duration of a kind of fault, in milliseconds.
+fn recurrence(kind: Kind) -> (Range<u64>, Range<u64>) {
     match kind {
         Kind::Calls => (3_000..9_000, 1_000..8_000),
         Kind::Clock => (2_000..8_000, 1_000..10_000),

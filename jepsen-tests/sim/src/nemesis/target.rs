@@ -1,4 +1,4 @@
-//! Whom a fault strikes.
+//! Chooses the targets of faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,18 +11,19 @@ use crate::cluster::CLIENTS;
 use crate::machine::Machine;
 use crate::swarm::Kind;
 
-/// What a fault that lasts does to whom.
+/// The target of an active fault.
 #[derive(Clone, Debug)]
-pub(super) enum Strike {
-    /// To these nodes.
+pub(super) enum Effect {
+    /// These nodes.
     Nodes(Vec<u64>),
-    /// To the packets between one side and the other, from the first to the second if it is one-way.
+    /// The packets between two groups of hosts; from the first to the second if the fault is
+    /// one-way.
     Sides(BTreeSet<u64>, BTreeSet<u64>),
-    /// To all packets, which take up to so long.
+    /// All packets, which are delayed by up to this long.
     Packets(Duration),
 }
 
-impl Strike {
+impl Effect {
     pub(super) fn nodes(&self, all: &BTreeMap<u64, Machine>) -> Vec<u64> {
         match self {
             Self::Nodes(nodes) => nodes.clone(),
@@ -36,32 +37,35 @@ impl Strike {
 }
 
 impl Nemesis {
-    /// Nobody, if the cluster could not bear it now.
-    pub(super) fn choose(&mut self, kind: Kind) -> Option<Strike> {
+    /// Chooses a target, or `None` if the cluster could not survive the fault now.
+    pub(super) fn choose(&mut self, kind: Kind) -> Option<Effect> {
         let stay = self.machines.iter().filter(|(_, machine)| machine.stays());
         let all: Vec<u64> = stay.map(|(node, _)| *node).collect();
         let hosts: BTreeSet<u64> = all.iter().copied().chain([CLIENTS]).collect();
         Some(match kind {
-            // A node whose files are damaged may not start again. Enough of the others must hold what it held.
+            // A node with corrupted files may fail to restart, so enough others must still have its
+            // data.
             Kind::PowerAll | Kind::Corrupt | Kind::Rot | Kind::Wipe
                 if !self.damaged().is_empty() =>
             {
                 return None;
             }
-            // A cluster that has lost a node for ever is not asked to bear another; and clients that trust a
-            // majority of its founders need two of three, not one and one who came later.
+            // Never lose a second node for good: clients that trust a majority of the initial
+            // members need two of those three, not one plus a newcomer.
             Kind::Corrupt | Kind::Member | Kind::Rot | Kind::Wipe if self.tally.nodes_lost > 0 => {
                 return None;
             }
-            Kind::Corrupt | Kind::Rot | Kind::Wipe if all.len() > self.founders => return None,
-            // Nor is a file damaged whose node is about to lose its power.
+            Kind::Corrupt | Kind::Rot | Kind::Wipe if all.len() > self.initial_nodes => {
+                return None;
+            }
+            // Do not corrupt a node that is about to lose power.
             Kind::Corrupt | Kind::Rot | Kind::Wipe if !self.cuts.is_empty() => return None,
             Kind::Member if !self.damaged().is_empty() => return None,
-            Kind::PowerAll => Strike::Nodes(all),
-            Kind::Calls | Kind::HandOver => Strike::Nodes(Vec::new()),
-            Kind::Member => Strike::Nodes(vec![self.machines.keys().last()? + 1]),
+            Kind::PowerAll => Effect::Nodes(all),
+            Kind::Calls | Kind::HandOver => Effect::Nodes(Vec::new()),
+            Kind::Member => Effect::Nodes(vec![self.machines.keys().last()? + 1]),
             Kind::Clock | Kind::ClockFar | Kind::ClockRate => {
-                Strike::Nodes(vec![*all.choose(&mut self.rng)?])
+                Effect::Nodes(vec![*all.choose(&mut self.rng)?])
             }
             Kind::Corrupt
             | Kind::Full
@@ -72,14 +76,14 @@ impl Nemesis {
             | Kind::Sync
             | Kind::Wipe => {
                 let stay = self.machines.iter().filter(|(_, machine)| machine.stays());
-                let whole = stay.filter(|(_, machine)| machine.is_whole());
-                let whole: Vec<u64> = whole.map(|(node, _)| *node).collect();
-                // A majority stays, mostly.
-                let spare = whole.len() > all.len() / 2 + 1;
+                let healthy = stay.filter(|(_, machine)| machine.is_healthy());
+                let healthy: Vec<u64> = healthy.map(|(node, _)| *node).collect();
+                // Usually keep a majority healthy.
+                let spare = healthy.len() > all.len() / 2 + 1;
                 if !spare && self.rng.random_range(0..4) != 0 {
                     return None;
                 }
-                Strike::Nodes(vec![*whole.choose(&mut self.rng)?])
+                Effect::Nodes(vec![*healthy.choose(&mut self.rng)?])
             }
             Kind::Cut | Kind::Hold => {
                 let many = self.rng.random_range(1..all.len());
@@ -91,10 +95,10 @@ impl Nemesis {
                     .collect();
                 let mut other: BTreeSet<u64> = hosts.difference(&one).copied().collect();
                 if self.rng.random() {
-                    // Clients reach both sides.
+                    // Clients can reach both sides.
                     other.remove(&CLIENTS);
                 }
-                Strike::Sides(one, other)
+                Effect::Sides(one, other)
             }
             Kind::OneWay => {
                 let two: Vec<u64> = hosts.into_iter().sample(&mut self.rng, 2);
@@ -104,9 +108,9 @@ impl Nemesis {
                 } else {
                     (to, from)
                 };
-                Strike::Sides(BTreeSet::from([from]), BTreeSet::from([to]))
+                Effect::Sides(BTreeSet::from([from]), BTreeSet::from([to]))
             }
-            Kind::Slow => Strike::Packets(Duration::from_millis(self.rng.random_range(30..300))),
+            Kind::Slow => Effect::Packets(Duration::from_millis(self.rng.random_range(30..300))),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Three etcd processes, and puts to them over the same gRPC library.
+//! Runs three etcd processes and sends puts to them, with the same gRPC library that Candor uses.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -13,20 +13,20 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use crate::benchmarks::rounds::{Call, Calling};
+use crate::benchmarks::rounds::{Call, CallFuture};
 
 const MEMBERS: usize = 3;
 const PUT: &str = "/etcdserverpb.KV/Put";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Keys that puts are spread over.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of keys that puts are spread over.
 const KEYS: usize = 64;
 
-/// A cluster that ends with this.
+/// An etcd cluster, killed on drop.
 pub(super) struct Etcd {
-    // Dropped in this order: no process writes into a folder that is being deleted.
+    // Fields are dropped in this order, so no process writes to a directory that is being deleted.
     members: Vec<Member>,
-    /// The leader's first.
+    /// One per member, the leader's first.
     channels: Vec<Channel>,
     _folder: TempDir,
 }
@@ -40,7 +40,7 @@ impl Drop for Member {
     }
 }
 
-/// `etcdserverpb.PutRequest`, as far as it is used.
+/// The fields of `etcdserverpb.PutRequest` that the benchmark uses.
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutRequest {
     #[prost(bytes = "vec", tag = "1")]
@@ -49,7 +49,7 @@ struct PutRequest {
     value: Vec<u8>,
 }
 
-/// `etcdserverpb.StatusResponse`, as far as it is used.
+/// The fields of `etcdserverpb.StatusResponse` that the benchmark uses.
 #[derive(Clone, PartialEq, prost::Message)]
 struct StatusResponse {
     #[prost(message, tag = "1")]
@@ -65,7 +65,7 @@ struct ResponseHeader {
 }
 
 impl Etcd {
-    /// `None` where there is no such program.
+    /// Starts the cluster. Returns `None` if `program` does not exist.
     pub(super) async fn start(program: &Path) -> anyhow::Result<Option<Self>> {
         let folder = tempfile::tempdir()?;
         let sockets: Vec<_> = (0..2 * MEMBERS)
@@ -104,7 +104,7 @@ impl Etcd {
                 .spawn();
             match started {
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    eprintln!("no `{}`: Candor runs alone", program.display());
+                    eprintln!("`{}` not found: measuring Candor only", program.display());
                     return Ok(None);
                 }
                 started => members.push(Member(started.context("cannot start etcd")?)),
@@ -125,7 +125,8 @@ impl Etcd {
         self.members.iter().map(|member| member.0.id()).collect()
     }
 
-    /// Clients are spread over all members, as etcd's own client does it. A single one asks the leader.
+    /// Returns puts that spread clients over all members, as etcd's own client does. A single
+    /// client uses the leader.
     pub(super) fn puts(&self, value: &[u8]) -> Puts {
         Puts {
             channels: self.channels.clone(),
@@ -133,53 +134,57 @@ impl Etcd {
         }
     }
 
-    /// All clients ask the leader, as those of Candor do.
+    /// Returns puts that all go to the leader, as Candor's requests do.
     pub(super) fn puts_to_leader(&self, value: &[u8]) -> Puts {
         let mut puts = self.puts(value);
         puts.channels.truncate(1);
         puts
     }
 
-    /// Waits until a member leads, and tells which.
+    /// Waits for a leader and returns its index.
     async fn leader(&self) -> anyhow::Result<usize> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
             for (at, channel) in self.channels.iter().enumerate() {
-                let status = tokio::time::timeout(PATIENCE, ask(channel, STATUS, ())).await;
+                let status =
+                    tokio::time::timeout(WAIT_TIMEOUT, unary_call(channel, STATUS, ())).await;
                 if let Ok(Ok(StatusResponse { header, leader })) = status
                     && header.is_some_and(|header| header.member_id == leader)
                 {
                     return Ok(at);
                 }
             }
-            ensure!(began.elapsed() < PATIENCE, "etcd elects no leader");
+            ensure!(
+                started_at.elapsed() < WAIT_TIMEOUT,
+                "timed out waiting for etcd to elect a leader"
+            );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 }
 
-/// A value under one of a few keys.
+/// Puts one value under a small set of keys.
 pub(super) struct Puts {
     channels: Vec<Channel>,
     value: Vec<u8>,
 }
 
 impl Call for Puts {
-    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+    fn call(&self, worker: usize, round: usize) -> CallFuture<'_> {
         Box::pin(async move {
             let channel = self.channels.get(worker % self.channels.len().max(1));
             let request = PutRequest {
                 key: format!("key-{}", (worker + round) % KEYS).into_bytes(),
                 value: self.value.clone(),
             };
-            // The answer's members are not looked at.
-            let () = ask(channel.context("a channel")?, PUT, request).await?;
+            // The response's fields are not needed.
+            let () = unary_call(channel.context("a channel")?, PUT, request).await?;
             Ok(1)
         })
     }
 }
 
-async fn ask<Q, A>(channel: &Channel, path: &'static str, request: Q) -> anyhow::Result<A>
+async fn unary_call<Q, A>(channel: &Channel, path: &'static str, request: Q) -> anyhow::Result<A>
 where
     Q: prost::Message + 'static,
     A: prost::Message + Default + 'static,

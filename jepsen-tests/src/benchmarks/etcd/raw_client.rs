@@ -1,4 +1,4 @@
-//! Gets and sets as bare gRPC: one call for each, and nothing is verified or retried.
+//! Gets and sets over raw gRPC: one call each, without verification or retries.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,18 +16,18 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-/// A node refuses a call without one.
+/// Nodes reject calls that have no deadline.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection to the leader.
-pub(super) struct Bare {
+pub(super) struct RawClient {
     cache: CacheServiceClient<Channel>,
     token: AsciiMetadataValue,
-    /// Of the newest checkpoint that came; without it every reply would bring its note.
+    /// Size of the latest checkpoint received. Without it, every response would include the note.
     known_size: AtomicU64,
 }
 
-impl Bare {
+impl RawClient {
     pub(super) async fn connect(cluster: &Cluster) -> anyhow::Result<Self> {
         let address = cluster.client_address(cluster.leader().await?);
         let channel = Channel::from_shared(format!("http://{address}"))?;
@@ -38,7 +38,7 @@ impl Bare {
         })
     }
 
-    /// Looks a result up; anything but a hit is an error.
+    /// Looks up a result. Anything but a hit is an error.
     pub(super) async fn get(&self, fields: &FingerprintFields) -> anyhow::Result<()> {
         let request = self.request(GetRequest {
             item: Some(GetItem {
@@ -50,10 +50,10 @@ impl Bare {
             ..GetRequest::default()
         });
         let reply = self.cache.clone().get(request).await?.into_inner();
-        self.learn(reply.checkpoint);
+        self.note_checkpoint(reply.checkpoint);
         let outcome = reply.result.and_then(|result| result.outcome);
         let is_hit = matches!(outcome, Some(get_result::Outcome::Hit(_)));
-        ensure!(is_hit, "a result that was set is not found: {outcome:?}");
+        ensure!(is_hit, "expected a hit, got {outcome:?}");
         Ok(())
     }
 
@@ -70,12 +70,15 @@ impl Bare {
             known_size: self.known_size.load(Ordering::Relaxed),
         });
         let reply = self.cache.clone().set(request).await?.into_inner();
-        self.learn(reply.checkpoint);
-        let result = reply.result.context("a reply without a result")?;
+        self.note_checkpoint(reply.checkpoint);
+        let result = reply.result.context("the response has no result")?;
         let is_written = matches!(result.outcome, Some(set_result::Outcome::Written(_)));
-        ensure!(is_written, "a set is not written: {:?}", result.outcome);
-        let said = result.recorded.map(|recorded| recorded.acknowledgement());
-        ensure!(said == Some(Acknowledgement::Sealed), "a set is not sealed");
+        ensure!(is_written, "expected a write, got {:?}", result.outcome);
+        let acknowledgement = result.recorded.map(|recorded| recorded.acknowledgement());
+        ensure!(
+            acknowledgement == Some(Acknowledgement::Sealed),
+            "the set was not sealed"
+        );
         Ok(())
     }
 
@@ -87,7 +90,7 @@ impl Bare {
         request
     }
 
-    fn learn(&self, checkpoint: Option<CheckpointProof>) {
+    fn note_checkpoint(&self, checkpoint: Option<CheckpointProof>) {
         let size = checkpoint.map_or(0, |checkpoint| checkpoint.size);
         self.known_size.fetch_max(size, Ordering::Relaxed);
     }
@@ -98,7 +101,7 @@ fn item(fields: &FingerprintFields, value: &[u8], ttl_ms: u64) -> anyhow::Result
     Ok(SetItem {
         request_id: Uuid::now_v7().to_string(),
         fingerprint: fields.fingerprint().to_string(),
-        fields: Some(exact_fields(fields).context("fields of another pattern")?),
+        fields: Some(exact_fields(fields).context("the fields are not of the pattern `exact`")?),
         output: value.to_vec().into(),
         output_hash: TaggedDigest::sha3(sha3_256(value)).to_string(),
         media_type: "text/plain".to_owned(),

@@ -1,4 +1,4 @@
-//! What is measured beside etcd.
+//! The rows of the comparison with etcd.
 
 use std::fs;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use anyhow::Context as _;
 use candor_client::{Client, Fields, FingerprintFields, GetOptions, Lookup};
 
 use super::cluster::Etcd;
-use super::raw_client::Bare;
+use super::raw_client::RawClient;
 use crate::benchmarks::fields;
-use crate::benchmarks::rounds::{Call, Calling, System};
+use crate::benchmarks::rounds::{Call, CallFuture, System};
 
-/// Programs whose clients take turns, where it is not one.
+/// The number of separate clients in the rows that simulate several programs.
 const PROGRAMS_MAX: usize = 9;
 /// Distinct results that gets are spread over.
 const RESULTS: usize = 64;
 /// Gets in one batch.
 const BATCH: usize = 64;
 const TTL: Duration = Duration::from_hours(24);
-/// All rows, the measure first; every result that gets ask for is stored.
+/// Builds all rows, the baseline first, and stores the results that the gets will look up.
 pub(super) async fn all(
     plain: &Cluster,
     secured: &Cluster,
@@ -32,13 +32,13 @@ pub(super) async fn all(
     if let Some(etcd) = etcd {
         systems.push(System {
             name: "etcd put",
-            is_measure: true,
+            is_baseline: true,
             call: Arc::new(etcd.puts(value)),
             pids: etcd.pids(),
         });
         systems.push(System {
             name: "etcd put, all to the leader",
-            is_measure: false,
+            is_baseline: false,
             call: Arc::new(etcd.puts_to_leader(value)),
             pids: etcd.pids(),
         });
@@ -46,33 +46,33 @@ pub(super) async fn all(
     for (cluster, get) in [(plain, "Candor get"), (secured, "Candor get, TLS")] {
         let clients = clients(cluster, most)?;
         let pids = pids(cluster)?;
-        let first = clients.first().context("a client")?;
+        let first = clients.first().context("there is no client")?;
         for number in 0..RESULTS {
             first
                 .set_attested(&fields("shared", number), value, TTL)
                 .await?;
         }
         let mut row = |name, call: Arc<dyn Call>| {
-            let (is_measure, pids) = (false, pids.clone());
+            let (is_baseline, pids) = (false, pids.clone());
             systems.push(System {
                 name,
-                is_measure,
+                is_baseline,
                 call,
                 pids,
             });
         };
-        // As in a program: its tasks share one client, as those of etcd share connections.
+        // Like one program whose tasks share a client, as etcd's tasks share connections.
         row(get, Arc::new(Gets(vec![first.clone()])));
         if std::ptr::eq(cluster, plain) {
             row("Candor get, 9 programs", Arc::new(Gets(clients.clone())));
-            let asked = (0..BATCH).map(|number| fields("shared", number)).collect();
+            let fields_list = (0..BATCH).map(|number| fields("shared", number)).collect();
             let batches = Batches {
                 clients: clients.clone(),
-                asked,
+                fields_list,
             };
             row("Candor get, 64 at once", Arc::new(batches));
-            let gets = BareGets(Bare::connect(cluster).await?);
-            let sets = BareSets(Bare::connect(cluster).await?, value.to_vec());
+            let gets = RawGets(RawClient::connect(cluster).await?);
+            let sets = RawSets(RawClient::connect(cluster).await?, value.to_vec());
             let value = value.to_vec();
             row("Candor set, sealed", Arc::new(Sets { clients, value }));
             row("Candor get, bare gRPC", Arc::new(gets));
@@ -85,13 +85,13 @@ pub(super) async fn all(
 struct Gets(Vec<Client>);
 
 impl Call for Gets {
-    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+    fn call(&self, worker: usize, round: usize) -> CallFuture<'_> {
         Box::pin(async move {
-            let client = of(&self.0, worker)?;
-            let found: Option<Vec<u8>> = client
+            let client = client_for(&self.0, worker)?;
+            let result: Option<Vec<u8>> = client
                 .get_verified(&fields("shared", (worker + round) % RESULTS))
                 .await?;
-            anyhow::ensure!(found.is_some(), "a result that was set is not found");
+            anyhow::ensure!(result.is_some(), "a result that was set is missing");
             Ok(1)
         })
     }
@@ -99,19 +99,22 @@ impl Call for Gets {
 
 struct Batches {
     clients: Vec<Client>,
-    asked: Vec<FingerprintFields>,
+    fields_list: Vec<FingerprintFields>,
 }
 
 impl Call for Batches {
-    fn call(&self, worker: usize, _round: usize) -> Calling<'_> {
+    fn call(&self, worker: usize, _round: usize) -> CallFuture<'_> {
         Box::pin(async move {
-            let asked: Vec<&(dyn Fields + Sync)> = self.asked.iter().map(plain).collect();
-            let client = of(&self.clients, worker)?;
-            let found = client.get_batch(&asked, GetOptions::default()).await?;
+            let fields_list: Vec<&(dyn Fields + Sync)> =
+                self.fields_list.iter().map(plain).collect();
+            let client = client_for(&self.clients, worker)?;
+            let result = client
+                .get_batch(&fields_list, GetOptions::default())
+                .await?;
             let mut done = 0;
-            for one in found {
-                let is_hit = matches!(one?, Lookup::Hit(_));
-                anyhow::ensure!(is_hit, "a result that was set is not found");
+            for item in result {
+                let is_hit = matches!(item?, Lookup::Hit(_));
+                anyhow::ensure!(is_hit, "a result that was set is missing");
                 done += 1;
             }
             Ok(done)
@@ -129,9 +132,9 @@ struct Sets {
 }
 
 impl Call for Sets {
-    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+    fn call(&self, worker: usize, round: usize) -> CallFuture<'_> {
         Box::pin(async move {
-            let client = of(&self.clients, worker)?;
+            let client = client_for(&self.clients, worker)?;
             client
                 .set_attested(&new_fields(worker, round), &self.value, TTL)
                 .await?;
@@ -140,46 +143,46 @@ impl Call for Sets {
     }
 }
 
-struct BareGets(Bare);
+struct RawGets(RawClient);
 
-impl Call for BareGets {
-    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+impl Call for RawGets {
+    fn call(&self, worker: usize, round: usize) -> CallFuture<'_> {
         let fields = fields("shared", (worker + round) % RESULTS);
         Box::pin(async move { self.0.get(&fields).await.map(|()| 1) })
     }
 }
 
-/// With the value that is set.
-struct BareSets(Bare, Vec<u8>);
+/// Raw sets of the given value.
+struct RawSets(RawClient, Vec<u8>);
 
-impl Call for BareSets {
-    fn call(&self, worker: usize, round: usize) -> Calling<'_> {
+impl Call for RawSets {
+    fn call(&self, worker: usize, round: usize) -> CallFuture<'_> {
         Box::pin(async move {
-            let (Self(bare, value), ttl_ms) = (self, TTL.as_secs() * 1_000);
-            bare.set(&new_fields(worker, round), value, ttl_ms).await?;
+            let (Self(raw, value), ttl_ms) = (self, TTL.as_secs() * 1_000);
+            raw.set(&new_fields(worker, round), value, ttl_ms).await?;
             Ok(1)
         })
     }
 }
 
-/// What one lap sets, no later one meets.
+/// Returns a fingerprint that no later measurement reuses.
 fn new_fields(worker: usize, round: usize) -> FingerprintFields {
     fields(&format!("lane-{worker}-{:?}", SystemTime::now()), round)
 }
 
-/// Those of several programs, which start at different nodes.
-fn clients(cluster: &Cluster, most: usize) -> anyhow::Result<Vec<Client>> {
+/// Creates one client per simulated program, each starting at a different node.
+fn clients(cluster: &Cluster, max: usize) -> anyhow::Result<Vec<Client>> {
     let nodes = cluster.nodes().count();
     let one = |number: usize| {
         let first = u64::try_from(number % nodes + 1)?;
         Ok(cluster.client_builder("service-a", first)?.build()?)
     };
-    (0..most.min(PROGRAMS_MAX)).map(one).collect()
+    (0..max.min(PROGRAMS_MAX)).map(one).collect()
 }
 
-fn of(clients: &[Client], worker: usize) -> anyhow::Result<&Client> {
+fn client_for(clients: &[Client], worker: usize) -> anyhow::Result<&Client> {
     let client = clients.get(worker % clients.len().max(1));
-    client.context("a client")
+    client.context("there is no client")
 }
 
 pub(crate) fn pids(cluster: &Cluster) -> anyhow::Result<Vec<u32>> {

@@ -1,4 +1,4 @@
-//! `candor-jepsen grow`: the figures of one run, as `docs/internals/benchmarks.md` has them.
+//! `candor-jepsen growth`: the arguments and the report.
 
 mod scenario;
 
@@ -6,25 +6,25 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::harness::{Cluster, Setup};
-use crate::sustained::{Asks, Pace, Strain, mib, new_name, print_spreads};
+use crate::sustained::{GetMix, LoadPlan, Pace, mib, new_name, print_usage};
 use crate::workload::fields;
 use candor_client::Fields as _;
 use candor_node::config::{StateEngine, StateSection};
 use clap::Args;
 
-use self::scenario::{GROWING_NODES, Grown};
+use self::scenario::{GROWING_NODES, Report};
 use super::state;
 
-/// Its walk over the state fills the engine's cache, which single new subjects never ask: passes this often
-/// bring memory to where it stays before it is held against anything.
+/// The verifier's scan of the state fills the engine's cache, which lookups of new subjects never
+/// do. Frequent passes bring memory use to its plateau before the baseline is taken.
 const VERIFIER_PAUSE_S: u64 = 60;
 
 #[derive(Args)]
 pub struct Arguments {
-    /// Least minutes of sustained load.
+    /// Minimum duration of the load, in minutes.
     #[arg(long, default_value_t = 30)]
     minutes: u64,
-    /// Least entries in the ledger; nearly each makes a subject.
+    /// Minimum number of ledger entries. Almost every entry creates a subject.
     #[arg(long, default_value_t = 10_200_000)]
     entries: u64,
     /// `raft.purge_bytes` of every node, in MiB.
@@ -33,14 +33,14 @@ pub struct Arguments {
     /// `state.memory_bytes` of every node, in MiB.
     #[arg(long, default_value_t = 512)]
     memory_mib: usize,
-    /// Clients that ask at once.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 16)]
     workers: usize,
-    /// Gets of one call, each with an entry of its own.
+    /// Gets per call. Each appends an entry.
     #[arg(long, default_value_t = 256)]
     batch: usize,
-    /// Where the nodes' folders are made: about 1 KB an entry and node. The system's temporary folder
-    /// when not said.
+    /// Parent of the nodes' directories, which need about 1 KB per entry and node. Default: the
+    /// system's temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
 }
@@ -61,28 +61,28 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         .raft(&format!("purge_bytes = {purge_bytes}"))
         .sections(&sections);
     if let Some(dir) = &arguments.dir {
-        setup = setup.below(dir);
+        setup = setup.temp_dir_in(dir);
     }
-    let mut cluster = setup.found().await?;
-    let strain = Strain {
+    let mut cluster = setup.bootstrap().await?;
+    let load_plan = LoadPlan {
         duration: Duration::from_mins(arguments.minutes),
         entries: arguments.entries,
         workers: arguments.workers,
         pace: Pace {
-            asks: Asks::New,
+            mix: GetMix::New,
             batch: arguments.batch,
             rest: Duration::ZERO,
         },
         purge_bytes,
-        patience: Duration::from_hours(3),
+        timeout: Duration::from_hours(3),
     };
-    let ran = scenario::grow(&mut cluster, &strain).await;
-    let grown = ran.inspect_err(|problem| {
-        eprintln!("{problem:#}");
-        cluster.keep();
+    let outcome = scenario::grow(&mut cluster, &load_plan).await;
+    let grown = outcome.inspect_err(|error| {
+        eprintln!("{error:#}");
+        cluster.keep_for_debugging();
     })?;
-    print(&cluster, &strain, &grown)?;
-    println!("\ndecide alone, on the state that node 1 has grown:");
+    print(&cluster, &load_plan, &grown)?;
+    println!("\n`decide` only, on node 1's state:");
     let (_, _, fold) = state::open_all(&cluster.folder(1), &state)?;
     state::latencies(&fold, grown.subjects, |number| {
         Ok(fields(&new_name(number))
@@ -92,29 +92,30 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     grown.check_flat()
 }
 
-fn print(cluster: &Cluster, strain: &Strain, grown: &Grown) -> anyhow::Result<()> {
+fn print(cluster: &Cluster, load_plan: &LoadPlan, grown: &Report) -> anyhow::Result<()> {
     let counts = &grown.counts;
-    println!("\n| what | seen |\n| --- | --- |");
+    println!("\n| measurement | result |\n| --- | --- |");
     println!(
-        "| sustained load | {:.0?}: {} new subjects, {} hits, {} sealed sets acknowledged, {} unanswered; {} entries, {} a second |",
+        "| sustained load | {:.0?}: {} new subjects, {} hits, {} sealed sets acknowledged, {} failed; {} entries, {} per second |",
         grown.sustained,
         counts.misses,
         counts.gets,
         counts.sets,
-        counts.unanswered,
+        counts.failed,
         grown.entries,
         grown.entries / grown.sustained.as_secs().max(1)
     );
-    print_spreads(&grown.nodes);
+    print_usage(&grown.nodes);
     println!(
-        "| bound of the Raft log | {} MiB, over {} purges of the leader |",
-        mib(strain.log_bound()),
+        "| Raft log bound | {} MiB, over {} purges on the leader |",
+        mib(load_plan.log_bound()),
         grown.purges
     );
     for (node, before, after) in &grown.flat {
         let state = state::disk_mib(&cluster.folder(*node).join("state"))? << 20;
         println!(
-            "| node {node}: most memory until three tenths of the entries, and afterwards | {} and {} MiB: {} %; state on disk {} bytes a subject |",
+            "| node {node}: peak memory in the first 30% of the entries, and afterwards | \
+                 {} and {} MiB: {} %; state on disk {} bytes per subject |",
             mib(*before),
             mib(*after),
             after * 100 / before.max(&1),
@@ -122,27 +123,28 @@ fn print(cluster: &Cluster, strain: &Strain, grown: &Grown) -> anyhow::Result<()
         );
     }
     println!(
-        "| from the start of a killed node until it was ready | {:.1?} |",
+        "| time until a killed node is ready again | {:.1?} |",
         grown.started
     );
-    let asked = ["any subject", "10 hot ones", "never asked for"];
-    for (name, latency) in asked.iter().zip(&grown.latencies) {
+    let labels = ["any subject", "10 hot ones", "never requested"];
+    for (name, latency) in labels.iter().zip(&grown.latencies) {
         println!(
             "| single gets, {name} | p50 {:.1?}, p99 {:.1?} |",
             latency.p50, latency.p99
         );
     }
     println!(
-        "| acknowledged and present | {} entries found, one each, and {} more of gets sent again; {} of requests without an answer, {} of the log itself; {} in all |",
-        grown.counted.acknowledged,
-        grown.counted.again,
-        grown.counted.unanswered,
-        grown.counted.of_the_log,
-        grown.counted.entries
+        "| acknowledged and present | {} entries, one per request, plus {} from retried \
+             gets; {} from requests without a response, {} internal; {} in total |",
+        grown.reconciliation.acknowledged,
+        grown.reconciliation.again,
+        grown.reconciliation.failed,
+        grown.reconciliation.internal,
+        grown.reconciliation.entries
     );
     println!(
-        "| equal ledgers of {GROWING_NODES} nodes | {} files, {} bytes each |",
-        grown.same.files, grown.same.bytes
+        "| identical ledgers of {GROWING_NODES} nodes | {} files, {} bytes each |",
+        grown.ledgers.files, grown.ledgers.bytes
     );
     Ok(())
 }

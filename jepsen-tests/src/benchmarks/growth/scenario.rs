@@ -1,4 +1,5 @@
-//! Three nodes grow to many subjects under sustained load: memory, Raft log, start, latency.
+//! Grows three nodes to many subjects under sustained load, and measures memory, Raft log size,
+//! restart time and latency.
 
 use std::time::Duration;
 
@@ -8,90 +9,89 @@ use candor_ledger::ids::RequestId;
 use candor_local::load::percentile;
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, Same};
-use crate::sustained::{Counted, Counts, Run, Spread, Strain, count, lead, new_name};
+use crate::harness::{Cluster, DirectorySize};
+use crate::sustained::{Counts, LoadPlan, Reconciliation, Run, Summary, count, lead, new_name};
 use crate::workload::fields;
 
-/// Nodes that found the cluster.
+/// The size of the cluster.
 pub(super) const GROWING_NODES: u64 = 3;
-/// Leads and is asked for latencies.
+/// The node that leads and serves the latency measurements.
 const FIRST: u64 = 1;
-/// Is killed and started again when all is there.
+/// The node that is killed and restarted after the load.
 const KILLED: u64 = 3;
-/// Memory is held against that at this share of the entries.
+/// The baseline is the peak memory up to this percentage of the entries.
 const MARK_PERCENT: u64 = 30;
-/// What it may be then, in percent.
+/// The memory limit after that, as a percentage of the baseline.
 const FLAT_PERCENT: u64 = 110;
-/// Gets that each line of latencies is taken from, one after another.
+/// Sequential gets per latency measurement.
 const LOOKUPS: u64 = 500;
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What was seen.
+/// The measurements of a completed run.
 #[derive(Debug)]
-pub(super) struct Grown {
-    /// How long the sustained load lasted.
+pub(super) struct Report {
+    /// The duration of the sustained load.
     pub(super) sustained: Duration,
-    /// Entries by then.
+    /// Ledger entries at the end of the load.
     pub(super) entries: u64,
-    /// Subjects by then that one get each has made.
+    /// Subjects created by one get each.
     pub(super) subjects: u64,
-    /// What was acknowledged by then.
+    /// Requests acknowledged during the load.
     pub(super) counts: Counts,
-    /// Raft log on disk and resident memory of each node: node, log, memory.
-    pub(super) nodes: Vec<(u64, Spread, Spread)>,
-    /// Most resident memory until three tenths of the entries, and afterwards: node, both.
+    /// Per node: its ID, Raft log size and resident memory.
+    pub(super) nodes: Vec<(u64, Summary, Summary)>,
+    /// Per node: its ID, and its peak resident memory in the first 30% of the entries and
+    /// afterwards.
     pub(super) flat: Vec<(u64, u64, u64)>,
-    /// Times that the leader has purged by then.
+    /// The number of Raft log purges on the leader.
     pub(super) purges: usize,
-    /// From the start of a killed node until it was ready again.
+    /// The time from restarting a killed node until it was ready.
     pub(super) started: Duration,
-    /// Single gets by one client, one after another.
+    /// Latencies of sequential gets by one client.
     pub(super) latencies: [Latency; 3],
-    /// Entries of the ledger against what was acknowledged.
-    pub(super) counted: Counted,
-    /// The ledgers compared.
-    pub(super) same: Same,
+    /// The ledger reconciled with the acknowledged requests.
+    pub(super) reconciliation: Reconciliation,
+    /// The size of the identical ledgers.
+    pub(super) ledgers: DirectorySize,
 }
 
-/// How long gets took.
+/// Latency percentiles of gets.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Latency {
-    /// Half took less.
     pub(super) p50: Duration,
-    /// One in a hundred took longer.
     pub(super) p99: Duration,
 }
 
-/// Grows a fresh cluster of [`GROWING_NODES`]; all nodes are stopped afterwards.
+/// Grows a new cluster of [`GROWING_NODES`] nodes, and stops it afterwards.
 ///
 /// # Errors
-/// Says which of the promises was broken, or what the harness could not do.
-pub(super) async fn grow(cluster: &mut Cluster, strain: &Strain) -> anyhow::Result<Grown> {
+/// Reports the violated guarantee, or a failure of the harness.
+pub(super) async fn grow(cluster: &mut Cluster, load_plan: &LoadPlan) -> anyhow::Result<Report> {
     let clients: Vec<_> = (1..=GROWING_NODES)
         .map(|node| {
             cluster
                 .client_builder("service-a", node)?
                 .build()
-                .context("a client")
+                .context("there is no client")
         })
         .collect::<anyhow::Result<_>>()?;
     lead(cluster, FIRST).await?;
-    let mut run = Run::begin(cluster, strain, &clients, FIRST).await?;
+    let mut run = Run::begin(cluster, load_plan, &clients, FIRST).await?;
 
-    // 1. Load, until all is there.
-    let mark = strain.entries * MARK_PERCENT / 100;
+    // 1. Run the load until the ledger is large enough.
+    let mark = load_plan.entries * MARK_PERCENT / 100;
     run.grow(Duration::ZERO, mark).await?;
-    let (looks, before) = (run.samples.count(), run.spreads(0, |_| true));
-    run.grow(strain.duration, strain.entries).await?;
+    let (sample_count, before) = (run.samples.count(), run.usage(0, |_| true));
+    run.grow(load_plan.duration, load_plan.entries).await?;
     let (sustained, counts) = (run.samples.elapsed(), run.load.work().counts());
-    let nodes = run.spreads(0, |_| true);
-    let later = run.spreads(looks, |_| true);
+    let nodes = run.usage(0, |_| true);
+    let later = run.usage(sample_count, |_| true);
     let purges = run.check_log(&nodes, 0).await?;
     let both = before.iter().zip(&later);
     let flat = both
         .map(|((node, _, before), (_, _, after))| (*node, before.max, after.max))
         .collect();
-    let subjects = run.load.work().asked_new();
+    let subjects = run.load.work().new_names_used();
     let Run {
         cluster,
         load,
@@ -101,10 +101,10 @@ pub(super) async fn grow(cluster: &mut Cluster, strain: &Strain) -> anyhow::Resu
     acknowledged.extend(load.finish().await?);
     let entries = cluster.status(FIRST).await?.ledger_size;
 
-    // 2. A kill and a start; single gets.
-    let started = starts(cluster, strain.patience).await?;
+    // 2. Kill and restart a node, then measure single gets.
+    let started = measure_restart(cluster, load_plan.timeout).await?;
     lead(cluster, FIRST).await?;
-    let client = clients.first().context("a client")?;
+    let client = clients.first().context("there is no client")?;
     let spread = |at: u64| at.wrapping_mul(0x9e37_79b9_7f4a_7c15) % subjects.max(1);
     let latencies = [
         lookups(client, &mut acknowledged, |at| new_name(spread(at))).await?,
@@ -112,12 +112,12 @@ pub(super) async fn grow(cluster: &mut Cluster, strain: &Strain) -> anyhow::Resu
         lookups(client, &mut acknowledged, |at| format!("never/{at}")).await?,
     ];
 
-    // 3. Everything is counted.
+    // 3. Check that every acknowledged request has its entry.
     cluster.settle().await?;
     cluster.stop_all().await?;
-    let same = cluster.same_ledgers()?;
-    let counted = count(&cluster.folder(KILLED).join("ledger"), acknowledged)?;
-    Ok(Grown {
+    let ledgers = cluster.compare_ledgers()?;
+    let reconciliation = count(&cluster.folder(KILLED).join("ledger"), acknowledged)?;
+    Ok(Report {
         sustained,
         entries,
         subjects,
@@ -127,38 +127,41 @@ pub(super) async fn grow(cluster: &mut Cluster, strain: &Strain) -> anyhow::Resu
         purges,
         started,
         latencies,
-        counted,
-        same,
+        reconciliation,
+        ledgers,
     })
 }
 
-impl Grown {
-    /// Whether memory stayed flat from three tenths of the entries on.
+impl Report {
+    /// Checks that memory use stayed flat after the first 30% of the entries.
     ///
     /// # Errors
-    /// Names the node whose memory grew.
+    /// Reports the node whose memory grew.
     pub(super) fn check_flat(&self) -> anyhow::Result<()> {
-        for (node, before, most) in &self.flat {
+        for (node, before, max) in &self.flat {
             ensure!(
-                most * 100 <= before * FLAT_PERCENT,
-                "the memory of node {node} grew from {before} to {most} bytes"
+                max * 100 <= before * FLAT_PERCENT,
+                "the memory of node {node} grew from {before} to {max} bytes"
             );
         }
         Ok(())
     }
 }
 
-async fn starts(cluster: &mut Cluster, patience: Duration) -> anyhow::Result<Duration> {
+async fn measure_restart(cluster: &mut Cluster, timeout: Duration) -> anyhow::Result<Duration> {
     cluster.kill(KILLED)?;
-    let began = Instant::now();
+    let started_at = Instant::now();
     cluster.spawn(KILLED)?;
     loop {
-        let answer = cluster.http_get(KILLED, "/readyz");
-        if answer.is_ok_and(|answer| answer.starts_with("HTTP/1.1 200")) {
-            return Ok(began.elapsed());
+        let response = cluster.http_get(KILLED, "/readyz");
+        if response.is_ok_and(|response| response.starts_with("HTTP/1.1 200")) {
+            return Ok(started_at.elapsed());
         }
-        ensure!(began.elapsed() < patience, "node {KILLED} does not start");
-        tokio::time::sleep(LOOK_EVERY).await;
+        ensure!(
+            started_at.elapsed() < timeout,
+            "node {KILLED} did not become ready"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -169,12 +172,12 @@ async fn lookups(
 ) -> anyhow::Result<Latency> {
     let mut took = Vec::new();
     for at in 0..LOOKUPS {
-        let asked = fields(&name(at));
-        let began = Instant::now();
-        let found = client.get(&asked, GetOptions::default()).await?;
-        took.push(began.elapsed());
-        let Lookup::Miss(missed) = found else {
-            bail!("nobody set it");
+        let request = fields(&name(at));
+        let started_at = Instant::now();
+        let result = client.get(&request, GetOptions::default()).await?;
+        took.push(started_at.elapsed());
+        let Lookup::Miss(missed) = result else {
+            bail!("unexpected hit for a result that was never set");
         };
         acknowledged.extend(missed.entry.request_id);
     }

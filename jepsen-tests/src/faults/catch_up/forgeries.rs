@@ -1,5 +1,5 @@
-//! Sources that lie: files of three nodes that are changed so that the node itself takes them for what it
-//! wrote, or finds it out only when somebody asks.
+//! Forges ledger files on three nodes, in ways that the node itself does not notice, or notices
+//! only when a peer requests the data.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -8,68 +8,74 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use candor_ledger::tree::leaf_hash;
 
-/// Entries of one file, nodes of one file of a level.
+/// Entries per entry file, and hashes per tree file.
 pub(super) const FILE: u64 = 65_536;
-/// A half of a file's tree: with these levels exchanged the file agrees with its hashes wherever a
-/// proof of its first half looks.
+/// The tree levels that cover half a file. Replacing them makes the file agree with its hashes
+/// wherever a proof for its first half checks.
 const LEVELS: u32 = 15;
-/// The changed entry, counted from the start of its file.
-const PLACE: u64 = 65_000;
+/// The index of the forged entry within its file.
+const FORGED_INDEX: u64 = 65_000;
 const HASH: u64 = 32;
 
-/// The nodes that lie, in the order in which they are asked.
-pub const LIARS: [u64; 3] = [1, 2, 3];
+/// The nodes that serve forged data, in the order in which a peer tries them.
+pub const FORGERS: [u64; 3] = [1, 2, 3];
 
-/// What a node that fetched from all of them must have logged.
+/// The lines that a node must have logged after fetching from all of them.
 pub(super) const NAMED: [&str; 3] = [
     "a peer sent entries that are not those that were sealed node=1",
     "a source's files are damaged node=2",
     "a peer sent entries that are not those that were sealed node=3",
 ];
 
-/// Lies that were told, and how to take them back.
+/// The planted forgeries, with the data to undo them.
 #[derive(Debug)]
-pub(super) struct Lies {
-    /// Where, for people.
-    pub(super) told: [String; 3],
+pub(super) struct Forgeries {
+    /// A description of each.
+    pub(super) descriptions: [String; 3],
     patches: Vec<Patch>,
 }
 
-impl Lies {
-    /// Changes files of three nodes, all above what a ledger of `from` entries holds:
-    /// a byte of one entry, with its leaf; a file that ends early; the entries of an older file in the
-    /// place of a newer one, with their offsets and hashes.
+impl Forgeries {
+    /// Forges one file on each of three nodes, beyond the first `from` entries: one byte of an
+    /// entry together with its leaf; a truncated file; and an older file's entries, offsets and
+    /// hashes in place of a newer file's.
     ///
     /// # Errors
-    /// When the ledgers of `size` entries are too short for it; the disk's word.
+    /// Fails if a ledger of `size` entries is too short, or on an I/O error.
     pub(super) fn plant(
         folder: impl Fn(u64) -> PathBuf,
         from: u64,
         size: u64,
     ) -> anyhow::Result<Self> {
-        let first = from / FILE + u64::from(from % FILE >= PLACE);
-        let whole = size / FILE;
-        let apart = whole.saturating_sub(first + 1).div_euclid(10).max(1);
+        let first = from / FILE + u64::from(from % FILE >= FORGED_INDEX);
+        let full_files = size / FILE;
+        let apart = full_files.saturating_sub(first + 1).div_euclid(10).max(1);
         let [byte, short, stale] = [first, first + apart, first + 2 * apart].map(|at| at * FILE);
-        ensure!(stale / FILE < whole, "{size} entries have too few files");
-        let folders = LIARS.map(folder);
+        ensure!(
+            stale / FILE < full_files,
+            "a ledger of {size} entries has too few files: raise `--entries`"
+        );
+        let folders = FORGERS.map(folder);
         let [one, two, three] = &folders;
         let mut patches = Vec::new();
         change_entry(one, byte, &mut patches)?;
         shorten(two, short, &mut patches)?;
         put_older(three, stale, &mut patches)?;
-        let told = [
-            format!("node 1: a changed byte in entry {}", byte + PLACE),
-            format!("node 2: the file of entries from {short} on cut to a half"),
-            format!("node 3: {FILE} older entries in the place of those from {stale} on"),
+        let descriptions = [
+            format!("node 1: a changed byte in entry {}", byte + FORGED_INDEX),
+            format!("node 2: the entry file from {short} truncated to half"),
+            format!("node 3: {FILE} older entries in place of those from {stale}"),
         ];
-        Ok(Self { told, patches })
+        Ok(Self {
+            descriptions,
+            patches,
+        })
     }
 
-    /// Puts everything back.
+    /// Restores the original files.
     ///
     /// # Errors
-    /// The disk's word.
+    /// Fails on an I/O error.
     pub(super) fn undo(self) -> anyhow::Result<()> {
         for patch in self.patches.into_iter().rev() {
             patch.undo()?;
@@ -78,21 +84,21 @@ impl Lies {
     }
 }
 
-/// Bytes that were put into a file, in place, so that open handles see them.
+/// An in-place change to a file, visible to open handles.
 #[derive(Debug)]
 struct Patch {
     path: PathBuf,
     at: u64,
-    /// To the end of the file, if `ends`.
+    /// The original bytes, up to the end of the file if `truncates` is set.
     before: Vec<u8>,
-    ends: bool,
+    truncates: bool,
 }
 
 impl Patch {
-    /// Writes `bytes` at a place; with `ends` the file ends after them.
-    fn make(path: &Path, at: u64, bytes: &[u8], ends: bool) -> anyhow::Result<Self> {
+    /// Writes `bytes` at an offset. With `truncates`, truncates the file after them.
+    fn make(path: &Path, at: u64, bytes: &[u8], truncates: bool) -> anyhow::Result<Self> {
         let file = open(path)?;
-        let until = if ends {
+        let until = if truncates {
             file.metadata()?.len()
         } else {
             at + u64::try_from(bytes.len())?
@@ -100,7 +106,7 @@ impl Patch {
         let mut before = vec![0; usize::try_from(until - at)?];
         file.read_exact_at(&mut before, at)?;
         file.write_all_at(bytes, at)?;
-        if ends {
+        if truncates {
             file.set_len(at + u64::try_from(bytes.len())?)?;
         }
         let path = path.to_owned();
@@ -108,14 +114,14 @@ impl Patch {
             path,
             at,
             before,
-            ends,
+            truncates,
         })
     }
 
     fn undo(&self) -> anyhow::Result<()> {
         let file = open(&self.path)?;
         file.write_all_at(&self.before, self.at)?;
-        if self.ends {
+        if self.truncates {
             file.set_len(self.at + u64::try_from(self.before.len())?)?;
         }
         Ok(())
@@ -127,19 +133,21 @@ fn change_entry(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::
     let end_of = |place: u64| -> anyhow::Result<u64> {
         let at = usize::try_from(place * 8)?;
         let bytes = offsets.get(at..).and_then(<[u8]>::first_chunk);
-        Ok(u64::from_le_bytes(*bytes.context("an offset")?))
+        Ok(u64::from_le_bytes(*bytes.context("missing offset")?))
     };
-    let (start, end) = (end_of(PLACE - 1)?, end_of(PLACE)? - 1);
+    let (start, end) = (end_of(FORGED_INDEX - 1)?, end_of(FORGED_INDEX)? - 1);
     let lines = lines(folder, first);
     let mut entry = vec![0; usize::try_from(end - start)?];
     open(&lines)?.read_exact_at(&mut entry, start)?;
-    let byte = entry.get_mut(40).context("an entry has 41 bytes")?;
+    let byte = entry
+        .get_mut(40)
+        .context("the entry is shorter than 41 bytes")?;
     *byte ^= 1;
     let leaf = leaf_hash(&entry).0;
     patches.push(Patch::make(&lines, start, &entry, false)?);
     patches.push(Patch::make(
         &nodes(folder, 0, first),
-        PLACE * HASH,
+        FORGED_INDEX * HASH,
         &leaf,
         false,
     )?);
@@ -154,7 +162,7 @@ fn shorten(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::Resul
 }
 
 fn put_older(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::Result<()> {
-    let older = first.checked_sub(FILE).context("no file is older")?;
+    let older = first.checked_sub(FILE).context("there is no older file")?;
     for (from, to) in [
         (lines(folder, older), lines(folder, first)),
         (offsets(folder, older), offsets(folder, first)),
@@ -163,16 +171,16 @@ fn put_older(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::Res
     }
     for level in 0..LEVELS {
         let bytes = (FILE >> level) * HASH;
-        let mut found = vec![0; usize::try_from(bytes)?];
+        let mut hashes = vec![0; usize::try_from(bytes)?];
         let (file, at) = node_at(folder, level, older);
-        open(&file)?.read_exact_at(&mut found, at)?;
+        open(&file)?.read_exact_at(&mut hashes, at)?;
         let (file, at) = node_at(folder, level, first);
-        patches.push(Patch::make(&file, at, &found, false)?);
+        patches.push(Patch::make(&file, at, &hashes, false)?);
     }
     Ok(())
 }
 
-/// The file and place of the node of a level that begins with an entry.
+/// Returns the file and offset of the tree node at `level` that starts with entry `seq`.
 fn node_at(folder: &Path, level: u32, seq: u64) -> (PathBuf, u64) {
     let index = seq >> level;
     let file = nodes(folder, level, index - index % FILE);

@@ -1,8 +1,10 @@
-//! A long life in an hour: sustained load with purges of the Raft log, then a node that was away for nearly
-//! all of it and a new one catch up by verified files, from sources that lie, under leaders that die.
+//! The catch-up test. Sustained load purges the Raft log many times. Then a node that missed almost
+//! all of it and a new node catch up by verified snapshot, while peers serve forged data and
+//! leaders are killed.
 //!
-//! Five nodes found the cluster: [`ABSENT`] is killed early; [`LIARS`] lie; [`HONEST`] leads first. With
-//! one of the others killed three are left, a majority. The verifier rests, so that lies stay.
+//! The cluster has five nodes: [`ABSENT`] is killed early, [`FORGERS`] serve forgeries, and
+//! [`HONEST`] leads first. With one more killed, three remain as a majority. The verifier is paused
+//! so that it does not repair the forgeries.
 
 mod forgeries;
 mod watch;
@@ -13,113 +15,113 @@ use anyhow::{Context as _, ensure};
 use candor_client::Client;
 use tokio::time::Instant;
 
-pub use self::forgeries::LIARS;
+pub use self::forgeries::FORGERS;
 pub use self::watch::{CaughtUp, Kill};
 
-use self::forgeries::{Lies, NAMED};
-use crate::harness::{Cluster, Same};
-use crate::sustained::{Asks, Counted, Counts, Pace, Run, Spread, Strain, count, lead};
+use self::forgeries::{Forgeries, NAMED};
+use crate::harness::{Cluster, DirectorySize};
+use crate::sustained::{Counts, GetMix, LoadPlan, Pace, Reconciliation, Run, Summary, count, lead};
 
-/// Nodes that found the cluster.
+/// The initial size of the cluster.
 pub const NODES: u64 = 5;
 const HONEST: u64 = 4;
 const ABSENT: u64 = 5;
-/// What every node is told beside its purge size: lies stay until they are taken back.
+/// Configuration for every node, which keeps the verifier from repairing the forgeries.
 pub const SECTIONS: &str = "\n[verifier]\npause_s = 86400\nheal = false\n";
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// A checkpoint this old still serves: nothing is sealed while a leader is dead.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The maximum checkpoint age for hits. Nothing is sealed while there is no leader.
 const MAX_AGE: Duration = Duration::from_mins(10);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(40);
-/// While nodes catch up.
-const GENTLE: Pace = Pace {
-    asks: Asks::Known,
+/// The light load while nodes catch up.
+const LIGHT_LOAD: Pace = Pace {
+    mix: GetMix::Known,
     batch: 4,
     rest: Duration::from_millis(100),
 };
 
-/// What is done.
+/// The parameters of the test.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The load until nodes catch up.
-    pub strain: Strain,
-    /// Entries at which one node goes away.
+    /// The load before the nodes catch up.
+    pub load_plan: LoadPlan,
+    /// The ledger size at which one node is killed.
     pub absent_after: u64,
     /// Leaders killed during each fetch.
     pub kills: usize,
 }
 
-/// What was seen.
+/// The measurements of a completed run.
 #[derive(Debug)]
 pub struct Report {
-    /// How long the sustained load lasted.
+    /// The duration of the sustained load.
     pub sustained: Duration,
-    /// Entries by then.
+    /// Ledger entries at the end of the sustained load.
     pub entries: u64,
-    /// What was acknowledged by then.
+    /// Requests acknowledged during the sustained load.
     pub counts: Counts,
-    /// Raft log on disk by then, and resident memory, of each node that ran: node, log, memory.
-    pub nodes: Vec<(u64, Spread, Spread)>,
-    /// The log must stay below.
+    /// Per running node: its ID, Raft log size and resident memory during the sustained load.
+    pub nodes: Vec<(u64, Summary, Summary)>,
+    /// The bound on the Raft log's size.
     pub bound_bytes: u64,
-    /// Times that the leader has purged by then.
+    /// The number of Raft log purges on the leader.
     pub purges: usize,
-    /// Raft log on disk afterwards, most of each node.
+    /// The largest Raft log of any node during the catch-ups.
     pub log_max_later: u64,
-    /// The lies.
-    pub lies: [String; 3],
-    /// The node that was away, and the new one.
+    /// A description of each forgery.
+    pub forgeries: [String; 3],
+    /// The catch-ups of the absent node and of the new one.
     pub caught_up: [CaughtUp; 2],
-    /// The same at the end.
+    /// Requests acknowledged during the entire test.
     pub counts_in_all: Counts,
-    /// Entries of the ledger against what was acknowledged.
-    pub counted: Counted,
-    /// The ledgers compared.
-    pub same: Same,
+    /// The ledger reconciled with the acknowledged requests.
+    pub reconciliation: Reconciliation,
+    /// The size of the identical ledgers.
+    pub ledgers: DirectorySize,
 }
 
-/// Runs the plan on a fresh cluster of [`NODES`] nodes with [`SECTIONS`].
+/// Runs the plan on a new cluster of [`NODES`] nodes configured with [`SECTIONS`].
 ///
 /// # Errors
-/// Says which of the promises was broken, or what the harness could not do.
+/// Reports the violated guarantee, or a failure of the harness.
 pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     let clients = clients(cluster)?;
     lead(cluster, HONEST).await?;
-    let strain = &plan.strain;
-    let mut run = Run::begin(cluster, strain, &clients, HONEST).await?;
+    let load_plan = &plan.load_plan;
+    let mut run = Run::begin(cluster, load_plan, &clients, HONEST).await?;
 
-    // 1. One goes away early; the others work on, and purge.
+    // 1. Kill one node early. The others continue and purge their logs.
     run.grow(Duration::ZERO, plan.absent_after).await?;
-    let (away_at, away_index) = run.goes_away().await?;
-    run.grow(strain.duration, strain.entries).await?;
+    let (away_at, away_index) = run.kill_absent().await?;
+    run.grow(load_plan.duration, load_plan.entries).await?;
     let (sustained, counts) = (run.samples.elapsed(), run.load.work().counts());
     let others = |node: u64| node != ABSENT;
     let entries = run.cluster.status(HONEST).await?.ledger_size;
-    let nodes = run.spreads(0, others);
+    let nodes = run.usage(0, others);
     let purges = run.check_log(&nodes, away_index).await?;
 
-    // 2. It comes back, and a new one joins; both ask three liars first.
+    // 2. Restart it and add a new node. Both try the three forgers first.
     let (phase, folder) = (run.samples.count(), |node| run.cluster.folder(node));
-    let lies = Lies::plant(folder, away_at, entries)?;
-    run.load.work().set_pace(GENTLE);
-    run.lead_honestly().await?;
-    println!("node {ABSENT}, away since entry {away_at}, comes back");
+    let forgeries = Forgeries::plant(folder, away_at, entries)?;
+    run.load.work().set_pace(LIGHT_LOAD);
+    run.elect_honest_node().await?;
+    println!("restarting node {ABSENT}, down since entry {away_at}");
     run.cluster.spawn(ABSENT)?;
     let returned = run.catches_up(ABSENT, away_at, plan.kills).await?;
-    run.check_named(ABSENT)?;
-    run.all_answer().await?;
-    run.lead_honestly().await?;
-    let joining = run.cluster.make_node()?;
+    run.check_forgeries_logged(ABSENT)?;
+    run.wait_for_all_nodes().await?;
+    run.elect_honest_node().await?;
+    let joining = run.cluster.create_node()?;
     println!("node {joining} joins");
     run.cluster.start(joining).await?;
-    run.cluster.admit(joining).await?;
+    run.cluster.add_learner(joining).await?;
     let joined = run.catches_up(joining, 0, plan.kills).await?;
-    run.check_named(joining)?;
-    run.all_answer().await?;
+    run.check_forgeries_logged(joining)?;
+    run.wait_for_all_nodes().await?;
     run.cluster.promote(joining).await?;
-    let later = run.spreads(phase, others);
+    let later = run.usage(phase, others);
     let log_max_later = later.iter().map(|(_, log, _)| log.max).max();
 
-    // 3. Everything is put back and counted.
+    // 3. Undo the forgeries and check every acknowledged request.
     let Run {
         cluster,
         load,
@@ -128,71 +130,72 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     } = run;
     let counts_in_all = load.work().counts();
     acknowledged.extend(load.finish().await?);
-    let told = lies.told.clone();
-    lies.undo()?;
-    for liar in LIARS {
-        cluster.stop(liar).await?;
-        cluster.start_within(liar, strain.patience).await?;
+    let descriptions = forgeries.descriptions.clone();
+    forgeries.undo()?;
+    for forger in FORGERS {
+        cluster.stop(forger).await?;
+        cluster.start_within(forger, load_plan.timeout).await?;
     }
     cluster.settle().await?;
-    let same = cluster.same_ledgers()?;
+    let ledgers = cluster.compare_ledgers()?;
     let ledger = cluster.folder(joining).join("ledger");
-    let counted = count(&ledger, acknowledged)?;
+    let reconciliation = count(&ledger, acknowledged)?;
     Ok(Report {
         sustained,
         entries,
         counts,
         nodes,
-        bound_bytes: strain.log_bound(),
+        bound_bytes: load_plan.log_bound(),
         purges,
         log_max_later: log_max_later.unwrap_or_default(),
-        lies: told,
+        forgeries: descriptions,
         caught_up: [returned, joined],
         counts_in_all,
-        counted,
-        same,
+        reconciliation,
+        ledgers,
     })
 }
 
 impl Run<'_> {
-    /// Kills the node that will be away; returns how many entries it has, and its last log index.
-    async fn goes_away(&mut self) -> anyhow::Result<(u64, u64)> {
+    /// Kills the absent node. Returns its ledger size and last log index.
+    async fn kill_absent(&mut self) -> anyhow::Result<(u64, u64)> {
         let status = self.cluster.status(ABSENT).await?;
         self.cluster.kill(ABSENT)?;
-        println!("node {ABSENT} goes away at {} entries", status.ledger_size);
+        println!("killing node {ABSENT} at {} entries", status.ledger_size);
         Ok((status.ledger_size, status.last_log_index))
     }
 
-    /// A liar that leads would be killed, and a start may find its lies.
-    async fn lead_honestly(&mut self) -> anyhow::Result<()> {
+    /// Makes the honest node lead. A forger that led would be killed, and might detect its forgery
+    /// on restart.
+    async fn elect_honest_node(&mut self) -> anyhow::Result<()> {
         lead(self.cluster, HONEST).await
     }
 
-    /// Waits until all that were killed are back.
-    async fn all_answer(&mut self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + self.strain.patience;
+    /// Waits until all killed nodes are back and know the leader.
+    async fn wait_for_all_nodes(&mut self) -> anyhow::Result<()> {
+        let deadline = Instant::now() + self.load_plan.timeout;
         for node in self.cluster.nodes() {
-            let answers = |status: &candor_client::operator::messages::GetStatusResponse| {
+            let knows_leader = |status: &candor_client::operator::messages::GetStatusResponse| {
                 status.leader_id.is_some()
             };
             while !self
                 .cluster
                 .status(node)
                 .await
-                .is_ok_and(|status| answers(&status))
+                .is_ok_and(|status| knows_leader(&status))
             {
-                ensure!(Instant::now() < deadline, "node {node} does not come back");
-                self.breathe()?;
-                tokio::time::sleep(LOOK_EVERY).await;
+                ensure!(Instant::now() < deadline, "node {node} did not come back");
+                self.poll()?;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
     }
 
-    fn check_named(&self, node: u64) -> anyhow::Result<()> {
+    fn check_forgeries_logged(&self, node: u64) -> anyhow::Result<()> {
         let log = self.cluster.log_text(node);
-        for named in NAMED {
-            ensure!(log.contains(named), "node {node} did not log: {named}");
+        for line in NAMED {
+            ensure!(log.contains(line), "node {node} did not log: {line}");
         }
         Ok(())
     }
@@ -204,7 +207,7 @@ fn clients(cluster: &Cluster) -> anyhow::Result<Vec<Client>> {
         .map(|first| {
             let builder = cluster.client_builder("service-a", first)?;
             let builder = builder.timeout(CLIENT_TIMEOUT).max_age(MAX_AGE);
-            builder.build().context("a client")
+            builder.build().context("there is no client")
         })
         .collect()
 }

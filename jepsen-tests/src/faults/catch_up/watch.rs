@@ -1,4 +1,4 @@
-//! A node catches up by verified files: watched from its start to the tip, its leaders killed on the way.
+//! Watches a node catch up by verified snapshot, and kills leaders while it does.
 
 use std::time::Duration;
 
@@ -6,106 +6,107 @@ use anyhow::{bail, ensure};
 use candor_client::operator::messages::{CatchUp, GetStatusResponse};
 use tokio::time::Instant;
 
-use super::forgeries::LIARS;
+use super::forgeries::FORGERS;
 use crate::sustained::{Run, folder_bytes};
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The first leader dies when this share of the entries is here and every lie was told.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The first leader is killed at this progress, once every forgery has been rejected.
 const FIRST_KILL_PERCENT: u64 = 20;
-/// The next one, so much later; if the one before is back, or this share is here.
+/// The next is killed this much later, if the previous one is back or the progress has reached
+/// `LAST_KILL_PERCENT`.
 const APART_PERCENT: u64 = 20;
 const LAST_KILL_PERCENT: u64 = 80;
-/// After this share a fetch is no longer "in the middle".
+/// Beyond this progress, a kill would no longer be in the middle of the fetch.
 const TOO_LATE_PERCENT: u64 = 95;
 
-/// What a node did that caught up.
+/// Measurements of one node's catch-up.
 #[derive(Clone, Debug, Default)]
 pub struct CaughtUp {
     /// The node.
     pub node: u64,
-    /// Entries it had before.
+    /// Its ledger size before the catch-up.
     pub base: u64,
-    /// Entries it fetched up to; the Raft log had the rest.
+    /// The ledger size that it fetched up to. The rest came from the Raft log.
     pub total: u64,
-    /// Entries it had when it served at the tip.
+    /// Its ledger size when it was current and ready.
     pub size: u64,
     /// Bytes of entries and notes that it fetched.
     pub fetched_bytes: u64,
-    /// Bytes of the entries and notes that it has beyond what it had.
+    /// Bytes by which its entries and notes grew.
     pub needed_bytes: u64,
-    /// From its start until all was fetched and checked.
+    /// The time until everything was fetched and verified.
     pub fetched: Duration,
-    /// From its start until the ledger had grown to the snapshot and the node was up with it.
+    /// The time until the snapshot was installed and the node was running on it.
     pub installed: Duration,
-    /// From its start until it served at the tip.
+    /// The time until it was current and ready.
     pub ready: Duration,
-    /// Times it left a source for what that sent.
+    /// How often it rejected a peer's data and switched to another.
     pub refused: u64,
-    /// Leaders that were killed meanwhile.
+    /// The leaders killed during the catch-up.
     pub kills: Vec<Kill>,
-    /// Where each offer of a leader found it.
+    /// The entry at which it resumed after each snapshot offer.
     pub begun_at: Vec<u64>,
 }
 
 /// A leader that was killed.
 #[derive(Clone, Copy, Debug)]
 pub struct Kill {
-    /// Who.
+    /// The leader's ID.
     pub leader: u64,
-    /// Entries that the fetching node had, by its own word.
+    /// The entries that the fetching node reported having.
     pub done: u64,
-    /// Entries it needed.
+    /// The entries that it needed.
     pub total: u64,
 }
 
-/// What is looked for in the log.
+/// Log messages that the test looks for.
 const OFFERED: &str = "a snapshot is offered; fetching";
 const INSTALLED: &str = "a snapshot is installed";
 
 impl Run<'_> {
-    /// Watches a node that was just started, until it serves at the tip.
+    /// Watches a newly started node until it is current and ready.
     pub(super) async fn catches_up(
         &mut self,
         node: u64,
         base: u64,
         kills: usize,
     ) -> anyhow::Result<CaughtUp> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let already = self.cluster.log_text(node).len();
-        let own = self.folders(node);
+        let bytes_before = self.ledger_bytes(node);
         let mut caught = CaughtUp {
             node,
             base,
             ..CaughtUp::default()
         };
-        let (mut tip, mut said) = (None, Instant::now());
+        let (mut tip, mut printed_at) = (None, Instant::now());
         loop {
             ensure!(
-                began.elapsed() < self.strain.patience,
-                "node {node} does not catch up: {caught:?}"
+                started_at.elapsed() < self.load_plan.timeout,
+                "node {node} did not catch up: {caught:?}"
             );
-            self.breathe()?;
+            self.poll()?;
             let status = self.cluster.status(node).await.ok();
             if let Some(at) = status.as_ref().and_then(|status| status.catch_up.as_ref()) {
-                caught.note(at, began);
+                caught.note(at, started_at);
                 self.kill_leaders(&mut caught, at, kills).await?;
-                if said.elapsed() > Duration::from_secs(5) {
-                    said = Instant::now();
+                if printed_at.elapsed() > Duration::from_secs(5) {
+                    printed_at = Instant::now();
                     println!(
                         "  node {node}: {} of {} entries, {} refused, {:.0?}",
                         at.entries_done,
                         at.entries_total,
                         at.refused,
-                        began.elapsed()
+                        started_at.elapsed()
                     );
                 }
             } else if let Some(status) = &status
                 && caught.fetched > Duration::ZERO
             {
                 if caught.installed == Duration::ZERO {
-                    caught.installed = began.elapsed();
+                    caught.installed = started_at.elapsed();
                     println!(
-                        "  node {node} is up with the snapshot after {:.0?}",
+                        "  node {node} installed the snapshot after {:.0?}",
                         caught.installed
                     );
                 }
@@ -115,16 +116,16 @@ impl Run<'_> {
                 }
             }
             tip = self.tip(status.as_ref()).await.or(tip);
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        caught.ready = began.elapsed();
-        caught.needed_bytes = self.folders(node).saturating_sub(own);
+        caught.ready = started_at.elapsed();
+        caught.needed_bytes = self.ledger_bytes(node).saturating_sub(bytes_before);
         let text = self.cluster.log_text(node);
-        caught.judge(text.get(already..).unwrap_or_default(), kills)?;
+        caught.verify(text.get(already..).unwrap_or_default(), kills)?;
         Ok(caught)
     }
 
-    /// Kills the leader while the fetch is in the middle, and starts it again at once.
+    /// Kills the leader in the middle of the fetch and restarts it immediately.
     async fn kill_leaders(
         &mut self,
         caught: &mut CaughtUp,
@@ -135,8 +136,8 @@ impl Run<'_> {
         let due = match caught.kills.last() {
             _ if caught.kills.len() >= kills => false,
             None => {
-                let told = at.refused >= u64::try_from(LIARS.len())?;
-                told && percent >= FIRST_KILL_PERCENT
+                let all_rejected = at.refused >= u64::try_from(FORGERS.len())?;
+                all_rejected && percent >= FIRST_KILL_PERCENT
             }
             Some(last) => {
                 let since = (at.entries_done - last.done) * 100 / last.total.max(1);
@@ -159,7 +160,7 @@ impl Run<'_> {
         self.cluster.spawn(leader)?;
         let (done, total) = (at.entries_done, at.entries_total);
         println!(
-            "  node {leader}, the leader, killed and started again: node {} has {done} of {total}",
+            "  killed and restarted the leader, node {leader}: node {} has {done} of {total}",
             caught.node
         );
         caught.kills.push(Kill {
@@ -171,19 +172,19 @@ impl Run<'_> {
     }
 
     fn is_ready(&self, node: u64) -> bool {
-        let answer = self.cluster.http_get(node, "/readyz");
-        answer.is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
+        let response = self.cluster.http_get(node, "/readyz");
+        response.is_ok_and(|response| response.starts_with("HTTP/1.1 200"))
     }
 
-    /// How long the leader's ledger is.
+    /// Returns the leader's ledger size.
     async fn tip(&self, seen: Option<&GetStatusResponse>) -> Option<u64> {
         let leader = seen?.leader_id?;
         let status = self.cluster.status(leader).await.ok()?;
         Some(status.ledger_size)
     }
 
-    /// Bytes of a node's entries and notes.
-    fn folders(&self, node: u64) -> u64 {
+    /// Returns the size of a node's entries and notes in bytes.
+    fn ledger_bytes(&self, node: u64) -> u64 {
         let ledger = self.cluster.folder(node).join("ledger");
         let lines = std::fs::read_dir(ledger.join("entries"));
         let lines = lines.into_iter().flatten().flatten();
@@ -199,18 +200,18 @@ impl Run<'_> {
 }
 
 impl CaughtUp {
-    fn note(&mut self, at: &CatchUp, began: Instant) {
+    fn note(&mut self, at: &CatchUp, started_at: Instant) {
         self.total = at.entries_total;
         self.fetched_bytes = at.bytes;
         self.refused = at.refused;
-        // Again and again, while notes are fetched and until it goes away to install.
+        // Updated on every poll, while notes are fetched and until the node restarts to install.
         if at.installing || at.entries_done == at.entries_total {
-            self.fetched = began.elapsed();
+            self.fetched = started_at.elapsed();
         }
     }
 
-    /// The figures against what was promised.
-    fn judge(&mut self, log: &str, kills: usize) -> anyhow::Result<()> {
+    /// Checks the measurements against the guarantees.
+    fn verify(&mut self, log: &str, kills: usize) -> anyhow::Result<()> {
         let node = self.node;
         let offers = log.lines().filter(|line| line.contains(OFFERED));
         let from = |line: &str| {
@@ -220,7 +221,7 @@ impl CaughtUp {
         self.begun_at = offers.filter_map(from).collect();
         ensure!(
             log.contains(INSTALLED),
-            "node {node} installed nothing: {self:?}"
+            "node {node} did not install a snapshot: {self:?}"
         );
         ensure!(
             self.kills.len() == kills,
@@ -231,12 +232,13 @@ impl CaughtUp {
         if let Some(from) = again.min()
             && self.kills.first().is_some_and(|kill| *from < kill.done)
         {
-            bail!("node {node} began again at {from}: {self:?}");
+            bail!("node {node} restarted its fetch at {from}: {self:?}");
         }
-        // Nothing was fetched twice: a page for each lie and each leader, and what the others dropped.
-        let most = self.needed_bytes + self.needed_bytes / 50 + (8 << 20);
+        // Nothing may be fetched twice. Allow a page per forgery and leader, and for data that the
+        // peers have dropped.
+        let max = self.needed_bytes + self.needed_bytes / 50 + (8 << 20);
         ensure!(
-            self.fetched_bytes <= most,
+            self.fetched_bytes <= max,
             "node {node} fetched more than it needed: {self:?}"
         );
         Ok(())

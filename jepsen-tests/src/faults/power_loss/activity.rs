@@ -1,4 +1,5 @@
-//! What the nodes do when the power goes, and how it is seen from outside.
+//! The activities that a power cut interrupts, and how the harness detects them from the nodes'
+//! files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,71 +11,71 @@ use clap::ValueEnum;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 
-use crate::harness::loop_disk::{Survey, nanoseconds};
-use crate::harness::{Cluster, PATIENCE, Setup, folders};
+use crate::harness::loop_disk::{DiskScan, nanoseconds};
+use crate::harness::{Cluster, Setup, WAIT_TIMEOUT, directories};
 use crate::workload::{Load, Task};
 
-const LOOK_EVERY: Duration = Duration::from_millis(1);
-/// An activity that is not seen within this is not waited for: the cut is made, and not counted as one
-/// in its midst.
-const SEEN_WITHIN: Duration = Duration::from_secs(30);
-/// The smallest that a node accepts: the log is purged after about a hundred requests.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The longest wait for the activity. After it, the cut happens anyway and does not count as an
+/// interruption.
+const TRIGGER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The minimum that a node accepts, so the log is purged after about 100 requests.
 const PURGE: &str = "purge_bytes = 65536";
-/// The same; and a member that has just installed is not waited for, as it would be for a minute, so that
-/// the next one can be left behind.
+/// Also stops holding the log for a member that has just installed a snapshot (normally for a
+/// minute), so that the next member can be left behind.
 const INSTALL: &str = "purge_bytes = 65536\nhold_bytes = 262144";
-/// The smallest that a node accepts: tables of 2 MiB are written after some seconds of load.
+/// The minimum that a node accepts, so 2 MiB tables are written after a few seconds of load.
 const STATE: &str = "[state]\nmemory_bytes = 16777216\n\n";
-/// One output that fills segments of the Raft log, of 64 MiB, quickly.
+/// An output size that quickly fills the Raft log's 64 MiB segments.
 const OUTPUT_BYTES: usize = 1 << 20;
 
-/// What takes several steps on disk.
+/// An activity that takes several steps on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
-    /// The Raft log is purged.
+    /// Purging the Raft log.
     Purge,
-    /// A node that was away receives and installs a snapshot.
+    /// Receiving and installing a snapshot after downtime.
     Install,
-    /// Files of entries, offsets and tree are full, and new ones begin.
+    /// Rolling over to new entry, offset and tree files.
     Roll,
-    /// The fold is written into its store.
+    /// Writing the state to its store.
     State,
 }
 
-/// The activity of one cut.
+/// The activity that one cut waits for.
 pub(super) struct Activity {
-    sign: Sign,
+    trigger: Trigger,
     folders: Vec<PathBuf>,
-    before: Vec<Traces>,
+    before: Vec<FileScan>,
 }
 
-/// What is taken for a sign of the activity.
+/// A change on disk that shows that the activity is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sign {
-    /// A manifest is written, which the log rests on once it is purged.
+enum Trigger {
+    /// The snapshot manifest is written, which the log depends on after a purge.
     Manifest,
     /// A segment of the log is removed.
     Segment,
     /// The first entry arrives.
     Fetching,
-    /// All has arrived: the node starts again with it.
+    /// Everything has arrived, and the node restarts to install it.
     Fetched,
-    /// The ledger has grown to the snapshot, and what was fetched goes.
+    /// The snapshot is installed, and the fetched files are removed.
     Installed,
-    /// The next file of entries is there.
+    /// The next entry file is created.
     Rolled,
-    /// A file of the store is written to.
+    /// A file of the state store is written.
     Written,
-    /// A file of the store is made.
+    /// A file of the state store is created.
     Table,
 }
 
-/// What one look at a node's folder finds.
+/// The path, length and modification time of the watched files in a node's directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Traces(Vec<(PathBuf, u64, i128)>);
+struct FileScan(Vec<(PathBuf, u64, i128)>);
 
 impl Kind {
-    /// Settings that make it happen often.
+    /// Adds settings that make the activity frequent.
     pub(super) fn settings(self, setup: Setup) -> Setup {
         match self {
             Self::Purge => setup.raft(PURGE),
@@ -84,7 +85,7 @@ impl Kind {
         }
     }
 
-    /// Whether a file below the disk belongs to it.
+    /// Whether the activity writes this file, given relative to the disk's root.
     pub(super) fn is_about(self, name: &Path) -> bool {
         let name = name.to_string_lossy();
         let Some((_, name)) = name.split_once('/') else {
@@ -100,44 +101,51 @@ impl Kind {
         }
     }
 
-    fn signs(self) -> &'static [Sign] {
+    fn triggers(self) -> &'static [Trigger] {
         match self {
             Self::Purge => &[
-                Sign::Manifest,
-                Sign::Manifest,
-                Sign::Manifest,
-                Sign::Segment,
+                Trigger::Manifest,
+                Trigger::Manifest,
+                Trigger::Manifest,
+                Trigger::Segment,
             ],
-            Self::Install => &[Sign::Fetching, Sign::Fetched, Sign::Installed],
-            Self::Roll => &[Sign::Rolled],
-            Self::State => &[Sign::Written, Sign::Written, Sign::Written, Sign::Table],
+            Self::Install => &[Trigger::Fetching, Trigger::Fetched, Trigger::Installed],
+            Self::Roll => &[Trigger::Rolled],
+            Self::State => &[
+                Trigger::Written,
+                Trigger::Written,
+                Trigger::Written,
+                Trigger::Table,
+            ],
         }
     }
 }
 
 impl Activity {
-    /// Chooses what is waited for.
+    /// Chooses the trigger to wait for.
     pub(super) fn choose(kind: Kind, rng: &mut Rng) -> Self {
-        let signs = kind.signs();
-        let at = rng.random_range(0..signs.len());
+        let triggers = kind.triggers();
+        let at = rng.random_range(0..triggers.len());
         Self {
-            sign: signs.get(at).copied().unwrap_or(Sign::Written),
+            trigger: triggers.get(at).copied().unwrap_or(Trigger::Written),
             folders: Vec::new(),
             before: Vec::new(),
         }
     }
 
-    /// What else than small sets and gets makes it happen: workers of each client, and their task.
+    /// Returns any extra load needed to cause the activity: workers per client, and their task.
     pub(super) fn other_work(&self) -> Option<(usize, Task)> {
-        match self.sign {
-            Sign::Segment => Some((2, Task::Output(Arc::from(vec![0x5a; OUTPUT_BYTES])))),
-            Sign::Table => Some((1, Task::Misses(256))),
-            Sign::Fetching | Sign::Fetched | Sign::Installed => Some((1, Task::Misses(16))),
-            Sign::Manifest | Sign::Rolled | Sign::Written => None,
+        match self.trigger {
+            Trigger::Segment => Some((2, Task::Output(Arc::from(vec![0x5a; OUTPUT_BYTES])))),
+            Trigger::Table => Some((1, Task::Misses(256))),
+            Trigger::Fetching | Trigger::Fetched | Trigger::Installed => {
+                Some((1, Task::Misses(16)))
+            }
+            Trigger::Manifest | Trigger::Rolled | Trigger::Written => None,
         }
     }
 
-    /// Has the cluster come near it.
+    /// Brings the cluster to the point where the activity is imminent.
     pub(super) async fn prepare(
         &mut self,
         cluster: &mut Cluster,
@@ -145,50 +153,53 @@ impl Activity {
         loads: &mut [Load],
     ) -> anyhow::Result<()> {
         let mut watched: Vec<u64> = cluster.nodes().collect();
-        if matches!(self.sign, Sign::Fetching | Sign::Fetched | Sign::Installed) {
+        if matches!(
+            self.trigger,
+            Trigger::Fetching | Trigger::Fetched | Trigger::Installed
+        ) {
             let leader = cluster.leader().await?;
             watched.retain(|node| *node != leader);
             let at = rng.random_range(0..watched.len());
-            let absent = *watched.get(at).context("a cluster has followers")?;
+            let absent = *watched.get(at).context("the cluster has no follower")?;
             watched = vec![absent];
             leave_behind(cluster, absent, loads).await?;
             cluster.spawn(absent)?;
         }
         self.folders = watched.iter().map(|node| cluster.folder(*node)).collect();
-        self.before = self.look();
+        self.before = self.scan_all();
         Ok(())
     }
 
-    /// Waits until it is under way; says since when.
-    pub(super) async fn seen(&mut self) -> Option<Instant> {
-        let deadline = Instant::now() + SEEN_WITHIN;
+    /// Waits for the activity and returns the time when it was observed.
+    pub(super) async fn wait_for_trigger(&mut self) -> Option<Instant> {
+        let deadline = Instant::now() + TRIGGER_TIMEOUT;
         while Instant::now() < deadline {
-            let now = self.look();
+            let now = self.scan_all();
             let mut pairs = self.before.iter().zip(&now);
-            if pairs.any(|(before, now)| self.sign.shows(before, now)) {
+            if pairs.any(|(before, now)| self.trigger.occurred(before, now)) {
                 return Some(Instant::now());
             }
             self.before = now;
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         None
     }
 
-    /// How long the power stays then.
+    /// Chooses the delay between the trigger and the cut.
     pub(super) fn wait(&self, rng: &mut Rng) -> Duration {
-        let most = match self.sign {
-            Sign::Manifest | Sign::Segment | Sign::Written | Sign::Table => 15_000,
-            Sign::Fetching | Sign::Fetched | Sign::Installed => 80_000,
-            // A marker counts the new files half a second later.
-            Sign::Rolled => 500_000,
+        let max = match self.trigger {
+            Trigger::Manifest | Trigger::Segment | Trigger::Written | Trigger::Table => 15_000,
+            Trigger::Fetching | Trigger::Fetched | Trigger::Installed => 80_000,
+            // A marker covers the new files half a second later.
+            Trigger::Rolled => 500_000,
         };
-        // Every fourth time at once.
-        let most = if rng.random_range(0..4) == 0 { 1 } else { most };
-        Duration::from_micros(rng.random_range(0..most))
+        // One in four cuts is immediate.
+        let max = if rng.random_range(0..4) == 0 { 1 } else { max };
+        Duration::from_micros(rng.random_range(0..max))
     }
 
-    /// How far it was, from what the nodes' folders held when they stood still.
-    pub(super) fn stage(&self, disk: &Path, live: &Survey) -> &'static str {
+    /// Describes the activity's progress, based on the nodes' files while they were frozen.
+    pub(super) fn stage(&self, disk: &Path, live: &DiskScan) -> &'static str {
         let has = |name: &str| {
             let folders = self.folders.iter();
             folders
@@ -200,32 +211,32 @@ impl Activity {
                 })
                 .count()
         };
-        match self.sign {
-            Sign::Manifest => "a manifest was just written",
-            Sign::Segment => "a segment was just removed",
-            Sign::Written => "the store was just written to",
-            Sign::Table => "a file of the store was just made",
-            Sign::Rolled => match has("ledger/entries/000000065536.jsonl") {
+        match self.trigger {
+            Trigger::Manifest => "a manifest was just written",
+            Trigger::Segment => "a segment was just removed",
+            Trigger::Written => "the store was just written to",
+            Trigger::Table => "a file of the store was just created",
+            Trigger::Rolled => match has("ledger/entries/000000065536.jsonl") {
                 1 => "one node had rolled",
                 2 => "two nodes had rolled",
                 _ => "all nodes had rolled",
             },
-            _ if has("incoming/install") > 0 => "fetched, not installed to the end",
+            _ if has("incoming/install") > 0 => "fetched, not completely installed",
             _ if has("incoming") > 0 => "fetching",
-            _ if has("values-wanted") > 0 => "installed, values still wanted",
+            _ if has("values-wanted") > 0 => "installed, values still missing",
             _ => "installed",
         }
     }
 
-    fn look(&self) -> Vec<Traces> {
+    fn scan_all(&self) -> Vec<FileScan> {
         let folders = self.folders.iter();
-        folders.map(|folder| self.sign.traces(folder)).collect()
+        folders.map(|folder| self.trigger.scan(folder)).collect()
     }
 }
 
-impl Sign {
-    /// Whether it lies between two looks.
-    fn shows(self, before: &Traces, now: &Traces) -> bool {
+impl Trigger {
+    /// Whether the trigger occurred between two scans.
+    fn occurred(self, before: &FileScan, now: &FileScan) -> bool {
         let gone = || {
             before
                 .names()
@@ -242,32 +253,32 @@ impl Sign {
         }
     }
 
-    fn traces(self, folder: &Path) -> Traces {
-        let one = |name: &str| Traces::of(vec![folder.join(name)]);
+    fn scan(self, folder: &Path) -> FileScan {
+        let one = |name: &str| FileScan::of(vec![folder.join(name)]);
         match self {
             Self::Manifest => one("snapshot"),
             Self::Fetching => one("incoming"),
             Self::Fetched | Self::Installed => one("incoming/install"),
             Self::Rolled => one("ledger/entries/000000065536.jsonl"),
-            Self::Segment => Traces::below(&folder.join("raft")),
-            Self::Written | Self::Table => Traces::below(&folder.join("state")),
+            Self::Segment => FileScan::below(&folder.join("raft")),
+            Self::Written | Self::Table => FileScan::below(&folder.join("state")),
         }
     }
 }
 
-impl Traces {
+impl FileScan {
     fn of(files: Vec<PathBuf>) -> Self {
-        let seen = files.into_iter().filter_map(|file| {
-            // It may be renamed or removed at any moment.
+        let wait_for_trigger = files.into_iter().filter_map(|file| {
+            // The file may be renamed or removed at any moment.
             let meta = fs::metadata(&file).ok()?;
             Some((file, meta.len(), nanoseconds(&meta)))
         });
-        Self(seen.collect())
+        Self(wait_for_trigger.collect())
     }
 
     fn below(folder: &Path) -> Self {
-        // Folders are made and removed under the look.
-        let Ok(names) = folders::files_below(folder) else {
+        // Directories may be created or removed during the scan.
+        let Ok(names) = directories::list_files(folder) else {
             return Self::default();
         };
         let mut files: Vec<PathBuf> = names.into_iter().map(|name| folder.join(name)).collect();
@@ -280,7 +291,7 @@ impl Traces {
     }
 }
 
-/// Kills a node, and waits until the others' logs begin after what it has.
+/// Kills a node and waits until the others have purged their logs beyond its last index.
 async fn leave_behind(
     cluster: &mut Cluster,
     absent: u64,
@@ -288,15 +299,18 @@ async fn leave_behind(
 ) -> anyhow::Result<()> {
     let last = cluster.status(absent).await?.last_log_index;
     cluster.kill(absent)?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     for node in cluster.nodes().filter(|node| *node != absent) {
         loop {
-            // It may be electing.
+            // The status request may fail during an election.
             let purged = cluster.status(node).await.map(|status| status.purged_index);
             if purged.is_ok_and(|index| index > last) {
                 break;
             }
-            ensure!(Instant::now() < deadline, "node {node} purges nothing");
+            ensure!(
+                Instant::now() < deadline,
+                "node {node} did not purge its log"
+            );
             for load in &mut *loads {
                 load.wait_for(5).await?;
             }

@@ -1,4 +1,4 @@
-//! What every cut must leave true, checked from the nodes' files.
+//! Checks the invariants that must hold after every cut, from the nodes' files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,40 +12,40 @@ use candor_ledger::replay::Replay;
 use candor_ledger::rules::{MemoryState, StateDigest, evolve};
 use candor_ledger::verify::Outcome;
 
-use crate::harness::{Cluster, Same, folders};
-use crate::workload::{Acknowledged, Asked};
+use crate::harness::{Cluster, DirectorySize, directories};
+use crate::workload::{Acknowledged, RequestKind};
 
-/// Begins the names of loads whose outputs are not their names.
+/// The name prefix of loads whose outputs differ from their names.
 pub(super) const OTHER: &str = "other";
-/// What a node says when it has opened its ledger, with size and digest of its state.
+/// The log message with the size and digest of a node's state at startup.
 pub(super) const OPENED: &str = "ledger opened";
 
-/// What was checked after a cut, all of it good.
+/// The amount of data that passed the checks after a cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Requests acknowledged so far; each has its entry.
+    /// Requests acknowledged so far. Each has its entry.
     pub acknowledged: usize,
-    /// Entries, the same on all nodes; those from before the cut are what they were.
+    /// Entries, identical on all nodes and unchanged from before the cut.
     pub entries: usize,
-    /// Checkpoints, signed and vouched for; those from before are what they were.
+    /// Checkpoints, signed, cosigned and unchanged from before the cut.
     pub checkpoints: usize,
-    /// Files of each `ledger/`, the same on all nodes.
+    /// Files in each `ledger/`, identical on all nodes.
     pub files: usize,
 }
 
-/// One ledger as it was seen last, and what was acknowledged of it.
+/// Tracks one ledger and its acknowledged requests across cuts.
 pub(crate) struct Checker<'p> {
-    /// An auditor's replay, up to the newest checkpoint, if there is to be one.
+    /// An audit replay up to the latest checkpoint, if auditing is enabled.
     replay: Option<Replay<'p>>,
     replayed: usize,
-    past: Past,
+    settled: SettledLedger,
     notes: BTreeMap<u64, Vec<u8>>,
 }
 
-/// Entries that were settled, what they amount to, and what was acknowledged.
+/// The settled entries, the state derived from them, and the acknowledged requests.
 #[derive(Clone)]
-pub(crate) struct Past {
-    /// The fold, and its digest at each size.
+pub(crate) struct SettledLedger {
+    /// The current state. `digests` has its digest at each ledger size.
     state: MemoryState,
     digests: Vec<StateDigest>,
     lines: Vec<Vec<u8>>,
@@ -54,47 +54,48 @@ pub(crate) struct Past {
 }
 
 impl<'p> Checker<'p> {
-    /// Goes on from a past; with an audit of all of it, or without.
-    pub(crate) fn new(policy: &'p Policy, past: Past, audits: bool) -> Self {
+    /// Continues from `settled`. With `audits`, also audits the entire ledger.
+    pub(crate) fn new(policy: &'p Policy, settled: SettledLedger, audits: bool) -> Self {
         Self {
             replay: audits.then(|| Replay::new(policy)),
             replayed: 0,
-            past,
+            settled,
             notes: BTreeMap::new(),
         }
     }
 
-    /// More requests were acknowledged.
+    /// Adds acknowledged requests.
     pub(crate) fn acknowledged(&mut self, more: Vec<Acknowledged>) {
-        self.past.acknowledged.extend(more);
+        self.settled.acknowledged.extend(more);
     }
 
-    /// The computations whose output is their name.
+    /// Returns the names of the sets whose output is their name.
     pub(super) fn named_sets(&self) -> Vec<&String> {
-        let sets = self.past.acknowledged.iter();
-        let sets = sets.filter(|one| one.what == Asked::Set && !one.name.starts_with(OTHER));
-        sets.map(|one| &one.name).collect()
+        let sets = self.settled.acknowledged.iter();
+        let sets =
+            sets.filter(|item| item.kind == RequestKind::Set && !item.name.starts_with(OTHER));
+        sets.map(|item| &item.name).collect()
     }
 
     /// Checks settled nodes.
     pub(crate) fn check(&mut self, cluster: &Cluster) -> anyhow::Result<Checked> {
-        let Same { files, .. } = cluster.same_ledgers()?;
-        self.past.follow(cluster.lines(1)?)?;
+        let DirectorySize { files, .. } = cluster.compare_ledgers()?;
+        self.settled.follow(cluster.lines(1)?)?;
         self.compare_notes(cluster)?;
         self.audit()?;
         for node in cluster.nodes() {
-            self.past.compare_fold(cluster, node)?;
+            self.settled.compare_state(cluster, node)?;
         }
-        self.past.find_acknowledged()?;
+        self.settled.find_acknowledged()?;
         Ok(Checked {
-            acknowledged: self.past.acknowledged.len(),
-            entries: self.past.lines.len(),
+            acknowledged: self.settled.acknowledged.len(),
+            entries: self.settled.lines.len(),
             checkpoints: self.notes.len(),
             files,
         })
     }
 
-    /// The verdict of the auditor's replay.
+    /// Finishes the audit replay and checks its verdict.
     pub(crate) fn finish(self) -> anyhow::Result<()> {
         let Some(replay) = self.replay else {
             return Ok(());
@@ -109,34 +110,34 @@ impl<'p> Checker<'p> {
         Ok(())
     }
 
-    /// INV-4: checkpoints stay, and say what they said.
+    /// INV-4: checkpoints are never lost or changed.
     fn compare_notes(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
         let folder = cluster.folder(1).join("ledger/checkpoints");
         let mut notes = BTreeMap::new();
-        for name in folders::files_below(&folder)? {
+        for name in directories::list_files(&folder)? {
             let size: u64 = name.to_string_lossy().parse()?;
             notes.insert(size, fs::read(folder.join(&name))?);
         }
         for (size, note) in &self.notes {
             let now = notes.get(size);
             let now = now.with_context(|| format!("the checkpoint of size {size} was lost"))?;
-            ensure!(now == note, "the checkpoint of size {size} is another now");
+            ensure!(now == note, "the checkpoint of size {size} has changed");
         }
         self.notes = notes;
         Ok(())
     }
 
-    /// Each new entry and checkpoint verifies, up to the newest checkpoint.
+    /// Verifies each new entry and checkpoint, up to the latest checkpoint.
     fn audit(&mut self) -> anyhow::Result<()> {
         let Some(replay) = &mut self.replay else {
             return Ok(());
         };
         let newest = self.notes.keys().next_back().copied().unwrap_or(0);
         let until = usize::try_from(newest)?;
-        for line in self.past.lines.iter().take(until).skip(self.replayed) {
+        for line in self.settled.lines.iter().take(until).skip(self.replayed) {
             ensure!(
                 replay.push_entry(line, &mut |_, _, _| {}),
-                "an auditor stops at entry {}",
+                "the audit fails at entry {}",
                 replay.size()
             );
             let size = replay.size().0;
@@ -153,7 +154,7 @@ impl<'p> Checker<'p> {
     }
 }
 
-impl Past {
+impl SettledLedger {
     pub(crate) fn new() -> Self {
         let state = MemoryState::new();
         Self {
@@ -165,21 +166,21 @@ impl Past {
         }
     }
 
-    /// A past of these entries and requests.
+    /// Builds the record of these entries and requests.
     pub(super) fn of(lines: Vec<Vec<u8>>, acknowledged: Vec<Acknowledged>) -> anyhow::Result<Self> {
-        let mut past = Self {
+        let mut settled = Self {
             acknowledged,
             ..Self::new()
         };
-        past.follow(lines)?;
-        Ok(past)
+        settled.follow(lines)?;
+        Ok(settled)
     }
 
-    /// INV-1 and INV-2: what was there stays, and what is new follows by the rules.
+    /// INV-1 and INV-2: existing entries are unchanged, and new ones follow the rules.
     fn follow(&mut self, lines: Vec<Vec<u8>>) -> anyhow::Result<()> {
         ensure!(
             lines.len() >= self.lines.len(),
-            "{} entries are left of {}",
+            "only {} of {} entries remain",
             lines.len(),
             self.lines.len()
         );
@@ -189,7 +190,7 @@ impl Past {
             .zip(&lines)
             .position(|(was, is)| was != is);
         if let Some(seq) = fork {
-            bail!("a fork: entry {seq} was settled before the cut and is another now");
+            bail!("fork: entry {seq} was settled before the cut and has changed");
         }
         for line in lines.iter().skip(self.lines.len()) {
             let entry = Entry::parse(line)?;
@@ -204,36 +205,40 @@ impl Past {
         Ok(())
     }
 
-    /// INV-5: the state that a node began with is the fold of its entries.
-    fn compare_fold(&self, cluster: &Cluster, node: u64) -> anyhow::Result<()> {
+    /// INV-5: the state that a node started with equals the replay of its entries.
+    fn compare_state(&self, cluster: &Cluster, node: u64) -> anyhow::Result<()> {
         let log = cluster.log_text(node);
         let line = log.lines().rfind(|line| line.contains(OPENED));
         let line = line.context("a node has not opened its ledger")?;
         let size = line
             .split_once("size `")
             .and_then(|(_, rest)| rest.split_once('`'));
-        let size: usize = size.context("a size is missing")?.0.parse()?;
-        let want = self.digests.get(size).context("a size beyond the ledger")?;
+        let size: usize = size.context("the log line has no size")?.0.parse()?;
+        let want = self
+            .digests
+            .get(size)
+            .context("the logged size exceeds the ledger")?;
         let want = TaggedDigest::sha3(want.0).to_string();
         let digits = want.trim_start_matches("sha3-256:");
         ensure!(
             line.contains(digits),
-            "the state of node {node} is not its fold, want {digits}: {line}"
+            "the state of node {node} differs from the replay of its ledger, expected \
+                 {digits}: {line}"
         );
         Ok(())
     }
 
-    /// INV-1 and INV-7: what was acknowledged is there, and a set once.
+    /// INV-1 and INV-7: every acknowledged request has an entry, and a set exactly one.
     fn find_acknowledged(&self) -> anyhow::Result<()> {
-        for one in &self.acknowledged {
-            let ops = self.by_id.get(&one.id);
-            let ops = ops.with_context(|| format!("an acknowledged request was lost: {one:?}"))?;
-            let is_found = match one.what {
-                Asked::Set => ops[..] == [Op::CacheWrite],
-                Asked::Get => ops.iter().all(|op| *op == Op::CacheReadHit),
-                Asked::Miss => ops.iter().all(|op| *op == Op::CacheReadMiss),
+        for item in &self.acknowledged {
+            let ops = self.by_id.get(&item.id);
+            let ops = ops.with_context(|| format!("an acknowledged request was lost: {item:?}"))?;
+            let is_found = match item.kind {
+                RequestKind::Set => ops[..] == [Op::CacheWrite],
+                RequestKind::Get => ops.iter().all(|op| *op == Op::CacheReadHit),
+                RequestKind::Miss => ops.iter().all(|op| *op == Op::CacheReadMiss),
             };
-            ensure!(is_found, "{one:?} took effect otherwise: {ops:?}");
+            ensure!(is_found, "{item:?} has unexpected entries: {ops:?}");
         }
         Ok(())
     }

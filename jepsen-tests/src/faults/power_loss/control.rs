@@ -1,4 +1,5 @@
-//! Files of the harness beside the nodes' folders: what a cut must lose, and what it must not.
+//! Control files beside the nodes' directories, which show that a cut loses unsynced data and keeps
+//! synced data.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -7,20 +8,20 @@ use std::path::Path;
 /// Bytes of each control file.
 const LEN: usize = 256 << 10;
 
-/// What became of three files that were written before a cut.
+/// The fate of three files written before a cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Controls {
     number: u32,
-    /// Written and synced, with its folder: it is whole.
+    /// The file that was synced, with its directory, is intact.
     pub synced: bool,
-    /// Written and not synced: it is gone, or shorter.
+    /// The file that was never synced is missing or truncated.
     pub unsynced_lost: bool,
-    /// Synced, then written to again without a sync: the new bytes are gone, the old ones whole.
+    /// The file that was appended to after its sync lost exactly the appended bytes.
     pub tail_lost: bool,
 }
 
 impl Controls {
-    /// Writes and syncs what a cut must not lose.
+    /// Writes and syncs the data that must survive the cut.
     pub(super) fn sync(root: &Path, number: u32) -> anyhow::Result<Self> {
         let [synced, _, tail] = names(number);
         for name in [synced, tail] {
@@ -35,7 +36,7 @@ impl Controls {
         })
     }
 
-    /// Writes what a cut must lose; the power goes right after it.
+    /// Writes the data that the cut must lose. The power is cut right afterwards.
     pub(super) fn write(self, root: &Path) -> anyhow::Result<()> {
         let [_, unsynced, tail] = names(self.number);
         fs::write(root.join(unsynced), bytes(self.number))?;
@@ -43,8 +44,8 @@ impl Controls {
         Ok(tail.write_all(&bytes(self.number))?)
     }
 
-    /// What is left of them.
-    pub(super) fn found(mut self, root: &Path) -> Self {
+    /// Inspects the files after the cut, and removes them.
+    pub(super) fn inspect(mut self, root: &Path) -> Self {
         let bytes = bytes(self.number);
         let [synced, unsynced, tail] = names(self.number).map(|name| root.join(name));
         let tail = fs::read(tail).unwrap_or_default();
@@ -59,7 +60,7 @@ impl Controls {
 }
 
 fn names(number: u32) -> [String; 3] {
-    ["synced", "unsynced", "tail"].map(|what| format!("{what}-{number}"))
+    ["synced", "unsynced", "tail"].map(|kind| format!("{kind}-{number}"))
 }
 
 fn bytes(number: u32) -> Vec<u8> {

@@ -1,14 +1,14 @@
-//! The power of all nodes goes at one moment, again and again, while they do something that takes
-//! several steps on disk.
+//! The power-loss test: repeatedly cuts the power of all nodes at once, during an activity that
+//! takes several steps on disk.
 //!
 //! ```text
-//! load runs -> the activity is seen -> a random wait -> all processes stand still
-//!   -> the image behind the file system is copied -> kill -9 -> the copy is mounted in its place
-//!   -> all start -> new requests are served -> settled -> checked (`check`)
+//! load -> observe the activity -> random delay -> freeze all processes
+//!   -> copy the disk image -> kill -9 -> mount the copy in its place
+//!   -> restart all nodes -> serve new requests -> settle -> check (`check`)
 //! ```
 //!
-//! That a cut loses what was not synced is shown in the run itself: by control files (`control`), and by
-//! what the nodes' own files lose.
+//! Each run also confirms that a cut loses unsynced data, using control files (`control`) and the
+//! losses in the nodes' own files.
 
 mod activity;
 mod check;
@@ -24,9 +24,9 @@ use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::harness::freeze::Freezer;
-use crate::harness::loop_disk::{Image, LoopDisk, Lost, Survey};
-use crate::harness::{Cluster, PATIENCE, Setup, folders};
-use crate::workload::{self, Acknowledged, Asked, get_all};
+use crate::harness::loop_disk::{DiskScan, Image, LoopDisk, Lost};
+use crate::harness::{Cluster, Setup, WAIT_TIMEOUT, directories};
+use crate::workload::{self, Acknowledged, RequestKind, get_all};
 
 pub use self::activity::Kind;
 pub use self::check::Checked;
@@ -34,88 +34,87 @@ pub use self::control::Controls;
 
 use self::activity::Activity;
 use self::check::OTHER;
-pub(crate) use self::check::{Checker, Past};
+pub(crate) use self::check::{Checker, SettledLedger};
 
-/// Room for the ledgers of three nodes over many cuts and for the reserve that they keep free. The file
-/// behind it has holes.
+/// Enough for three ledgers over many cuts, plus the nodes' reserves. The backing file is sparse.
 const DISK_BYTES: u64 = 8 << 30;
 /// Requests that must be served after a cut.
 const AFTERWARDS: u64 = 12;
-/// Results that are looked up after each cut, of all that were ever set.
+/// The number of earlier results to look up after each cut.
 const LOOKED_UP: usize = 24;
-/// A roll is this many entries ahead when a cut's load begins.
+/// Each cut's load starts this many entries before the rollover.
 const BEFORE_ROLL: u64 = 200;
-/// A long ledger is audited in full after every so many cuts.
+/// A long ledger is fully audited only once in this many cuts.
 const AUDIT_EVERY: u32 = 10;
-/// Lookups of one call while a ledger is made long.
+/// Lookups per call while growing the ledger.
 const GROW_BY: u64 = 2_048;
 
-/// What is done.
+/// The parameters of the test.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What the nodes do when the power goes.
+    /// The activity to interrupt.
     pub kind: Kind,
-    /// How often it goes.
+    /// The number of cuts.
     pub cuts: u32,
-    /// Chooses the moments.
+    /// The seed for the timing of the faults.
     pub seed: u64,
-    /// What the nodes run.
+    /// The node program.
     pub program: PathBuf,
 }
 
-/// One cut, and what was found after it.
+/// The results of one cut.
 #[derive(Clone, Debug)]
 pub struct Cut {
-    /// How far the activity was when the power went.
+    /// The activity's progress when the power was cut.
     pub stage: &'static str,
-    /// From the sight of the activity to the stop of the last process.
+    /// The time from observing the activity until the last process was frozen.
     pub after: Option<Duration>,
-    /// What the nodes' folders lost.
+    /// The data lost from the nodes' directories.
     pub lost: Lost,
-    /// What of it belonged to the activity.
-    pub lost_of_it: Lost,
-    /// What became of the control files.
+    /// The part of that in the activity's files.
+    pub lost_in_activity: Lost,
+    /// The fate of the control files.
     pub controls: Controls,
-    /// Copies until the device wrote nothing meanwhile.
+    /// The attempts needed to copy the disk while the device was idle.
     pub copies: u32,
-    /// Stores of the state that were older than the ledger or unusable, and folded on or anew.
+    /// The numbers of state stores that were loaded, and that were rebuilt from the ledger.
     pub states: [u64; 2],
-    /// What was checked.
+    /// The amount of data that was checked.
     pub checked: Checked,
-    /// The whole cut with its load and its checks.
+    /// The duration of the cut, including its load and checks.
     pub took: Duration,
 }
 
-/// Cuts the power as often as planned; tells of each cut.
+/// Runs the planned cuts and calls `report_progress` after each.
 ///
 /// # Errors
-/// Says which promise was broken, or what the harness could not do; the nodes' logs are named then.
-pub async fn run(plan: &Plan, tell: impl FnMut(&Cut)) -> anyhow::Result<()> {
+/// Reports the violated guarantee, or a failure of the harness, and keeps the nodes' logs.
+pub async fn run(plan: &Plan, report_progress: impl FnMut(&Cut)) -> anyhow::Result<()> {
     let folder = tempfile::Builder::new().prefix("candor-power-").tempdir()?;
-    // Dropped in the opposite order: nodes end before their file system does.
+    // Dropped in reverse order, so the nodes exit before their file system is unmounted.
     let disk = LoopDisk::make(folder.path(), DISK_BYTES)?;
     let setup = Setup::new(&plan.program).folders_in(disk.path());
-    let cluster = plan.kind.settings(setup).found().await?;
+    let cluster = plan.kind.settings(setup).bootstrap().await?;
     let policy = Policy::parse(cluster.policy())?;
     let clients = clients(&cluster)?;
-    let mut field = Field {
+    let mut test = Test {
         cluster,
         disk,
         rng: Rng::seed_from_u64(plan.seed),
         kind: plan.kind,
     };
-    let done = field.cuts(plan, &policy, clients, tell).await;
+    let done = test.cuts(plan, &policy, clients, report_progress).await;
     if done.is_err() {
-        // What the nodes had on disk goes with the file system.
-        let kept = field.cluster.keep_folder();
-        folders::copy(field.disk.path(), &kept.join("disk"))?;
-        eprintln!("logs and folders of the nodes stay: {}", kept.display());
+        // Copy the nodes' data, which would disappear with the file system.
+        let kept = test.cluster.keep_folder();
+        directories::copy(test.disk.path(), &kept.join("disk"))?;
+        eprintln!("the nodes' logs and data are kept in {}", kept.display());
     }
     done
 }
 
-/// What a run works on.
-struct Field {
+/// The state of a running test.
+struct Test {
     // Dropped in this order.
     cluster: Cluster,
     disk: LoopDisk,
@@ -123,42 +122,42 @@ struct Field {
     kind: Kind,
 }
 
-/// A long ledger that each cut begins with.
+/// A disk image with a long ledger, which each cut starts from.
 struct Base {
     image: Image,
-    past: Past,
+    settled: SettledLedger,
 }
 
-impl Field {
+impl Test {
     async fn cuts(
         &mut self,
         plan: &Plan,
         policy: &Policy,
         mut clients: Vec<Client>,
-        mut tell: impl FnMut(&Cut),
+        mut report_progress: impl FnMut(&Cut),
     ) -> anyhow::Result<()> {
         let base = match self.kind {
             Kind::Roll => Some(self.grow(&clients).await?),
             _ => None,
         };
-        let mut checker = Checker::new(policy, Past::new(), true);
+        let mut checker = Checker::new(policy, SettledLedger::new(), true);
         for number in 0..plan.cuts {
-            let began = Instant::now();
+            let started_at = Instant::now();
             if let Some(base) = &base {
-                // Another future of the same past: whoever remembers the one before would call it a fork.
+                // Restoring the image rewinds the ledger, so existing clients would report a fork.
                 self.cluster.kill_all()?;
                 let image = self.disk.again(&base.image)?;
                 self.disk.switch(image)?;
                 self.cluster.start_all().await?;
                 clients = self::clients(&self.cluster)?;
-                // All signatures of so long a ledger take a while.
+                // Verifying all signatures of such a long ledger is slow.
                 let audits = number % AUDIT_EVERY == 0 || number + 1 == plan.cuts;
-                checker = Checker::new(policy, base.past.clone(), audits);
+                checker = Checker::new(policy, base.settled.clone(), audits);
             }
             let cut = self.cut(number, &clients, &mut checker).await;
             let mut cut = cut.with_context(|| format!("cut {number}"))?;
-            cut.took = began.elapsed();
-            tell(&cut);
+            cut.took = started_at.elapsed();
+            report_progress(&cut);
         }
         checker.finish()
     }
@@ -169,7 +168,7 @@ impl Field {
         clients: &[Client],
         checker: &mut Checker<'_>,
     ) -> anyhow::Result<Cut> {
-        // 1. Load, until the activity is seen.
+        // 1. Run load until the activity is observed.
         let (cluster, rng) = (&mut self.cluster, &mut self.rng);
         let mut activity = Activity::choose(self.kind, rng);
         let mut loads = vec![workload::start(&format!("cut {number}"), clients, 4)];
@@ -180,24 +179,27 @@ impl Field {
         activity.prepare(cluster, rng, &mut loads).await?;
         let controls = Controls::sync(self.disk.path(), number)?;
         let freezer = Freezer::of(&self.cluster)?;
-        let seen = activity.seen().await;
+        let observed_at = activity.wait_for_trigger().await;
         tokio::time::sleep(activity.wait(&mut self.rng)).await;
 
-        // 2. The power goes, and comes back.
+        // 2. Cut and restore the power.
         controls.write(self.disk.path())?;
         freezer.freeze()?;
-        let after = seen.map(|seen| seen.elapsed());
+        let after = observed_at.map(|observed_at| observed_at.elapsed());
         let image = self.disk.copy()?;
         let copies = image.copies;
         self.cluster.kill_all()?;
-        let before = self.survey()?;
+        let before = self.scan()?;
         self.disk.switch(image)?;
-        let left = self.survey()?;
-        let controls = controls.found(self.disk.path());
-        ensure!(controls.synced, "what was synced is not on the copied disk");
-        let started = self.starts();
+        let left = self.scan()?;
+        let controls = controls.inspect(self.disk.path());
+        ensure!(
+            controls.synced,
+            "synced data is missing from the copied disk"
+        );
+        let started = self.count_starts();
 
-        // 3. All start, serve, and hold what was promised.
+        // 3. All nodes restart and serve, and nothing is lost.
         self.cluster.start_all().await?;
         let mut acknowledged = Vec::new();
         for load in &mut loads {
@@ -215,7 +217,7 @@ impl Field {
             stage: activity.stage(self.disk.path(), &before),
             after,
             lost: before.lost(&left, is_of_a_node),
-            lost_of_it: before.lost(&left, |name| self.kind.is_about(name)),
+            lost_in_activity: before.lost(&left, |name| self.kind.is_about(name)),
             controls,
             copies,
             states: self.states_since(&started),
@@ -224,40 +226,41 @@ impl Field {
         })
     }
 
-    /// Some of the results that were ever set are served, with their values.
+    /// Checks that a sample of all earlier results is served with the right values.
     async fn look_up(&mut self, clients: &[Client], checker: &Checker<'_>) -> anyhow::Result<()> {
         let sets = checker.named_sets();
-        let client = clients.first().context("a client was made")?;
+        let client = clients.first().context("there is no client")?;
         let mut names = Vec::new();
         for _ in 0..LOOKED_UP.min(sets.len()) {
             let at = self.rng.random_range(0..sets.len());
             names.extend(sets.get(at).map(|name| (*name).clone()));
         }
-        for (name, answer) in names.iter().zip(get_all(client, &names).await?) {
-            let Lookup::Hit(verified) = answer else {
+        for (name, response) in names.iter().zip(get_all(client, &names).await?) {
+            let Lookup::Hit(verified) = response else {
                 anyhow::bail!("the value of `{name}` was lost")
             };
             ensure!(
                 verified.value()[..] == *name.as_bytes(),
-                "another value of `{name}`"
+                "wrong value for `{name}`"
             );
         }
         Ok(())
     }
 
-    /// A store's journal has its length from the start, so it is read; other files only grow.
-    fn survey(&self) -> anyhow::Result<Survey> {
+    /// Scans the disk. The state store's journal is preallocated, so its contents are hashed; other
+    /// files only grow.
+    fn scan(&self) -> anyhow::Result<DiskScan> {
         let is_store = |name: &Path| self.kind == Kind::State && self.kind.is_about(name);
-        Survey::of(self.disk.path(), is_store)
+        DiskScan::of(self.disk.path(), is_store)
     }
 
-    /// How often each node has opened its ledger.
-    fn starts(&self) -> Vec<usize> {
+    /// Counts how often each node has opened its ledger.
+    fn count_starts(&self) -> Vec<usize> {
         let nodes = self.cluster.nodes();
         nodes.map(|node| self.opened(node).len()).collect()
     }
 
-    /// Stores that were taken over and folded on, and stores that were folded anew.
+    /// Counts the state stores that were loaded and that were rebuilt since `before`.
     fn states_since(&self, before: &[usize]) -> [u64; 2] {
         let mut states = [0; 2];
         let [older, anew] = &mut states;
@@ -276,9 +279,9 @@ impl Field {
         lines.map(str::to_owned).collect()
     }
 
-    /// Makes the ledger so long that the next file of entries is near, and keeps the disk.
+    /// Grows the ledger to just before the rollover, and saves an image of the disk.
     async fn grow(&mut self, clients: &[Client]) -> anyhow::Result<Base> {
-        let client = clients.first().context("a client was made")?;
+        let client = clients.first().context("there is no client")?;
         let until = candor_node::store::ENTRIES_PER_FILE - BEFORE_ROLL;
         let leader = self.cluster.leader().await?;
         let mut acknowledged = Vec::new();
@@ -290,32 +293,32 @@ impl Field {
             }
             let count = left.min(GROW_BY);
             let names: Vec<String> = (0..count).map(|at| format!("grow {call}/{at}")).collect();
-            for (name, answer) in names.iter().zip(get_all(client, &names).await?) {
-                let Lookup::Miss(missed) = answer else {
-                    anyhow::bail!("what nobody has set is found")
+            for (name, response) in names.iter().zip(get_all(client, &names).await?) {
+                let Lookup::Miss(missed) = response else {
+                    anyhow::bail!("unexpected hit for a result that was never set")
                 };
                 let id = missed
                     .entry
                     .request_id
-                    .context("a miss without its request")?;
-                let (what, name) = (Asked::Miss, name.clone());
-                acknowledged.push(Acknowledged { id, what, name });
+                    .context("a miss has no request ID")?;
+                let (kind, name) = (RequestKind::Miss, name.clone());
+                acknowledged.push(Acknowledged { id, kind, name });
             }
         }
         self.cluster.settle().await?;
         self.cluster.stop_all().await?;
-        let past = Past::of(self.cluster.lines(1)?, acknowledged)?;
+        let settled = SettledLedger::of(self.cluster.lines(1)?, acknowledged)?;
         let image = self.disk.keep()?;
-        Ok(Base { image, past })
+        Ok(Base { image, settled })
     }
 }
 
-/// Clients whose calls outlive a cut: their tries go on under one request id.
+/// Creates clients whose calls outlast a cut by retrying with the same request ID.
 pub(crate) fn clients(cluster: &Cluster) -> anyhow::Result<Vec<Client>> {
     let each = [("service-a", 1), ("service-b", 2), ("service-a", 3)];
     let each = each.map(|(actor, first)| {
         let settings = cluster.client_builder(actor, first)?;
-        let settings = settings.retries_max(1_000_000).timeout(PATIENCE);
+        let settings = settings.retries_max(1_000_000).timeout(WAIT_TIMEOUT);
         Ok(settings.build()?)
     });
     each.into_iter().collect()

@@ -1,4 +1,5 @@
-//! Nodes that join and leave beside everything else, as an operator has it done: tried until it is.
+//! Adds and removes nodes concurrently with the other faults, retrying like an operator until each
+//! change is done.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,83 +10,85 @@ use candor_client::Operator;
 use tokio::task::JoinSet;
 
 use crate::harness::Cluster;
-use crate::recording::{Membership, Order, Rank, carry_out};
+use crate::recording::{JoinRole, Membership, MembershipChange, execute_change};
 
-/// One step of a change; below the longest deadline that nodes accept.
+/// The timeout for one step of a change; below the longest deadline that nodes accept.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Where an operator reaches each node, and by which token.
-type Places = Arc<Mutex<BTreeMap<u64, (String, String)>>>;
+/// Each node's URI and operator token.
+type Endpoints = Arc<Mutex<BTreeMap<u64, (String, String)>>>;
 
-/// A change that the operator is at.
+/// A membership change in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// A node with an empty folder becomes a voter.
+    /// A node with an empty directory becomes a voter.
     Join,
-    /// It leaves again.
+    /// That node leaves again.
     Leave,
-    /// A node that lost its folder, and is refused under its old number, is removed.
+    /// A node that lost its directory, and is refused under its old ID, is removed.
     Wipe,
 }
 
-/// What the operator is at. Dropping it ends that.
+/// The pending membership changes and the task that performs them. Dropping it aborts the task.
 pub(super) struct Changes {
     membership: Arc<Membership>,
-    places: Places,
+    endpoints: Endpoints,
     at: Vec<(Change, u64)>,
-    /// Who joined and may leave.
+    /// The node that joined and may leave again.
     guest: Option<u64>,
     _task: JoinSet<()>,
 }
 
 impl Changes {
-    /// Nothing to do yet.
+    /// Starts the task with no pending changes.
     pub(super) fn start() -> Self {
-        let (membership, places): (Arc<Membership>, Places) = (Arc::default(), Arc::default());
+        let (membership, endpoints): (Arc<Membership>, Endpoints) =
+            (Arc::default(), Arc::default());
         let mut task = JoinSet::new();
-        task.spawn(work(Arc::clone(&membership), Arc::clone(&places)));
+        task.spawn(work(Arc::clone(&membership), Arc::clone(&endpoints)));
         Self {
             membership,
-            places,
+            endpoints,
             at: Vec::new(),
             guest: None,
             _task: task,
         }
     }
 
-    /// The cluster as it was founded.
-    pub(super) fn found(&self, cluster: &Cluster) -> anyhow::Result<()> {
+    /// Registers the initial members.
+    pub(super) fn set_initial_members(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let nodes: Vec<u64> = cluster.nodes().collect();
         for node in &nodes {
-            self.knows(*node, cluster.operator_of(*node)?);
+            self.register(*node, cluster.operator_credentials(*node)?);
         }
-        self.membership.found(&nodes);
+        self.membership.set_initial_members(&nodes);
         Ok(())
     }
 
-    /// A node that runs, and is reached there, is to join.
-    pub(super) fn join(&mut self, node: u64, place: (String, String)) {
-        self.knows(node, place);
-        self.membership.order(Order::Join(node, Rank::Voter));
+    /// Schedules a running node to join.
+    pub(super) fn join(&mut self, node: u64, endpoint: (String, String)) {
+        self.register(node, endpoint);
+        self.membership
+            .request(MembershipChange::Join(node, JoinRole::Voter));
         self.at.push((Change::Join, node));
     }
 
-    /// Whoever joined is to leave; `None` while nobody has.
+    /// Schedules the node that joined to leave. Returns `None` if none has joined yet.
     pub(super) fn leave(&mut self) -> Option<u64> {
         let node = self.guest.take()?;
-        self.membership.order(Order::Leave(node));
+        self.membership.request(MembershipChange::Leave(node));
         self.at.push((Change::Leave, node));
         Some(node)
     }
 
-    /// A member is not what it was, and is to be removed.
+    /// Schedules the removal of a member that lost its data.
     pub(super) fn lose(&mut self, node: u64) {
         self.membership.lose(node);
         self.at.push((Change::Wipe, node));
     }
 
-    /// What was done since the last time.
+    /// Returns the changes completed since the last call.
     pub(super) fn done(&mut self) -> Vec<(Change, u64)> {
         let members = self.membership.members();
         let is_done = |(change, node): &mut (Change, u64)| {
@@ -97,35 +100,38 @@ impl Changes {
         done
     }
 
-    /// Whether something is still to be done.
+    /// Whether any change is pending.
     pub(super) fn is_busy(&self) -> bool {
         !self.at.is_empty()
     }
 
-    /// Whether a node comes or goes, or is there only for a while.
+    /// Whether a node is joining, leaving or only a temporary member.
     pub(super) fn is_about(&self, node: u64) -> bool {
         self.guest == Some(node) || self.at.iter().any(|(_, at)| *at == node)
     }
 
-    /// Whether a node has yet to get its vote.
+    /// Whether a node has yet to become a voter.
     pub(super) fn is_joining(&self, node: u64) -> bool {
         self.at.contains(&(Change::Join, node))
     }
 
-    /// Whether a node is refused, or no member any more: its process may end by itself.
+    /// Whether a node is refused or being removed, so that its process may exit.
     pub(super) fn may_end(&self, node: u64) -> bool {
         let mut at = self.at.iter();
         at.any(|(change, at)| *at == node && *change != Change::Join)
     }
 
-    fn knows(&self, node: u64, place: (String, String)) {
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        places.insert(node, place);
+    fn register(&self, node: u64, endpoint: (String, String)) {
+        let mut endpoints = self
+            .endpoints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        endpoints.insert(node, endpoint);
     }
 }
 
 impl Change {
-    /// As in histories.
+    /// Returns the name used in histories.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Join => "join",
@@ -135,17 +141,17 @@ impl Change {
     }
 }
 
-async fn work(membership: Arc<Membership>, places: Places) {
+async fn work(membership: Arc<Membership>, endpoints: Endpoints) {
     let operator = |node: u64| {
-        let places = places.lock().unwrap_or_else(PoisonError::into_inner);
-        let (uri, token) = places.get(&node).context("nobody knows the node")?;
+        let endpoints = endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        let (uri, token) = endpoints.get(&node).context("unknown node")?;
         Ok(Operator::new(uri, Some(token), STEP_TIMEOUT)?)
     };
     loop {
         if let Some(order) = membership.next() {
-            // Whatever a try leaves half done, the next one finds so.
-            let _ = carry_out(&membership, order, operator).await;
+            // The next attempt picks up wherever a failed one stopped.
+            let _ = execute_change(&membership, order, operator).await;
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

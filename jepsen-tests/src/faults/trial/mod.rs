@@ -1,8 +1,9 @@
-//! One recorded run on real nodes: clients ask, a nemesis breaks, all of it is written down and judged.
+//! One Jepsen-style run on real nodes: clients run a workload while a nemesis injects faults, and
+//! the recorded history is checked.
 //!
 //! ```text
-//! found -> clients + observer -> faults by the schedule of the seed, overlapping -> all mended
-//!   -> calm: served again -> clients end -> settled -> run folder -> checkers
+//! initialize -> start clients and observer -> overlapping faults, scheduled by the seed
+//!   -> heal all -> quiet period -> stop clients -> settle -> store the run -> checkers
 //! ```
 
 mod changes;
@@ -19,123 +20,125 @@ use anyhow::{Context as _, ensure};
 use rand::SeedableRng as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 
-pub use self::schedule::Means;
+pub use self::schedule::FaultClass;
 
 use self::changes::Changes;
 use self::nemesis::Nemesis;
 use self::observer::Observer;
-use crate::check::{self, Demands, Judgement, Run};
+use crate::check::{self, CheckResult, Requirements, Run};
 use crate::harness::injectors::Clocks;
 use crate::harness::loop_disk::LoopDisk;
-use crate::harness::network::{Carried, Network};
-use crate::harness::{Cluster, PATIENCE, Setup, Testbed, folders};
+use crate::harness::network::{Network, PacketCounts};
+use crate::harness::{Cluster, Setup, Testbed, WAIT_TIMEOUT, directories};
 use crate::history::F;
-use crate::recording::{Ask, Clients, Recorder, Stored, TIMEOUT, TRY_TIMEOUT};
+use crate::recording::{ClientPlan, Clients, Recorder, RunFiles, TIMEOUT, TRY_TIMEOUT};
 
-/// Who asks.
+/// The actor of all clients.
 const ACTOR: &str = "service-a";
-/// Room for the ledgers of the nodes and for the reserve that they keep free; the file has holes.
+/// Enough for the nodes' ledgers and reserves. The backing file is sparse.
 const DISK_BYTES: u64 = 8 << 30;
-/// The smallest that a node accepts: who is away for some seconds fetches files.
+/// The minimum that a node accepts, so a node that is down for a few seconds needs a snapshot.
 const PURGE: &str = "purge_bytes = 65536";
-/// What a node says when it has caught up by files.
+/// The log message of a completed catch-up by snapshot.
 const INSTALLED: &str = "a snapshot is installed";
-/// How far the ledger's time, which is that of the leader, may be from the harness's in length.
+/// The allowed drift between the ledger's time (the leader's clock) and the harness's clock.
 const CLOCK_ERROR_MS: u64 = 1_000;
-/// The same where wall clocks go wrong: what a cluster bears, and what one may move between two looks at it.
+/// The same with clock faults: the skew that a cluster tolerates, plus how far a clock may move
+/// between two checks.
 const CLOCK_ERROR_MOVED_MS: u64 = 4_000;
-/// Passes of the verifier follow each other at once, so that what nothing reads is found as well.
+/// Runs verifier passes back to back, so that corruption is found even in data that nobody reads.
 const VERIFIER: &str = "\n[verifier]\npause_s = 1\n";
-/// What lives for a moment has expired by then, by an entry of its own.
+/// The time after which all short-lived results have their expiry entries.
 const LAST_EXPIRY: Duration = Duration::from_secs(6);
-/// Settled nodes have equal files, but for a moment now and then: a silent ledger goes on to seal itself.
-const SAME_WITHIN: Duration = Duration::from_secs(10);
-/// In so long each kind of fault comes, and lasts while somebody is answered.
+/// The timeout for settled nodes to have identical files. They differ briefly when an idle ledger
+/// seals itself.
+const IDENTICAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// In a run this long, every kind of fault occurs and overlaps with some responses.
 const LONG: Duration = Duration::from_mins(1);
 
-/// What is done.
+/// The parameters of the test.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Nodes.
+    /// The number of nodes.
     pub nodes: u64,
-    /// Clients at once.
+    /// The number of concurrent clients.
     pub clients: u64,
-    /// How long faults come.
+    /// The duration of the faults.
     pub faults: Duration,
-    /// How long all is well after them.
-    pub calm: Duration,
-    /// What else is broken than processes and leadership.
-    pub means: BTreeSet<Means>,
-    /// What may take how long.
+    /// The duration of the fault-free period afterwards.
+    pub quiet: Duration,
+    /// The classes of faults beyond those of processes and leadership.
+    pub fault_classes: BTreeSet<FaultClass>,
+    /// The time limits.
     pub bounds: Bounds,
-    /// Verified answers that the run must bring.
-    pub ok_least: u64,
-    /// Chooses faults and questions.
+    /// The minimum number of verified responses.
+    pub min_ok: u64,
+    /// The seed for faults and operations.
     pub seed: u64,
-    /// What the nodes run.
+    /// The node program.
     pub program: PathBuf,
-    /// Where the run is stored.
+    /// The directory to store the run in.
     pub folder: PathBuf,
 }
 
-/// What may take how long; `liveness` is false beyond.
+/// The time limits that the `liveness` checker enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// A call, whose client gives up after [`TIMEOUT`].
+    /// The limit for one call. Its client gives up after [`TIMEOUT`].
     pub call: Duration,
-    /// From the end of the last fault until a change is answered.
+    /// The limit from the end of the last fault until a change is acknowledged.
     pub recovery: Duration,
 }
 
 impl Bounds {
-    /// What is promised, of a machine that does nothing else.
+    /// The limits that Candor promises on an otherwise idle machine.
     pub const PROMISED: Self = Self {
         call: TIMEOUT,
         recovery: Duration::from_secs(15),
     };
-    /// Only what hangs takes longer, whatever else the machine does.
-    pub const PATIENT: Self = Self {
-        call: PATIENCE,
-        recovery: PATIENCE,
+    /// Limits that only a hang exceeds, however busy the machine is.
+    pub const RELAXED: Self = Self {
+        call: WAIT_TIMEOUT,
+        recovery: WAIT_TIMEOUT,
     };
 }
 
-/// What was seen.
+/// The measurements of a completed run.
 #[derive(Debug)]
 pub struct Report {
     /// The stored run.
     pub run: Run,
-    /// What the checkers say.
-    pub judgements: Vec<Judgement>,
-    /// How often another node led than before.
+    /// The checkers' results.
+    pub check_results: Vec<CheckResult>,
+    /// The number of leader changes.
     pub leader_changes: usize,
-    /// How often a node has caught up by files.
+    /// The number of catch-ups by snapshot.
     pub installed: usize,
-    /// What became of packets, if they were disturbed.
-    pub carried: Option<Carried>,
-    /// With faults, calm, settling and checks.
+    /// Packet counts, if the run had network faults.
+    pub packet_counts: Option<PacketCounts>,
+    /// The total duration, including settling and checking.
     pub took: Duration,
 }
 
-/// Makes the run, stores it and judges it.
+/// Performs the run, stores it and checks it.
 ///
 /// # Errors
-/// What the harness could not do, or a node that ended by itself; a verdict is no error.
+/// Fails if the harness fails or a node exits unexpectedly. A negative verdict is not an error.
 pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
     let began = Instant::now();
     let folder = tempfile::Builder::new().prefix("candor-trial-").tempdir()?;
-    // Dropped in the opposite order: nodes end before their file system does.
+    // Dropped in reverse order, so the nodes exit before their file system is unmounted.
     let disk = plan
-        .has(Means::Power)
+        .has(FaultClass::Power)
         .then(|| LoopDisk::make(folder.path(), DISK_BYTES));
     let mut disk = disk.transpose()?;
     let setup = Setup::new(&plan.program).nodes(plan.nodes).raft(PURGE);
     let clocks = plan
-        .has(Means::Machines)
+        .has(FaultClass::Machines)
         .then(|| Clocks::make(folder.path()));
     let clocks = clocks.transpose()?;
     let setup = if plan.bounds == Bounds::PROMISED {
-        setup.usual_timers()
+        setup.default_timers()
     } else {
         setup
     };
@@ -147,42 +150,42 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
         Some(disk) => setup.folders_in(disk.path()),
         None => setup,
     };
-    // With a place for the one that joins.
+    // Reserve a host for the node that joins.
     let network = plan
-        .has(Means::Network)
+        .has(FaultClass::Network)
         .then(|| Network::make(plan.nodes + 1, plan.seed));
     let network = network.transpose()?.map(Arc::new);
     let testbed = Testbed {
         network: network.clone(),
         clocks: clocks.clone(),
     };
-    let mut cluster = setup.hosts(testbed).found().await?;
+    let mut cluster = setup.hosts(testbed).bootstrap().await?;
     let ran = drive(plan, &mut cluster, disk.as_mut(), network.clone(), clocks).await;
     let leader_changes = match ran {
         Ok(leader_changes) => leader_changes,
-        Err(problem) => {
-            // Nothing that goes wrong from here on hides what went wrong.
-            eprintln!("seed {}: {problem:#}", plan.seed);
+        Err(error) => {
+            // Print the error first, in case the cleanup fails too.
+            eprintln!("seed {}: {error:#}", plan.seed);
             cluster.kill_all()?;
             let kept = cluster.keep_folder().to_owned();
             if let Some(disk) = &disk {
-                // What the nodes had on disk goes with the file system.
-                folders::copy(disk.path(), &kept.join("disk"))?;
+                // Copy the nodes' data, which would disappear with the file system.
+                directories::copy(disk.path(), &kept.join("disk"))?;
             }
-            eprintln!("logs and folders of the nodes stay: {}", kept.display());
-            return Err(problem.context(format!("seed {}", plan.seed)));
+            eprintln!("the nodes' logs and data are kept in {}", kept.display());
+            return Err(error.context(format!("seed {}", plan.seed)));
         }
     };
     let logs = cluster.nodes().map(|node| cluster.log_text(node));
     let installed = logs.map(|log| log.matches(INSTALLED).count()).sum();
     let run = Run::read(&plan.folder)?;
-    let judgements = check::judge(&run);
+    let check_results = check::check_all(&run);
     Ok(Report {
         run,
-        judgements,
+        check_results,
         leader_changes,
         installed,
-        carried: network.map(|network| network.carried()),
+        packet_counts: network.map(|network| network.packet_counts()),
         took: began.elapsed(),
     })
 }
@@ -195,11 +198,11 @@ async fn drive(
     clocks: Option<Clocks>,
 ) -> anyhow::Result<usize> {
     let mut rng = Rng::seed_from_u64(plan.seed);
-    let schedule = schedule::schedule(plan.faults, plan.nodes, &plan.means, &mut rng);
+    let schedule = schedule::schedule(plan.faults, plan.nodes, &plan.fault_classes, &mut rng);
     let origin = Instant::now();
     let recorder = Arc::new(Recorder::new(move || origin.elapsed()));
     let mut observer = Observer::start(cluster, &recorder)?;
-    let clients = Clients::start(&recorder, plan.ask(cluster)?)?;
+    let clients = Clients::start(&recorder, plan.client_plan(cluster)?)?;
 
     let mut nemesis = Nemesis {
         cluster,
@@ -209,36 +212,36 @@ async fn drive(
         rng,
         network,
         clocks,
-        lasting: BTreeMap::new(),
-        late: Vec::new(),
+        active: BTreeMap::new(),
+        deferred: Vec::new(),
         changes: Changes::start(),
         left: BTreeMap::new(),
     };
     nemesis.run(&schedule).await?;
     let left = std::mem::take(&mut nemesis.left);
     drop(nemesis);
-    tokio::time::sleep(plan.calm).await;
+    tokio::time::sleep(plan.quiet).await;
     clients.finish().await?;
     let leader_changes = observer.finish().await?;
 
-    // After the last expiry nothing is written any more, so all nodes can be read at one size.
+    // Nothing is written after the last expiry, so all nodes can be read at the same size.
     tokio::time::sleep(LAST_EXPIRY).await;
     let settled = cluster.settle().await;
-    let settled = settled.context("the cluster does not settle")?;
+    let settled = settled.context("the cluster did not settle")?;
     let size = settled.first().map_or(0, |node| node.ledger_size);
     let size = usize::try_from(size)?;
-    same_ledgers(cluster).await?;
-    cluster.no_panics()?;
-    let taken = recorder.finish();
-    // A ledger that was silent for long enough goes on to seal itself.
+    wait_for_identical_ledgers(cluster).await?;
+    cluster.check_no_panics()?;
+    let recording = recorder.finish();
+    // Truncate, because a ledger that is idle for long enough seals itself.
     let of_node = |node| {
         let mut lines = cluster.lines(node)?;
         lines.truncate(size);
         anyhow::Ok((node, lines))
     };
-    let stored = Stored {
-        plan: &plan.checked(cluster.nodes().collect(), left.keys().copied().collect()),
-        taken: &taken,
+    let stored = RunFiles {
+        plan: &plan.checker_plan(cluster.nodes().collect(), left.keys().copied().collect()),
+        recording: &recording,
         policy: cluster.policy(),
         chains: cluster.nodes().map(of_node).collect::<Result<_, _>>()?,
         left,
@@ -247,13 +250,13 @@ async fn drive(
     Ok(leader_changes)
 }
 
-/// Waits until all files of settled nodes are equal.
-async fn same_ledgers(cluster: &Cluster) -> anyhow::Result<()> {
-    let until = Instant::now() + SAME_WITHIN;
-    while let Err(difference) = cluster.same_ledgers() {
+/// Waits until the files of the settled nodes are identical.
+async fn wait_for_identical_ledgers(cluster: &Cluster) -> anyhow::Result<()> {
+    let until = Instant::now() + IDENTICAL_TIMEOUT;
+    while let Err(difference) = cluster.compare_ledgers() {
         ensure!(
             Instant::now() < until,
-            "the nodes are settled, and {difference:#}"
+            "the nodes are settled, but {difference:#}"
         );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -261,8 +264,8 @@ async fn same_ledgers(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 impl Plan {
-    /// What clients ask, each at a node of its own as far as there are so many.
-    fn ask(&self, cluster: &Cluster) -> anyhow::Result<Ask> {
+    /// Creates the clients, spread over the nodes round-robin.
+    fn client_plan(&self, cluster: &Cluster) -> anyhow::Result<ClientPlan> {
         let nodes: Vec<u64> = cluster.nodes().collect();
         let client = |(_, node)| {
             let settings = cluster.client_builder(ACTOR, node)?;
@@ -270,7 +273,7 @@ impl Plan {
             anyhow::Ok((node, settings.retries_max(1_000_000).build()?))
         };
         let each = (0..self.clients).zip(nodes.into_iter().cycle());
-        Ok(Ask {
+        Ok(ClientPlan {
             tenant: cluster.principal(ACTOR)?.tenant.clone(),
             clients: each.map(client).collect::<Result<_, _>>()?,
             pause: Duration::ZERO,
@@ -278,35 +281,35 @@ impl Plan {
         })
     }
 
-    fn has(&self, means: Means) -> bool {
-        self.means.contains(&means)
+    fn has(&self, fault_classes: FaultClass) -> bool {
+        self.fault_classes.contains(&fault_classes)
     }
 
-    /// What the checkers hold the run against; these nodes were members at its end, and those had left.
-    fn checked(&self, members: Vec<u64>, left: Vec<u64>) -> check::Plan {
+    /// Builds the plan for the checkers from the final members and the nodes that left.
+    fn checker_plan(&self, members: Vec<u64>, left: Vec<u64>) -> check::Plan {
         let of = |names: &[&str], least: u64| {
             let each = names.iter().map(|name| ((*name).to_owned(), least));
             each.collect::<BTreeMap<String, u64>>()
         };
         let kinds = F::ALL.map(F::as_str);
-        // Of fewer nodes two that are down are a majority, and all clients may be waiting.
-        // In a short run a fault may last for a moment alone, or find nobody to strike.
+        // With fewer than five nodes, two that are down can block all clients. In a short run, a
+        // fault may be very brief or find no target.
         let is_long = self.faults >= LONG;
         let serves = u64::from(self.nodes >= 5 && is_long);
         let mut faults = of(&["away", "kill", "pause"], serves);
-        if self.has(Means::Network) && is_long {
+        if self.has(FaultClass::Network) && is_long {
             faults.extend(of(&["one-way", "partition", "rough"], serves));
         }
-        if self.has(Means::Machines) {
-            // What comes once waits until it can; it may last for a moment.
+        if self.has(FaultClass::Machines) {
+            // One-off faults are deferred until possible, and may be very brief.
             faults.extend(of(&["corrupt", "join", "leave", "wipe"], 0));
         }
-        if self.has(Means::Machines) && is_long {
+        if self.has(FaultClass::Machines) && is_long {
             faults.extend(of(&["clock", "disk-slow", "restart"], serves));
             faults.extend(of(&["disk-error"], 0));
         }
-        if self.has(Means::Power) {
-            // Hardly anybody is answered meanwhile: that it was cut is enough.
+        if self.has(FaultClass::Power) {
+            // Hardly any request succeeds during a power cut, so only require that it happened.
             faults.extend(of(&["power", "power-one"], 0));
         }
         check::Plan {
@@ -315,7 +318,7 @@ impl Plan {
             left,
             concurrency: self.clients,
             timeout_ms: millis(self.bounds.call),
-            clock_error_ms: if self.has(Means::Machines) {
+            clock_error_ms: if self.has(FaultClass::Machines) {
                 CLOCK_ERROR_MOVED_MS
             } else {
                 CLOCK_ERROR_MS
@@ -323,8 +326,8 @@ impl Plan {
             recovery_ms: millis(self.bounds.recovery),
             states_max: check::Plan::STATES_MAX,
             actors: vec![ACTOR.to_owned()],
-            demands: Demands {
-                ok: self.ok_least,
+            demands: Requirements {
+                ok: self.min_ok,
                 ok_of: of(&kinds, 1),
                 ok_during: faults,
             },

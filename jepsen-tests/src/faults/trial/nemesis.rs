@@ -1,4 +1,4 @@
-//! Breaks nodes by a schedule, and mends them.
+//! The nemesis: injects faults according to a schedule, and heals them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,97 +11,98 @@ use tokio::time::Instant;
 
 use super::changes::{Change, Changes};
 use super::observer::Observer;
-use super::schedule::{Act, Kind};
+use super::schedule::{Action, Kind};
 use crate::harness::freeze::{self, Freezer};
 use crate::harness::injectors::{Clocks, Syncs};
 use crate::harness::loop_disk::LoopDisk;
 use crate::harness::network::{CLIENTS, Link, Network};
-use crate::harness::{Cluster, folders, http};
+use crate::harness::{Cluster, directories, http};
 use crate::history::Step;
 use crate::recording::Recorder;
 
-/// How often it is looked whether a node that should run does.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Once nothing new begins, all that lasts has ended within this.
-const ENDS_WITHIN: Duration = Duration::from_mins(1);
-/// A node that leads or follows syncs something within this.
+/// The interval for checking that nodes are still running.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The timeout for all faults to end after the schedule is finished.
+const END_TIMEOUT: Duration = Duration::from_mins(1);
+/// A leader or follower syncs something within this time.
 const SYNCS_WITHIN: Duration = Duration::from_secs(1);
-/// Two clocks that are off by this are still those of one cluster; those that are off by more are not.
+/// The cluster tolerates clock offsets up to this. `CLOCK_FAR_MS` is far beyond that.
 const CLOCK_NEAR_MS: i64 = 900;
 const CLOCK_FAR_MS: i64 = 600_000;
-/// A node that does not answer by then is asked again later.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
-/// What the system says of a sync that fails.
+/// The timeout for polling a node; it is polled again later.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The operating system's message for a failed sync.
 const DISK_ERROR: &str = "Input/output error";
-const NO_DISK: &str = "the power was to be cut, and the nodes are on no disk of their own";
+const NO_DISK: &str = "cannot cut the power: the nodes are not on a loop device";
 const PASSES: &str = "candor_verifier_passes_total ";
 
-/// What breaks things.
+/// The nemesis and the state of its faults.
 pub(super) struct Nemesis<'a> {
     pub(super) cluster: &'a mut Cluster,
-    /// Where the nodes' folders lie, if the power can be cut.
+    /// The disk with the nodes' directories, if the power can be cut.
     pub(super) disk: Option<&'a mut LoopDisk>,
     pub(super) recorder: Arc<Recorder>,
     pub(super) observer: &'a mut Observer,
     pub(super) rng: Rng,
-    /// What the nodes are on, if it can be disturbed.
+    /// The nodes' network, if it can have faults.
     pub(super) network: Option<Arc<Network>>,
-    /// What the nodes go by, if it can go wrong.
+    /// The nodes' clocks, if they can be skewed.
     pub(super) clocks: Option<Clocks>,
-    pub(super) lasting: BTreeMap<(Kind, u32), Strike>,
-    /// What could not be done when it was due, and is tried again.
-    pub(super) late: Vec<Act>,
+    pub(super) active: BTreeMap<(Kind, u32), Effect>,
+    /// Actions that were not possible when due, and are retried.
+    pub(super) deferred: Vec<Action>,
     pub(super) changes: Changes,
-    /// The ledger of each node that left, as it was then.
+    /// The ledger of each removed node at the time of its removal.
     pub(super) left: BTreeMap<u64, Vec<Vec<u8>>>,
 }
 
-/// What a fault that lasts does to whom.
+/// The effect and target of an active fault.
 #[derive(Debug)]
-pub(super) enum Strike {
-    /// A node is down, or stands still.
+pub(super) enum Effect {
+    /// A node is down or paused.
     Node(u64),
-    /// A node runs on with a changed byte, and nothing else strikes it. It had verified its files so often before.
+    /// A node runs with a corrupted byte and is exempt from other faults. The second value is its
+    /// number of verifier passes before the corruption.
     Damaged(u64, u64),
-    /// A node runs on, with a clock of its own or with what happens to its disk.
-    Beside(u64, Option<Syncs>),
-    /// Nodes have started, and not all of them answer yet.
-    Starts(Vec<u64>),
-    /// To packets, by `(from, to)`; the nodes that it is about.
+    /// A node runs with a skewed clock or a slow disk.
+    Degraded(u64, Option<Syncs>),
+    /// Nodes were restarted and are not all reachable yet.
+    Starting(Vec<u64>),
+    /// The affected nodes, and the faulty links by `(from, to)`.
     Links(Vec<u64>, BTreeMap<(u64, u64), Link>),
 }
 
 impl Nemesis<'_> {
-    /// Does all of it at its times, and then mends what is left.
+    /// Performs each action at its time, then heals all remaining faults.
     ///
     /// # Errors
-    /// When a node ends that nobody ended, or does not heal.
-    pub(super) async fn run(&mut self, schedule: &[(Duration, Act)]) -> anyhow::Result<()> {
-        self.changes.found(self.cluster)?;
+    /// Fails if a node exits unexpectedly or does not recover.
+    pub(super) async fn run(&mut self, schedule: &[(Duration, Action)]) -> anyhow::Result<()> {
+        self.changes.set_initial_members(self.cluster)?;
         let start = Instant::now();
-        for (at, act) in schedule {
+        for (at, action) in schedule {
             while start.elapsed() < *at {
-                self.look().await?;
-                tokio::time::sleep(LOOK_EVERY.min(at.saturating_sub(start.elapsed()))).await;
+                self.poll().await?;
+                tokio::time::sleep(POLL_INTERVAL.min(at.saturating_sub(start.elapsed()))).await;
             }
-            if !self.act(*act).await? {
-                self.late.push(*act);
+            if !self.perform(*action).await? {
+                self.deferred.push(*action);
             }
         }
-        let until = Instant::now() + ENDS_WITHIN;
-        while !self.late.is_empty() || !self.lasting.is_empty() || self.changes.is_busy() {
-            if self.late.is_empty() && self.mend_all()? {
+        let until = Instant::now() + END_TIMEOUT;
+        while !self.deferred.is_empty() || !self.active.is_empty() || self.changes.is_busy() {
+            if self.deferred.is_empty() && self.heal_all()? {
                 self.cluster.start_all().await?;
             }
             ensure!(
                 Instant::now() < until,
-                "not to be ended: {:?}, {:?}; members still change: {}",
-                self.late,
-                self.lasting,
+                "faults did not end: {:?}, {:?}; membership change pending: {}",
+                self.deferred,
+                self.active,
                 self.changes.is_busy()
             );
-            self.look().await?;
-            tokio::time::sleep(LOOK_EVERY).await;
+            self.poll().await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.cluster.start_all().await?;
         if let Some(disk) = &self.disk {
@@ -110,9 +111,9 @@ impl Nemesis<'_> {
         Ok(())
     }
 
-    /// Looks whether all is as it should be, and does what had to wait.
-    async fn look(&mut self) -> anyhow::Result<()> {
-        self.all_run()?;
+    /// Checks the nodes, records faults that have ended, and retries deferred actions.
+    async fn poll(&mut self) -> anyhow::Result<()> {
+        self.check_running()?;
         for (name, node) in self.changes.done() {
             if name == Change::Leave {
                 self.left.insert(node, self.cluster.lines(node)?);
@@ -122,14 +123,14 @@ impl Nemesis<'_> {
             }
             self.recorder.fault(name.name(), Step::Stop, &[node]);
         }
-        let damaged = self.lasting.iter().find_map(|(at, strike)| match strike {
-            Strike::Damaged(node, passes) => Some((*at, *node, *passes)),
+        let damaged = self.active.iter().find_map(|(at, effect)| match effect {
+            Effect::Damaged(node, passes) => Some((*at, *node, *passes)),
             _ => None,
         });
         if let Some((at, node, passes)) = damaged
             && passes_of(self.cluster, node)
                 .await
-                // One may have been on its way.
+                // One pass may already have been in progress.
                 .is_some_and(|now| now >= passes + 2)
             && self
                 .cluster
@@ -137,54 +138,55 @@ impl Nemesis<'_> {
                 .await
                 .is_ok_and(|it| it.damages.is_empty())
         {
-            self.lasting.remove(&at);
+            self.active.remove(&at);
             self.recorder.fault(at.0.name(), Step::Stop, &[node]);
         }
-        let starting = self.lasting.iter().find_map(|(at, strike)| match strike {
-            Strike::Starts(nodes) => Some((*at, nodes.clone())),
+        let starting = self.active.iter().find_map(|(at, effect)| match effect {
+            Effect::Starting(nodes) => Some((*at, nodes.clone())),
             _ => None,
         });
         if let Some((at, nodes)) = starting
-            && self.all_answer(&nodes).await
+            && self.all_reachable(&nodes).await
         {
-            self.lasting.remove(&at);
+            self.active.remove(&at);
             self.recorder.fault(at.0.name(), Step::Stop, &nodes);
         }
-        for act in std::mem::take(&mut self.late) {
-            if !self.act(act).await? {
-                self.late.push(act);
+        for action in std::mem::take(&mut self.deferred) {
+            if !self.perform(action).await? {
+                self.deferred.push(action);
             }
         }
         Ok(())
     }
 
-    /// Whether it is done; what is not has to wait.
-    async fn act(&mut self, act: Act) -> anyhow::Result<bool> {
-        match act {
-            Act::Begin(kind, number) => return self.begin(kind, number).await,
-            Act::End(kind, number) => return self.end(kind, number),
-            Act::Transfer => self.transfer().await,
-            Act::Join => {
-                let node = self.cluster.make_node()?;
+    /// Performs an action. Returns `false` if it must be deferred.
+    async fn perform(&mut self, action: Action) -> anyhow::Result<bool> {
+        match action {
+            Action::Begin(kind, number) => return self.begin(kind, number).await,
+            Action::End(kind, number) => return self.end(kind, number),
+            Action::Transfer => self.transfer().await,
+            Action::Join => {
+                let node = self.cluster.create_node()?;
                 self.recorder
                     .fault(Change::Join.name(), Step::Start, &[node]);
                 self.cluster.spawn(node)?;
-                self.observer.look_at(self.cluster, node)?;
-                self.changes.join(node, self.cluster.operator_of(node)?);
+                self.observer.watch(self.cluster, node)?;
+                self.changes
+                    .join(node, self.cluster.operator_credentials(node)?);
             }
-            Act::Leave => {
+            Action::Leave => {
                 let Some(node) = self.changes.leave() else {
                     return Ok(false);
                 };
                 self.recorder
                     .fault(Change::Leave.name(), Step::Start, &[node]);
             }
-            Act::Wipe => {
-                // It is the one of them that may be gone for good.
+            Action::Wipe => {
+                // The wiped node must be the only one that may be gone for good.
                 let down = self
-                    .lasting
+                    .active
                     .values()
-                    .any(|one| matches!(one, Strike::Node(_)));
+                    .any(|one| matches!(one, Effect::Node(_)));
                 if down || self.has_damage() || self.changes.is_busy() {
                     return Ok(false);
                 }
@@ -206,10 +208,10 @@ impl Nemesis<'_> {
     async fn begin(&mut self, kind: Kind, number: u32) -> anyhow::Result<bool> {
         if matches!(kind, Kind::OneWay | Kind::Partition | Kind::Rough) {
             let (nodes, links) = self.choose_links(kind);
-            let strike = Strike::Links(nodes.clone(), links);
-            self.lasting.insert((kind, number), strike);
-            if !self.has_majority() && self.shows_little() {
-                self.lasting.remove(&(kind, number));
+            let effect = Effect::Links(nodes.clone(), links);
+            self.active.insert((kind, number), effect);
+            if !self.has_majority() && self.should_skip() {
+                self.active.remove(&(kind, number));
                 return Ok(number > 0);
             }
             self.recorder.fault(kind.name(), Step::Start, &nodes);
@@ -221,7 +223,7 @@ impl Nemesis<'_> {
         }
         if kind == Kind::Power {
             let nodes = self.cut_all()?;
-            self.lasting.insert((kind, number), Strike::Starts(nodes));
+            self.active.insert((kind, number), Effect::Starting(nodes));
             return Ok(true);
         }
         let chosen = if kind == Kind::Restart {
@@ -231,16 +233,16 @@ impl Nemesis<'_> {
             self.choose()
         };
         let Some(node) = chosen else {
-            // What comes once has to wait; all else comes again.
+            // Defer a one-off fault; the others recur anyway.
             return Ok(kind != Kind::Corrupt);
         };
-        // The first of a kind waits until it can; others are left out.
+        // The first fault of a kind is deferred until it is possible; later ones are skipped.
         match kind {
-            Kind::Kill | Kind::Pause if !self.can_spare_one() && self.shows_little() => {
+            Kind::Kill | Kind::Pause if !self.can_spare_one() && self.should_skip() => {
                 return Ok(number > 0);
             }
             Kind::PowerOne | Kind::Restart if !self.can_spare_one() => return Ok(false),
-            // What does not come about has no place in the history. Without a majority nobody syncs.
+            // Record only faults that really happen. Without a majority, no node syncs.
             Kind::DiskError if !self.can_spare_one() || !self.fail_sync(node).await? => {
                 return Ok(number > 0);
             }
@@ -249,96 +251,96 @@ impl Nemesis<'_> {
         let mut passes = 0;
         if kind == Kind::Corrupt {
             match passes_of(self.cluster, node).await {
-                Some(so_far) if self.spoil(node)? => passes = so_far,
+                Some(so_far) if self.corrupt_byte(node)? => passes = so_far,
                 _ => return Ok(false),
             }
         }
         self.recorder.fault(kind.name(), Step::Start, &[node]);
-        let strike = match kind {
-            Kind::Corrupt => Strike::Damaged(node, passes),
-            _ => self.strike(kind, node)?,
+        let effect = match kind {
+            Kind::Corrupt => Effect::Damaged(node, passes),
+            _ => self.inject(kind, node)?,
         };
-        self.lasting.insert((kind, number), strike);
+        self.active.insert((kind, number), effect);
         Ok(true)
     }
 
-    fn strike(&mut self, kind: Kind, node: u64) -> anyhow::Result<Strike> {
+    fn inject(&mut self, kind: Kind, node: u64) -> anyhow::Result<Effect> {
         if !matches!(kind, Kind::Clock | Kind::DiskSlow | Kind::Pause) {
             self.end_slow_disk(node);
         }
         Ok(match kind {
             Kind::Clock => {
                 let far = self.rng.random();
-                let most = if far { CLOCK_FAR_MS } else { CLOCK_NEAR_MS };
-                let off = self.rng.random_range(-most..=most);
+                let max = if far { CLOCK_FAR_MS } else { CLOCK_NEAR_MS };
+                let off = self.rng.random_range(-max..=max);
                 if let Some(clocks) = &self.clocks {
                     clocks.set(node, off)?;
                 }
-                Strike::Beside(node, None)
+                Effect::Degraded(node, None)
             }
             Kind::DiskSlow => {
                 let by = Duration::from_millis(self.rng.random_range(20..300));
-                let pid = self.cluster.pid(node).context("it runs")?;
-                Strike::Beside(node, Some(Syncs::slow(pid, by)?))
+                let pid = self.cluster.pid(node).context("the node is not running")?;
+                Effect::Degraded(node, Some(Syncs::slow(pid, by)?))
             }
-            Kind::DiskError => Strike::Node(node),
+            Kind::DiskError => Effect::Node(node),
             Kind::Pause => {
                 freeze::pause(self.cluster, node)?;
-                Strike::Node(node)
+                Effect::Node(node)
             }
             Kind::PowerOne => {
                 self.cut_one(node)?;
-                Strike::Node(node)
+                Effect::Node(node)
             }
             Kind::Restart => {
-                self.cluster.ask_to_stop(node)?;
-                Strike::Node(node)
+                self.cluster.request_stop(node)?;
+                Effect::Node(node)
             }
             _ => {
                 self.cluster.kill(node)?;
-                Strike::Node(node)
+                Effect::Node(node)
             }
         })
     }
 
-    /// Whether it is over; what is not has to wait.
+    /// Ends a fault. Returns `false` if that must be deferred.
     fn end(&mut self, kind: Kind, number: u32) -> anyhow::Result<bool> {
-        let Some(strike) = self.lasting.remove(&(kind, number)) else {
-            // The power may have ended it before; or it has yet to begin.
-            return Ok(!self.late.contains(&Act::Begin(kind, number)));
+        let Some(effect) = self.active.remove(&(kind, number)) else {
+            // A power cut may have ended it already, or it has not begun yet.
+            return Ok(!self.deferred.contains(&Action::Begin(kind, number)));
         };
-        if let (Kind::Restart, Strike::Node(node)) = (kind, &strike) {
-            let Some((code, log)) = self.cluster.ended(*node)? else {
-                // It still hands over what it has.
-                self.lasting.insert((kind, number), strike);
+        if let (Kind::Restart, Effect::Node(node)) = (kind, &effect) {
+            let Some((code, log)) = self.cluster.exit_status(*node)? else {
+                // The node is still draining.
+                self.active.insert((kind, number), effect);
                 return Ok(false);
             };
-            ensure!(code == Some(0), "node {node} stopped badly: {log}");
+            ensure!(code == Some(0), "node {node} did not stop cleanly: {log}");
         }
-        let nodes = strike.nodes();
-        match strike {
-            Strike::Damaged(..) | Strike::Starts(_) => {
-                // The nodes end it.
-                self.lasting.insert((kind, number), strike);
+        let nodes = effect.nodes();
+        match effect {
+            Effect::Damaged(..) | Effect::Starting(_) => {
+                // These end when the nodes have recovered.
+                self.active.insert((kind, number), effect);
                 return Ok(true);
             }
-            Strike::Links(..) => self.disturb(),
-            Strike::Beside(_, Some(syncs)) => syncs.end()?,
-            Strike::Beside(node, None) => {
+            Effect::Links(..) => self.disturb(),
+            Effect::Degraded(_, Some(syncs)) => syncs.end()?,
+            Effect::Degraded(node, None) => {
                 if let Some(clocks) = &self.clocks {
                     clocks.set(node, 0)?;
                 }
             }
-            Strike::Node(node) if kind == Kind::Pause => freeze::resume(self.cluster, node)?,
-            Strike::Node(node) => self.cluster.spawn(node)?,
+            Effect::Node(node) if kind == Kind::Pause => freeze::resume(self.cluster, node)?,
+            Effect::Node(node) => self.cluster.spawn(node)?,
         }
         self.recorder.fault(kind.name(), Step::Stop, &nodes);
         Ok(true)
     }
 
-    /// A sync fails, and the node ends by itself; whether it did. One that nobody reaches syncs nothing.
+    /// Makes a sync fail and returns whether the node exited. An isolated node may not sync at all.
     async fn fail_sync(&mut self, node: u64) -> anyhow::Result<bool> {
-        let pid = self.cluster.pid(node).context("it runs")?;
+        let pid = self.cluster.pid(node).context("the node is not running")?;
         let mut syncs = Some(Syncs::fail(pid)?);
         let until = Instant::now() + SYNCS_WITHIN;
         loop {
@@ -346,13 +348,13 @@ impl Nemesis<'_> {
                 && let Some(syncs) = syncs.take()
             {
                 syncs.end()?;
-                // What failed just now may still end it.
-                tokio::time::sleep(LOOK_EVERY).await;
+                // A sync that has just failed may still make it exit.
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
-            if let Some((code, log)) = self.cluster.ended(node)? {
+            if let Some((code, log)) = self.cluster.exit_status(node)? {
                 ensure!(
                     code != Some(0) && log.contains(DISK_ERROR),
-                    "node {node} ended with {code:?} after a failed sync, and does not name it: {log}"
+                    "node {node} exited with {code:?} after a failed sync, without reporting it: {log}"
                 );
                 return Ok(true);
             }
@@ -363,13 +365,13 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Changes a byte in one of the files that a node can get back; whether there is one.
-    fn spoil(&mut self, node: u64) -> anyhow::Result<bool> {
+    /// Corrupts one byte in a file that the node can repair. Returns whether there was such a file.
+    fn corrupt_byte(&mut self, node: u64) -> anyhow::Result<bool> {
         let mut files = Vec::new();
         for folder in ["ledger", "values"] {
             let folder = self.cluster.folder(node).join(folder);
             files.extend(
-                folders::files_below(&folder)?
+                directories::list_files(&folder)?
                     .into_iter()
                     .map(|it| folder.join(it)),
             );
@@ -382,23 +384,23 @@ impl Nemesis<'_> {
         if len == 0 {
             return Ok(false);
         }
-        folders::flip(file, self.rng.random_range(0..len))?;
+        directories::flip_bit(file, self.rng.random_range(0..len))?;
         Ok(true)
     }
 
     fn has_damage(&self) -> bool {
-        let mut strikes = self.lasting.values();
-        strikes.any(|one| matches!(one, Strike::Damaged(..)))
+        let mut strikes = self.active.values();
+        strikes.any(|one| matches!(one, Effect::Damaged(..)))
     }
 
-    /// Has the network do what all lasting faults together do to packets.
+    /// Applies the combined effect of all active network faults.
     fn disturb(&self) {
         let Some(network) = &self.network else {
             return;
         };
         let mut all: BTreeMap<(u64, u64), Link> = BTreeMap::new();
-        for strike in self.lasting.values() {
-            if let Strike::Links(_, links) = strike {
+        for effect in self.active.values() {
+            if let Effect::Links(_, links) = effect {
                 for (direction, link) in links {
                     let both = all.entry(*direction).or_default();
                     *both = both.and(*link);
@@ -408,7 +410,7 @@ impl Nemesis<'_> {
         network.disturb(all);
     }
 
-    /// Packets to strike, and the nodes that this is about.
+    /// Chooses the links for a network fault. Returns the affected nodes and the links.
     fn choose_links(&mut self, kind: Kind) -> (Vec<u64>, BTreeMap<(u64, u64), Link>) {
         let nodes: Vec<u64> = self.cluster.nodes().collect();
         let one = self.one_of(&nodes);
@@ -418,7 +420,7 @@ impl Nemesis<'_> {
                 .flat_map(|from| hosts.iter().map(|to| (*from, *to)));
             pairs.filter(|(from, to)| from != to).collect::<Vec<_>>()
         };
-        let (about, struck, link): (Vec<u64>, Vec<(u64, u64)>, Link) = match kind {
+        let (targets, affected, link): (Vec<u64>, Vec<(u64, u64)>, Link) = match kind {
             Kind::Rough => {
                 let hosts: Vec<u64> = nodes.iter().copied().chain([CLIENTS]).collect();
                 let link = Link {
@@ -432,9 +434,9 @@ impl Nemesis<'_> {
             }
             Kind::OneWay => {
                 let away: bool = self.rng.random();
-                let is_struck = |(from, to): &(u64, u64)| *if away { from } else { to } == one;
-                let struck = between(&nodes).into_iter().filter(is_struck).collect();
-                (vec![one], struck, Link::CUT)
+                let is_affected = |(from, to): &(u64, u64)| *if away { from } else { to } == one;
+                let affected = between(&nodes).into_iter().filter(is_affected).collect();
+                (vec![one], affected, Link::CUT)
             }
             _ => {
                 let mut side: Vec<u64> = nodes.clone();
@@ -443,15 +445,15 @@ impl Nemesis<'_> {
                     side = vec![one];
                 }
                 let parts = |(from, to): &(u64, u64)| side.contains(from) != side.contains(to);
-                let struck = between(&nodes).into_iter().filter(parts).collect();
-                (side, struck, Link::CUT)
+                let affected = between(&nodes).into_iter().filter(parts).collect();
+                (side, affected, Link::CUT)
             }
         };
-        let links = struck.into_iter().map(|direction| (direction, link));
-        (about, links.collect())
+        let links = affected.into_iter().map(|direction| (direction, link));
+        (targets, links.collect())
     }
 
-    /// All at one moment: what is not synced is lost, on every node. All of them start again.
+    /// Cuts the power of all nodes at once, losing all unsynced data, and restarts them.
     fn cut_all(&mut self) -> anyhow::Result<Vec<u64>> {
         let disk = self.disk.as_deref_mut().context(NO_DISK)?;
         let nodes: Vec<u64> = self.cluster.nodes().collect();
@@ -463,34 +465,34 @@ impl Nemesis<'_> {
         for node in &nodes {
             self.cluster.spawn(*node)?;
         }
-        self.end_with(|strike| matches!(strike, Strike::Node(_) | Strike::Beside(_, Some(_))));
+        self.end_with(|effect| matches!(effect, Effect::Node(_) | Effect::Degraded(_, Some(_))));
         Ok(nodes)
     }
 
-    /// The process that was slow is about to end, and the next one is not.
+    /// Ends a slow-disk fault before its process exits, since the next process is not affected.
     fn end_slow_disk(&mut self, node: u64) {
         self.end_with(
-            |strike| matches!(strike, Strike::Beside(struck, Some(_)) if *struck == node),
+            |effect| matches!(effect, Effect::Degraded(affected, Some(_)) if *affected == node),
         );
     }
 
-    /// These faults end with the processes that they were about.
-    fn end_with(&mut self, gone: impl Fn(&Strike) -> bool) {
-        for ((kind, _), strike) in self.lasting.extract_if(.., |_, strike| gone(strike)) {
+    /// Ends the faults whose processes are gone.
+    fn end_with(&mut self, gone: impl Fn(&Effect) -> bool) {
+        for ((kind, _), effect) in self.active.extract_if(.., |_, effect| gone(effect)) {
             self.recorder
-                .fault(kind.name(), Step::Stop, &strike.nodes());
+                .fault(kind.name(), Step::Stop, &effect.nodes());
         }
     }
 
-    /// The same on one node. The others stand still for a moment, as all are on one disk, and go on.
+    /// Cuts the power of one node. The others are frozen briefly, because all share one disk.
     fn cut_one(&mut self, node: u64) -> anyhow::Result<()> {
         let disk = self.disk.as_deref_mut().context(NO_DISK)?;
         Freezer::of(self.cluster)?.freeze()?;
         let image = disk.copy()?;
         self.cluster.kill(node)?;
         let paused = |node: &u64| {
-            let mut lasting = self.lasting.iter();
-            lasting.any(|((kind, _), strike)| *kind == Kind::Pause && strike.nodes() == [*node])
+            let mut active = self.active.iter();
+            active.any(|((kind, _), effect)| *kind == Kind::Pause && effect.nodes() == [*node])
         };
         for other in self.cluster.nodes().filter(|other| !paused(other)) {
             if self.cluster.pid(other).is_some() {
@@ -500,7 +502,7 @@ impl Nemesis<'_> {
         disk.put_back(image, &self.cluster.folder(node))
     }
 
-    async fn all_answer(&self, nodes: &[u64]) -> bool {
+    async fn all_reachable(&self, nodes: &[u64]) -> bool {
         for node in self.cluster.nodes().filter(|node| nodes.contains(node)) {
             if self.cluster.status(node).await.is_err() {
                 return false;
@@ -509,7 +511,7 @@ impl Nemesis<'_> {
         true
     }
 
-    /// Whoever leads is asked to have another lead; in trouble it may not.
+    /// Asks the leader to transfer leadership, which may fail during other faults.
     async fn transfer(&mut self) {
         let free = self.free();
         let leader = self.observer.leader().filter(|node| free.contains(node));
@@ -517,28 +519,28 @@ impl Nemesis<'_> {
             let to = free.iter().copied().filter(|node| Some(*node) != leader);
             let to: Vec<u64> = to.collect();
             let to = to.get(self.rng.random_range(0..to.len().max(1))).copied();
-            let asked = operator.transfer_leadership(to);
-            let _ = tokio::time::timeout(Duration::from_secs(2), asked).await;
+            let transfer = operator.transfer_leadership(to);
+            let _ = tokio::time::timeout(Duration::from_secs(2), transfer).await;
         }
     }
 
-    /// Whether all is over that this can end.
-    fn mend_all(&mut self) -> anyhow::Result<bool> {
-        let lasting: Vec<_> = self.lasting.keys().copied().collect();
+    /// Ends all active faults. Returns whether none had to be deferred.
+    fn heal_all(&mut self) -> anyhow::Result<bool> {
+        let active: Vec<_> = self.active.keys().copied().collect();
         let mut over = true;
-        for (kind, number) in lasting {
+        for (kind, number) in active {
             over &= self.end(kind, number)?;
         }
         Ok(over)
     }
 
-    /// A node to strike that nothing strikes yet.
+    /// Chooses a node that no fault affects yet.
     fn choose(&mut self) -> Option<u64> {
         let free = self.free();
         (!free.is_empty()).then(|| self.one_of(&free))
     }
 
-    /// One of these nodes: the leader as often as not. 0 when there is none.
+    /// Chooses one of `nodes`, preferring the leader half of the time. Returns 0 if there are none.
     fn one_of(&mut self, nodes: &[u64]) -> u64 {
         let leader = self.observer.leader();
         match leader.filter(|leader| nodes.contains(leader)) {
@@ -550,21 +552,21 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Nodes that are neither down nor still.
+    /// Returns the permanent members that are not down, paused or corrupted.
     fn free(&self) -> Vec<u64> {
-        let struck = |node: &u64| {
-            let mut strikes = self.lasting.values();
-            strikes.any(|strike| match strike {
-                Strike::Node(struck) | Strike::Damaged(struck, _) => struck == node,
-                Strike::Beside(..) | Strike::Links(..) | Strike::Starts(_) => false,
+        let affected = |node: &u64| {
+            let mut strikes = self.active.values();
+            strikes.any(|effect| match effect {
+                Effect::Node(affected) | Effect::Damaged(affected, _) => affected == node,
+                Effect::Degraded(..) | Effect::Links(..) | Effect::Starting(_) => false,
             })
         };
         let nodes = self.cluster.nodes();
         let stay = nodes.filter(|node| !self.changes.is_about(*node));
-        stay.filter(|node| !struck(node)).collect()
+        stay.filter(|node| !affected(node)).collect()
     }
 
-    /// Whether a majority is left without one more.
+    /// Whether a majority would remain with one more node down.
     fn can_spare_one(&self) -> bool {
         self.up().count() > self.voters().count() / 2 + 1
     }
@@ -573,18 +575,19 @@ impl Nemesis<'_> {
         self.up().count() > self.voters().count() / 2
     }
 
-    /// A cluster that answers nobody shows little, but not nothing: the fault comes all the same now and then.
-    fn shows_little(&mut self) -> bool {
+    /// Whether to skip a fault that would leave no majority. An unavailable cluster tests little,
+    /// so three in four are skipped.
+    fn should_skip(&mut self) -> bool {
         self.rng.random_range(0..4) > 0
     }
 
-    /// Voters that run, and that no cut keeps from most others.
+    /// Returns the running voters that are not partitioned from the majority.
     fn up(&self) -> impl Iterator<Item = u64> {
         let mut apart = BTreeSet::new();
-        for ((kind, _), strike) in &self.lasting {
-            match strike {
-                Strike::Node(node) => _ = apart.insert(*node),
-                Strike::Links(side, _) if *kind != Kind::Rough => {
+        for ((kind, _), effect) in &self.active {
+            match effect {
+                Effect::Node(node) => _ = apart.insert(*node),
+                Effect::Links(side, _) if *kind != Kind::Rough => {
                     let is_small = side.len() <= self.cluster.nodes().count() / 2;
                     apart.extend(self.voters().filter(|node| side.contains(node) == is_small));
                 }
@@ -600,40 +603,40 @@ impl Nemesis<'_> {
         nodes.filter(|node| !self.changes.is_joining(*node))
     }
 
-    /// No node ends by itself, whatever happens to it.
-    fn all_run(&mut self) -> anyhow::Result<()> {
-        let lasting = self.lasting.iter();
-        let ended: Vec<u64> = lasting
-            .filter(|((kind, _), strike)| matches!(strike, Strike::Node(_)) && *kind != Kind::Pause)
-            .flat_map(|(_, strike)| strike.nodes())
+    /// Checks that no node has exited unexpectedly.
+    fn check_running(&mut self) -> anyhow::Result<()> {
+        let active = self.active.iter();
+        let ended: Vec<u64> = active
+            .filter(|((kind, _), effect)| matches!(effect, Effect::Node(_)) && *kind != Kind::Pause)
+            .flat_map(|(_, effect)| effect.nodes())
             .collect();
         let apart = |node: &u64| ended.contains(node) || self.changes.may_end(*node);
-        let whole: Vec<u64> = self.cluster.nodes().filter(|node| !apart(node)).collect();
-        for node in whole {
-            let problem = self.cluster.ended(node)?;
+        let healthy: Vec<u64> = self.cluster.nodes().filter(|node| !apart(node)).collect();
+        for node in healthy {
+            let error = self.cluster.exit_status(node)?;
             ensure!(
-                problem.is_none(),
-                "node {node} ended by itself: {problem:?}"
+                error.is_none(),
+                "node {node} exited unexpectedly: {error:?}"
             );
         }
         Ok(())
     }
 }
 
-impl Strike {
+impl Effect {
     fn nodes(&self) -> Vec<u64> {
         match self {
-            Self::Node(node) | Self::Damaged(node, _) | Self::Beside(node, _) => vec![*node],
-            Self::Links(nodes, _) | Self::Starts(nodes) => nodes.clone(),
+            Self::Node(node) | Self::Damaged(node, _) | Self::Degraded(node, _) => vec![*node],
+            Self::Links(nodes, _) | Self::Starting(nodes) => nodes.clone(),
         }
     }
 }
 
-/// How often a node has verified all of its files since it started, if it answers.
+/// Returns the number of verifier passes since the node started, or `None` if it is unreachable.
 async fn passes_of(cluster: &Cluster, node: u64) -> Option<u64> {
     let address = cluster.http_address(node).to_owned();
-    let ask = move || http::get(&address, "/metrics", LOOK_TIMEOUT);
-    let metrics = tokio::task::spawn_blocking(ask).await.ok()?.ok()?;
+    let fetch = move || http::get(&address, "/metrics", PROBE_TIMEOUT);
+    let metrics = tokio::task::spawn_blocking(fetch).await.ok()?.ok()?;
     let line = metrics.lines().find_map(|line| line.strip_prefix(PASSES));
     line?.parse().ok()
 }

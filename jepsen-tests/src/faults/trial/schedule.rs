@@ -1,4 +1,4 @@
-//! Which fault begins and ends when: chosen before the run, by its seed.
+//! Derives the schedule of faults from the seed, before the run starts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,202 +6,207 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 
-/// What it takes to break more than processes.
+/// A class of faults that needs more than process control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Means {
-    /// Clocks go wrong, disks fail, files change, nodes join, leave and lose their folders. It takes `strace`,
-    /// libfaketime, and root.
+pub enum FaultClass {
+    /// Clock skew, disk faults, file corruption, membership changes and lost directories. Needs
+    /// `strace`, libfaketime and root.
     Machines,
-    /// Packets are disturbed, which takes root and a network of this process's own.
+    /// Network faults. Needs root and a private network namespace.
     Network,
-    /// The power of all nodes is cut once, and that of single ones, which takes root.
+    /// Power cuts: one of all nodes, and some of single nodes. Needs root.
     Power,
 }
 
-/// A kind of fault that lasts.
+/// A kind of fault that has a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// A node is killed, and started much later: by then the log is purged beyond it.
+    /// A node is killed, and restarted only after the log has been purged beyond it.
     Away,
-    /// The wall clock of a node is off, by a moment or by minutes.
+    /// A node's wall clock is skewed, by under a second or by minutes.
     Clock,
-    /// A byte in a file of a running node changes.
+    /// A byte in a file of a running node is corrupted.
     Corrupt,
-    /// A sync of a node's disk fails; its process ends, and is started again.
+    /// A sync fails, so the node exits and is restarted.
     DiskError,
-    /// Each sync of a node's disk takes long.
+    /// Every sync of a node is delayed.
     DiskSlow,
     /// A node is killed with SIGKILL.
     Kill,
-    /// All packets of one direction to or from a node are lost.
+    /// All packets either to or from one node are dropped.
     OneWay,
-    /// Some nodes cannot reach the others, nor these them.
+    /// The nodes are partitioned into two groups.
     Partition,
-    /// A node stands still.
+    /// A node is paused with SIGSTOP.
     Pause,
-    /// The power of all nodes goes at one moment, and comes back; it lasts until all answer.
+    /// All nodes lose power at once. The fault lasts until all are reachable again.
     Power,
-    /// The power of one node goes.
+    /// One node loses power.
     PowerOne,
-    /// A node is stopped in good order, and started again; one after the other are, as for a new version.
+    /// A node is stopped gracefully and restarted, as part of a rolling restart.
     Restart,
-    /// Packets between all hosts are late, lost and doubled.
+    /// Packets between all hosts are delayed, dropped and duplicated.
     Rough,
 }
 
-/// Something that the nemesis does.
+/// An action of the nemesis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Act {
-    /// The fault of this number begins.
+pub(super) enum Action {
+    /// Begins the fault with this number.
     Begin(Kind, u32),
-    /// It ends.
+    /// Ends it.
     End(Kind, u32),
-    /// A node that has nothing joins.
+    /// Adds a new, empty node.
     Join,
-    /// It leaves again.
+    /// Removes that node again.
     Leave,
-    /// Another node is asked to lead.
+    /// Transfers leadership.
     Transfer,
-    /// A node loses its folder, and comes back under its old number.
+    /// Wipes a node's directory and restarts it under its old ID.
     Wipe,
 }
 
-/// How often a kind comes and how long it lasts, in milliseconds.
-struct Rhythm {
+/// The interval and duration of a recurring fault, in milliseconds.
+struct Recurrence {
     kind: Kind,
     every: std::ops::Range<u64>,
     lasts: std::ops::Range<u64>,
 }
 
-const OF_NODES: [Rhythm; 2] = [
-    Rhythm {
+const OF_NODES: [Recurrence; 2] = [
+    Recurrence {
         kind: Kind::Kill,
         every: 4_000..9_000,
         lasts: 500..4_000,
     },
-    Rhythm {
+    Recurrence {
         kind: Kind::Pause,
         every: 5_000..10_000,
         lasts: 300..5_000,
     },
 ];
-const OF_THE_NETWORK: [Rhythm; 3] = [
-    Rhythm {
+const OF_THE_NETWORK: [Recurrence; 3] = [
+    Recurrence {
         kind: Kind::OneWay,
         every: 9_000..15_000,
         lasts: 1_000..6_000,
     },
-    Rhythm {
+    Recurrence {
         kind: Kind::Partition,
         every: 7_000..12_000,
         lasts: 1_000..7_000,
     },
-    Rhythm {
+    Recurrence {
         kind: Kind::Rough,
         every: 10_000..16_000,
         lasts: 3_000..8_000,
     },
 ];
-const OF_MACHINES: [Rhythm; 3] = [
-    Rhythm {
+const OF_MACHINES: [Recurrence; 3] = [
+    Recurrence {
         kind: Kind::Clock,
         every: 3_000..9_000,
         lasts: 2_000..8_000,
     },
-    Rhythm {
+    Recurrence {
         kind: Kind::DiskError,
         every: 8_000..18_000,
         lasts: 500..2_000,
     },
-    Rhythm {
+    Recurrence {
         kind: Kind::DiskSlow,
         every: 8_000..18_000,
         lasts: 1_000..4_000,
     },
 ];
-/// Between the starts of two nodes that are restarted in turn, at the least.
+/// The minimum interval between two nodes in a rolling restart.
 const RESTART_EVERY_MS: u64 = 1_500;
-/// One node is without power for so long.
-const DARK_MS: u64 = 1_500;
+/// The duration of a single node's power cut.
+const OUTAGE_MS: u64 = 1_500;
 const TRANSFER_EVERY_MS: std::ops::Range<u64> = 6_000..12_000;
-/// Before the first fault, so that there is something to lose.
-const CALM_MS: u64 = 3_000;
+/// The time before the first fault, so that there is data to lose.
+const WARM_UP_MS: u64 = 3_000;
 
-/// Acts in their order, each with its time; each kind by itself, so that faults overlap. At the end nothing
-/// lasts.
+/// Returns the actions with their times, in order. Each kind is scheduled independently, so faults
+/// overlap. All faults end within the schedule.
 pub(super) fn schedule(
     length: Duration,
     nodes: u64,
-    means: &BTreeSet<Means>,
+    fault_classes: &BTreeSet<FaultClass>,
     rng: &mut Rng,
-) -> Vec<(Duration, Act)> {
-    let has = |what| means.contains(&what);
+) -> Vec<(Duration, Action)> {
+    let has = |class| fault_classes.contains(&class);
     let end_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
-    let mut acts = Vec::new();
-    let of_the_network = OF_THE_NETWORK.into_iter().filter(|_| has(Means::Network));
-    let of_machines = OF_MACHINES.into_iter().filter(|_| has(Means::Machines));
-    let rhythms = OF_NODES
+    let mut actions = Vec::new();
+    let of_the_network = OF_THE_NETWORK
+        .into_iter()
+        .filter(|_| has(FaultClass::Network));
+    let of_machines = OF_MACHINES
+        .into_iter()
+        .filter(|_| has(FaultClass::Machines));
+    let recurrences = OF_NODES
         .into_iter()
         .chain(of_the_network)
         .chain(of_machines);
-    for Rhythm { kind, every, lasts } in rhythms {
-        let (mut at, mut number) = (CALM_MS, 0);
+    for Recurrence { kind, every, lasts } in recurrences {
+        let (mut at, mut number) = (WARM_UP_MS, 0);
         loop {
             at += rng.random_range(every.clone());
             let until = at + rng.random_range(lasts.clone());
             if until > end_ms {
                 break;
             }
-            acts.push((at, Act::Begin(kind, number)));
-            acts.push((until, Act::End(kind, number)));
+            actions.push((at, Action::Begin(kind, number)));
+            actions.push((until, Action::End(kind, number)));
             number += 1;
-            // One of a kind at a time; kinds overlap.
+            // Faults of one kind never overlap each other.
             at = at.max(until.saturating_sub(every.start));
         }
     }
-    let mut at = CALM_MS;
+    let mut at = WARM_UP_MS;
     loop {
         at += rng.random_range(TRANSFER_EVERY_MS);
         if at > end_ms {
             break;
         }
-        acts.push((at, Act::Transfer));
+        actions.push((at, Action::Transfer));
     }
-    acts.push((CALM_MS, Act::Begin(Kind::Away, 0)));
-    acts.push((end_ms * 45 / 100, Act::End(Kind::Away, 0)));
+    actions.push((WARM_UP_MS, Action::Begin(Kind::Away, 0)));
+    actions.push((end_ms * 45 / 100, Action::End(Kind::Away, 0)));
     let mut at_percent =
         |from: u64, to: u64| rng.random_range(end_ms * from / 100..end_ms * to / 100);
-    if has(Means::Machines) {
-        acts.push((at_percent(5, 15), Act::Join));
-        acts.push((at_percent(30, 40), Act::Leave));
-        acts.push((at_percent(72, 78), Act::Wipe));
-        acts.push((at_percent(10, 20), Act::Begin(Kind::Corrupt, 0)));
-        acts.push((at_percent(82, 84), Act::Begin(Kind::Corrupt, 1)));
+    if has(FaultClass::Machines) {
+        actions.push((at_percent(5, 15), Action::Join));
+        actions.push((at_percent(30, 40), Action::Leave));
+        actions.push((at_percent(72, 78), Action::Wipe));
+        actions.push((at_percent(10, 20), Action::Begin(Kind::Corrupt, 0)));
+        actions.push((at_percent(82, 84), Action::Begin(Kind::Corrupt, 1)));
         let first = end_ms * 85 / 100;
         let each = (end_ms.saturating_sub(first) / nodes.max(1)).max(RESTART_EVERY_MS);
         for (number, at) in
             (0_u32..).zip((first..end_ms).step_by(usize::try_from(each).unwrap_or(1)))
         {
-            acts.push((at, Act::Begin(Kind::Restart, number)));
-            acts.push((at + each / 2, Act::End(Kind::Restart, number)));
+            actions.push((at, Action::Begin(Kind::Restart, number)));
+            actions.push((at + each / 2, Action::End(Kind::Restart, number)));
         }
     }
-    if has(Means::Power) {
-        acts.push((at_percent(60, 80), Act::Begin(Kind::Power, 0)));
+    if has(FaultClass::Power) {
+        actions.push((at_percent(60, 80), Action::Begin(Kind::Power, 0)));
         for (number, from) in [(0, 20), (1, 54)] {
             let at = at_percent(from, from + 8);
-            acts.push((at, Act::Begin(Kind::PowerOne, number)));
-            acts.push((at + DARK_MS, Act::End(Kind::PowerOne, number)));
+            actions.push((at, Action::Begin(Kind::PowerOne, number)));
+            actions.push((at + OUTAGE_MS, Action::End(Kind::PowerOne, number)));
         }
     }
-    acts.sort_unstable();
-    let acts = acts.into_iter();
-    acts.map(|(at, act)| (Duration::from_millis(at), act))
+    actions.sort_unstable();
+    let actions = actions.into_iter();
+    actions
+        .map(|(at, action)| (Duration::from_millis(at), action))
         .collect()
 }
 
 impl Kind {
-    /// As in histories.
+    /// Returns the name used in histories.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Away => "away",

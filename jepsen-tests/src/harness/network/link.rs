@@ -1,27 +1,27 @@
-//! What becomes of the packets of one direction.
+//! The faults of a one-way network link.
 
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 
-/// One direction between two hosts.
+/// A one-way link between two hosts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Link {
-    /// Nothing comes through.
+    /// Whether all packets are dropped.
     pub cut: bool,
-    /// Each packet is late by this ..
+    /// The fixed delay of each packet.
     pub delay: Duration,
-    /// .. and by up to this more, each by itself, so that they overtake each other.
+    /// The maximum additional random delay per packet, which reorders them.
     pub jitter: Duration,
-    /// Of a hundred packets so many are lost.
+    /// The percentage of packets that are dropped.
     pub lost: u8,
-    /// Of a hundred packets so many come twice.
+    /// The percentage of packets that are duplicated.
     pub twice: u8,
 }
 
 impl Link {
-    /// Nothing comes through.
+    /// A link that drops all packets.
     pub const CUT: Self = Self {
         cut: true,
         delay: Duration::ZERO,
@@ -30,7 +30,7 @@ impl Link {
         twice: 0,
     };
 
-    /// Both at once: what either does to packets.
+    /// Combines two sets of faults, taking the worse of each.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -42,7 +42,7 @@ impl Link {
         }
     }
 
-    /// When a packet arrives, counted from now: not at all, once, or twice.
+    /// Draws the delays after which a packet arrives: never, once or twice.
     pub(super) fn arrivals(self, rng: &mut Rng) -> [Option<Duration>; 2] {
         if self.cut || happens(self.lost, rng) {
             return [None, None];
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_are_lost_doubled_and_late_as_often_as_said() {
+    fn packets_are_dropped_duplicated_and_delayed_at_the_configured_rates() {
         let mut rng = Rng::seed_from_u64(7);
         let link = Link {
             delay: Duration::from_millis(20),
@@ -88,9 +88,9 @@ mod tests {
             }
         }
         assert!((900..1_100).contains(&lost), "{lost} lost");
-        assert!((4_300..4_700).contains(&twice), "{twice} came twice");
+        assert!((4_300..4_700).contains(&twice), "{twice} duplicated");
         assert_eq!(Link::CUT.arrivals(&mut rng), [None, None]);
-        let whole = Link::default().arrivals(&mut rng);
-        assert_eq!(whole, [Some(Duration::ZERO), None]);
+        let healthy = Link::default().arrivals(&mut rng);
+        assert_eq!(healthy, [Some(Duration::ZERO), None]);
     }
 }

@@ -1,19 +1,20 @@
-//! A network of its own for nodes, in which every packet goes through this process.
+//! A private network for the nodes, in which every packet passes through this process.
 //!
 //! ```text
 //! node 1 (namespace)  127.77.0.1   --- TUN ---+
-//! node 2 (namespace)  127.77.0.2   --- TUN ---+-- switch: cut, lost, late, twice, by direction
+//! node 2 (namespace)  127.77.0.2   --- TUN ---+-- switch: cut, drop, delay, duplicate, per direction
 //! this process        127.77.0.254 --- TUN ---+
 //! ```
 //!
-//! Nodes bind loopback addresses alone, so these are some; here they are routed to the devices, and the loopback
-//! device keeps 127.0.0.0/16.
+//! Nodes only bind loopback addresses, so these addresses are in 127.0.0.0/8. They are routed to
+//! the TUN devices, and the loopback device keeps 127.0.0.0/16.
 //!
-//! What is disturbed are IP packets under real TCP: what is lost is sent again, what comes late comes out of
-//! order, and of a connection that is cut neither side knows. Nothing of it is seen outside the network namespace
-//! of this process ([`namespaces::enter`]), and nothing outlives it.
+//! The faults act on IP packets below real TCP: dropped packets are retransmitted, delayed ones
+//! arrive out of order, and neither side is told about a partition. Everything stays inside this
+//! process's network namespace ([`namespaces::enter`]) and disappears with it.
 //!
-//! The kernel's own means (`tc netem`) are not there on every machine, and know no seed.
+//! The kernel's `tc netem` is not used, because it is not available everywhere and cannot be
+//! seeded.
 
 mod link;
 mod switch;
@@ -34,18 +35,19 @@ use super::namespaces;
 use super::programs::run;
 
 pub use self::link::Link;
-pub use self::switch::Carried;
+pub use self::switch::PacketCounts;
 
-/// The host number of this process; nodes have their own.
+/// The host number of this process. Nodes use their IDs.
 pub const CLIENTS: u64 = 254;
-/// More would meet [`CLIENTS`].
+/// Keeps node IDs from colliding with [`CLIENTS`].
 const NODES_MAX: u64 = 64;
 const DEVICE: &str = "tun0";
 const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/tun0/route_localnet";
-/// Where `ip netns` keeps names; hidden below a file system of our own, so that none outlives us.
+/// The directory where `ip netns` stores names. A private tmpfs is mounted over it, so that none
+/// outlives this process.
 const NAMES: &str = "/run/netns";
 
-/// The network. Dropping it cuts all of it.
+/// The network. Dropping it cuts all links.
 #[derive(Debug)]
 pub struct Network {
     switch: Arc<Switch>,
@@ -53,19 +55,19 @@ pub struct Network {
 }
 
 impl Network {
-    /// Makes a namespace with a device for each node, and a device for this process, all links whole. Call it
-    /// within a runtime, in a process that has mounts and network of its own.
+    /// Creates a namespace and device for each node and a device for this process, with healthy
+    /// links. Call it within a runtime, in a process with private mount and network namespaces.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if a system call or command fails.
     pub fn make(nodes: u64, seed: u64) -> anyhow::Result<Self> {
         ensure!(
             nodes <= NODES_MAX,
-            "a network is for {NODES_MAX} nodes at the most"
+            "a network supports at most {NODES_MAX} nodes"
         );
         ensure!(
             namespaces::has_network(),
-            "the network of the machine is not ours"
+            "this process is not in a private network namespace"
         );
         fs::create_dir_all(NAMES)?;
         run("mount", &["-t", "tmpfs", "none", NAMES], &[])?;
@@ -78,18 +80,18 @@ impl Network {
             devices.push((node, device(Some(node))?));
         }
         for (host, _) in &devices {
-            let place = name(*host);
+            let namespace = name(*host);
             let within: &[&str] = if *host == CLIENTS {
                 &[]
             } else {
-                &["-n", &place]
+                &["-n", &namespace]
             };
             let subnet = format!("{}/24", address(*host));
-            for words in [
+            for arguments in [
                 ["addr", "add", &subnet, "dev", DEVICE].as_slice(),
                 ["link", "set", DEVICE, "up"].as_slice(),
             ] {
-                run("ip", &[within, words].concat(), &[])?;
+                run("ip", &[within, arguments].concat(), &[])?;
             }
         }
         let devices = devices
@@ -102,12 +104,13 @@ impl Network {
         })
     }
 
-    /// A node's address.
+    /// Returns a node's IP address.
     pub fn address(&self, node: u64) -> String {
         address(node)
     }
 
-    /// A command whose process is on a node's place in this network, to be given its program and arguments.
+    /// Returns a command that runs in a node's namespace. The caller adds the program and
+    /// arguments.
     pub fn command(&self, node: u64) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", path(node).display()));
@@ -115,20 +118,20 @@ impl Network {
         command
     }
 
-    /// Nodes that there is a place for.
+    /// Returns the number of nodes that the network has hosts for.
     pub fn nodes(&self) -> u64 {
         self.nodes
     }
 
-    /// How packets go from one host to another from now on, by `(from, to)`; all other directions are whole. What is
-    /// late already stays late.
+    /// Sets the faulty links by `(from, to)`; all others become healthy. Packets that are already
+    /// delayed stay delayed.
     pub fn disturb(&self, links: BTreeMap<(u64, u64), Link>) {
         self.switch.disturb(links);
     }
 
-    /// What became of the packets so far.
-    pub fn carried(&self) -> Carried {
-        self.switch.carried()
+    /// Returns the packet counts so far.
+    pub fn packet_counts(&self) -> PacketCounts {
+        self.switch.packet_counts()
     }
 }
 
@@ -150,20 +153,21 @@ fn path(node: u64) -> PathBuf {
     PathBuf::from(NAMES).join(name(node))
 }
 
-/// A device in the namespace of a node, or in that of this process. Namespaces belong to threads, so a thread
-/// goes there and ends there; the device stays in our hand.
+/// Creates a TUN device in a node's namespace, or in this process's. Namespaces are per thread, so
+/// a temporary thread enters it and returns the device.
 fn device(node: Option<u64>) -> anyhow::Result<SyncDevice> {
     let made = std::thread::spawn(move || -> anyhow::Result<SyncDevice> {
         if let Some(node) = node {
             let path = path(node);
-            let place = File::open(&path).with_context(|| path.display().to_string())?;
-            move_into_link_name_space(place.as_fd(), Some(LinkNameSpaceType::Network))?;
+            let namespace = File::open(&path).with_context(|| path.display().to_string())?;
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
         }
         let device = DeviceBuilder::new().name(DEVICE).build_sync()?;
-        // Loopback addresses may come and go by it. The kernel shows a thread its own namespace here.
+        // Allow loopback addresses on this device. The path refers to the calling thread's
+        // namespace.
         fs::write(ROUTE_LOCALNET, "1").context(ROUTE_LOCALNET)?;
         Ok(device)
     });
     let made = made.join().ok().context("a thread panicked")?;
-    made.context("cannot make a TUN device")
+    made.context("cannot create a TUN device")
 }

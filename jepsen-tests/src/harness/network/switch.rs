@@ -1,4 +1,4 @@
-//! Takes packets from each device and gives them to that of their destination.
+//! Forwards packets from each device to the device of their destination.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,19 +12,19 @@ use tun_rs::AsyncDevice;
 
 use super::link::Link;
 
-/// Longer than any packet of a device.
+/// Larger than any packet of a device.
 const PACKET_MAX: usize = 1 << 16;
-/// The last byte of the destination in a header of IPv4.
+/// The offset of the destination address's last byte in an IPv4 header.
 const TO: usize = 19;
 
-/// What became of packets.
+/// Packet counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Carried {
-    /// They arrived at once or late.
+pub struct PacketCounts {
+    /// Packets delivered, with or without delay.
     pub arrived: u64,
-    /// They were lost, or their link was cut.
+    /// Packets dropped, at random or by a cut link.
     pub lost: u64,
-    /// They arrived a second time.
+    /// Packets delivered a second time.
     pub twice: u64,
 }
 
@@ -32,13 +32,13 @@ pub struct Carried {
 pub(super) struct Switch {
     devices: BTreeMap<u64, AsyncDevice>,
     links: Mutex<Links>,
-    carriers: Mutex<Vec<AbortHandle>>,
+    forwarders: Mutex<Vec<AbortHandle>>,
     arrived: AtomicU64,
     lost: AtomicU64,
     twice: AtomicU64,
 }
 
-/// Links that are not whole, and what chance does on them.
+/// The faulty links, and the random source for their faults.
 struct Links {
     disturbed: BTreeMap<(u64, u64), Link>,
     rng: Rng,
@@ -53,16 +53,16 @@ impl Switch {
                 disturbed: BTreeMap::new(),
                 rng: Rng::seed_from_u64(seed),
             }),
-            carriers: Mutex::default(),
+            forwarders: Mutex::default(),
             arrived: AtomicU64::new(0),
             lost: AtomicU64::new(0),
             twice: AtomicU64::new(0),
         });
-        let carriers = hosts.into_iter().map(|from| {
+        let forwarders = hosts.into_iter().map(|from| {
             let switch = Arc::clone(&switch);
-            tokio::spawn(switch.carry(from)).abort_handle()
+            tokio::spawn(switch.forward(from)).abort_handle()
         });
-        *lock(&switch.carriers) = carriers.collect();
+        *lock(&switch.forwarders) = forwarders.collect();
         switch
     }
 
@@ -71,22 +71,22 @@ impl Switch {
     }
 
     pub(super) fn stop(&self) {
-        for carrier in lock(&self.carriers).drain(..) {
-            carrier.abort();
+        for forwarder in lock(&self.forwarders).drain(..) {
+            forwarder.abort();
         }
     }
 
-    pub(super) fn carried(&self) -> Carried {
+    pub(super) fn packet_counts(&self) -> PacketCounts {
         let [arrived, lost, twice] = [&self.arrived, &self.lost, &self.twice];
-        Carried {
+        PacketCounts {
             arrived: arrived.load(Ordering::Relaxed),
             lost: lost.load(Ordering::Relaxed),
             twice: twice.load(Ordering::Relaxed),
         }
     }
 
-    /// Takes what one host sends, until the switch stops.
-    async fn carry(self: Arc<Self>, from: u64) {
+    /// Forwards one host's packets until the switch stops.
+    async fn forward(self: Arc<Self>, from: u64) {
         let Some(device) = self.devices.get(&from) else {
             return;
         };
@@ -105,20 +105,20 @@ impl Switch {
             self.twice.fetch_add(second, Ordering::Relaxed);
             for late in arrivals.into_iter().flatten() {
                 if late.is_zero() {
-                    self.give(to, packet).await;
+                    self.deliver(to, packet).await;
                 } else {
                     let (switch, packet) = (Arc::clone(&self), packet.to_vec());
                     tokio::spawn(async move {
                         tokio::time::sleep(late).await;
-                        switch.give(to, &packet).await;
+                        switch.deliver(to, &packet).await;
                     });
                 }
             }
         }
     }
 
-    /// A device that is full loses the packet, as a wire does.
-    async fn give(&self, to: u64, packet: &[u8]) {
+    /// Delivers a packet. A full device drops it, as a real network would.
+    async fn deliver(&self, to: u64, packet: &[u8]) {
         if let Some(device) = self.devices.get(&to) {
             let _ = device.send(packet).await;
         }

@@ -11,7 +11,7 @@ use crate::history::Miss;
 
 const ID: &str = "019e2600-0000-7000-8000-0000000000ff";
 
-/// Lines of a real ledger: the stored run in which nothing is wrong.
+/// The lines of a real ledger, from the valid run of the corpus.
 const LEDGER: &str = include_str!("../../../corpus/valid/chain-1.jsonl");
 
 fn entry(is_it: impl Fn(&Body) -> bool) -> (Entry, Vec<u8>) {
@@ -34,7 +34,7 @@ fn id() -> RequestId {
     RequestId::parse(ID).unwrap()
 }
 
-/// Every error that an operation can end with, and what a history says of it: for a change, for a lookup.
+/// Returns every possible error, with its expected class for a change and for a lookup.
 #[expect(clippy::too_many_lines, reason = "a list")]
 fn errors() -> Vec<(Error, &'static str, &'static str)> {
     let (fail, info) = ("fail", "info");
@@ -137,39 +137,42 @@ fn errors() -> Vec<(Error, &'static str, &'static str)> {
 }
 
 #[test]
-fn every_error_is_told_as_what_it_proves_and_as_nothing_more() {
+fn every_error_is_classified_by_what_it_proves() {
     for (error, of_change, of_lookup) in errors() {
         let is_known = matches!(error, Error::OutcomeUnknown { .. });
         let code = error.code().to_owned();
         let set = Completion::of_set("acme", Err(error.clone()));
         let get = Completion::of_get("acme", Err(error.clone()));
         for (completion, f, class) in [(set, F::Set, of_change), (get, F::Get, of_lookup)] {
-            let trouble = Trouble {
+            let failure = OpError {
                 f,
                 error: code.clone(),
                 request: is_known.then(|| ID.to_owned()),
             };
-            let what = match class {
-                "fail" => What::Failed(trouble),
-                _ => What::Unknown(trouble),
+            let kind = match class {
+                "fail" => EventKind::Fail(failure),
+                _ => EventKind::Info(failure),
             };
             let receipt = None;
-            assert_eq!(completion, Completion { what, receipt }, "{error:?}");
+            assert_eq!(completion, Completion { kind, receipt }, "{error:?}");
         }
     }
 }
 
 #[test]
-fn a_refusal_that_is_an_entry_is_an_answer() {
+fn a_recorded_refusal_is_a_response() {
     let conflict = Error::Conflict {
         seq: Seq(5),
         held: "sha3-256:51".to_owned(),
         offered: "sha3-256:52".to_owned(),
     };
     let held = "51".to_owned();
-    let answer = Answer::new(5, Found::Conflict { held });
-    let what = What::Answered { f: F::Set, answer };
-    assert_eq!(Completion::of_set("acme", Err(conflict)).what, what);
+    let response = Response::new(5, OpResult::Conflict { held });
+    let kind = EventKind::Ok {
+        f: F::Set,
+        response,
+    };
+    assert_eq!(Completion::of_set("acme", Err(conflict)).kind, kind);
     for (successor, key) in [
         (None, None),
         (Some("fingerprint:sha3-256:0a"), Some("acme/0a")),
@@ -182,30 +185,30 @@ fn a_refusal_that_is_an_entry_is_an_answer() {
         };
         let reason = "superseded".to_owned();
         let successor = key.map(str::to_owned);
-        let answer = Answer::new(6, Found::Refused { reason, successor });
+        let response = Response::new(6, OpResult::Refused { reason, successor });
         let f = F::Revoke;
-        let what = What::Answered { f, answer };
-        assert_eq!(Completion::of_revoke("acme", Err(refused)).what, what);
+        let kind = EventKind::Ok { f, response };
+        assert_eq!(Completion::of_revoke("acme", Err(refused)).kind, kind);
     }
 }
 
-/// The answer of a completion that is of this kind of question, and could be.
-fn answer(completion: Completion, wanted: F) -> Answer {
+/// Extracts a completion's response, and checks that it is valid for the function `wanted`.
+fn response(completion: Completion, wanted: F) -> Response {
     assert_eq!(completion.receipt, None, "nothing here is sealed");
-    match completion.what {
-        What::Answered { f, answer } if f == wanted && answer.found.is_of(f) => answer,
+    match completion.kind {
+        EventKind::Ok { f, response } if f == wanted && response.result.is_of(f) => response,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn every_answer_is_told_with_the_entry_that_it_rests_on() {
+fn every_response_refers_to_the_entry_that_backs_it() {
     let write = recorded(|body| matches!(body, Body::Write(_)));
-    let own = |found| Answer {
+    let own = |result| Response {
         time_us: Some(write.entry.time.0),
         request: write.entry.request_id.map(|id| id.to_string()),
         replayed: true,
-        ..Answer::new(write.seq().0, found)
+        ..Response::new(write.seq().0, result)
     };
     let attested = Attested {
         fingerprint: Fingerprint::parse(&"9f".repeat(32)).unwrap(),
@@ -215,47 +218,50 @@ fn every_answer_is_told_with_the_entry_that_it_rests_on() {
         recorded: write.clone(),
     };
     let (version, renewed, expires_us) = (3, true, 17);
-    let written = Found::Written {
+    let written = OpResult::Written {
         version,
         renewed,
         expires_us,
     };
-    let told = answer(Completion::of_set("acme", Ok(attested)), F::Set);
-    assert_eq!(told, own(written));
-    assert!(told.request.is_some());
+    let actual = response(Completion::of_set("acme", Ok(attested)), F::Set);
+    assert_eq!(actual, own(written));
+    assert!(actual.request.is_some());
     let revoked = || Revoked {
         version,
         output_hash: [7; 32],
         recorded: write.clone(),
     };
-    let told = answer(Completion::of_revoke("acme", Ok(revoked())), F::Revoke);
-    assert_eq!(told, own(Found::Revoked { version }));
-    let told = answer(
+    let actual = response(Completion::of_revoke("acme", Ok(revoked())), F::Revoke);
+    assert_eq!(actual, own(OpResult::Revoked { version }));
+    let actual = response(
         Completion::of_reinstate("acme", Ok(revoked())),
         F::Reinstate,
     );
-    assert_eq!(told, own(Found::Reinstated { version }));
-    let told = answer(
+    assert_eq!(actual, own(OpResult::Reinstated { version }));
+    let actual = response(
         Completion::of_supersede("acme", Ok(write.clone())),
         F::Supersede,
     );
-    assert_eq!(told, own(Found::Superseded));
-    let told = answer(Completion::of_attest("acme", Ok(write.clone())), F::Attest);
-    assert_eq!(told, own(Found::Attested));
-    let told = answer(
+    assert_eq!(actual, own(OpResult::Superseded));
+    let actual = response(Completion::of_attest("acme", Ok(write.clone())), F::Attest);
+    assert_eq!(actual, own(OpResult::Attested));
+    let actual = response(
         Completion::of_receipt("acme", Ok(write.clone())),
         F::Receipt,
     );
-    let of_another = Answer {
+    let of_another = Response {
         request: None,
         replayed: false,
-        ..own(Found::Proved)
+        ..own(OpResult::Proved)
     };
-    assert_eq!(told, of_another, "whose proof it is did not ask for it");
+    assert_eq!(
+        actual, of_another,
+        "a receipt must not have the ID of the entry's request"
+    );
 }
 
 #[test]
-fn what_a_lookup_found_is_told_with_its_own_entry() {
+fn a_lookup_refers_to_its_own_entry() {
     let about = About {
         fingerprint: Fingerprint::parse(&"9f".repeat(32)).unwrap(),
         version: 2,
@@ -275,15 +281,15 @@ fn what_a_lookup_found_is_told_with_its_own_entry() {
         output_tokens: None,
         latency_ms: None,
     };
-    let found = Found::Hit {
+    let result = OpResult::Hit {
         output: hex::encode(sha3_256(b"value")),
         version: 2,
         write_seq: 4,
     };
-    let hit = Answer {
+    let hit = Response {
         request: Some(ID.to_owned()),
         size: Some(6),
-        ..Answer::new(9, found)
+        ..Response::new(9, result)
     };
     assert_eq!(hit_answer(b"value", &about), hit);
 
@@ -299,14 +305,17 @@ fn what_a_lookup_found_is_told_with_its_own_entry() {
         entry: entry.clone(),
     };
     let lookup = Lookup::Miss(Box::new(missed));
-    let told = answer(Completion::of_get("acme", Ok(lookup)), F::Get);
-    let Found::Missed(Miss::Superseded(by)) = &told.found else {
-        panic!("{told:?}")
+    let actual = response(Completion::of_get("acme", Ok(lookup)), F::Get);
+    let OpResult::Missed(Miss::Superseded(by)) = &actual.result else {
+        panic!("{actual:?}")
     };
     assert!(
         by.strip_prefix("acme/").is_some_and(|hex| hex.len() == 64),
         "{by}"
     );
-    assert_eq!((told.seq, told.time_us), (entry.seq.0, Some(entry.time.0)));
-    assert_eq!(told.request, entry.request_id.map(|id| id.to_string()));
+    assert_eq!(
+        (actual.seq, actual.time_us),
+        (entry.seq.0, Some(entry.time.0))
+    );
+    assert_eq!(actual.request, entry.request_id.map(|id| id.to_string()));
 }

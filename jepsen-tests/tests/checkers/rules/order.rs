@@ -1,86 +1,86 @@
-//! Findings about what was answered before what.
+//! Findings about the order of operations.
 
-use candor_jepsen::history::{Event, Found, Miss};
+use candor_jepsen::history::{Event, Miss, OpResult};
 use serde_json::json;
 
 use super::{LONG_MS, Rule, last, rule};
-use crate::mutations::{last_answer, last_at, number, told, told_then};
-use crate::scenario::{Stored, Story};
+use crate::mutations::{extended, extended_then, last_at, last_response, number};
+use crate::scenario::{RunFiles, Scenario};
 use crate::world::output;
 
 #[expect(clippy::too_many_lines, reason = "a list")]
 pub(super) fn all() -> Vec<Rule> {
     vec![
         rule(
-            "What is unknown took effect before it was asked for",
-            &[("ledger_order", "was answered before")],
+            "An unknown operation took effect before it was invoked",
+            &[("ledger_order", "completed earlier at")],
             || {
-                told_then(
-                    |story| {
-                        story.ask_in_vain(2, &story.set("k4", "E", LONG_MS), true);
-                        story.ask(1, &story.get("k2"));
+                extended_then(
+                    |scenario| {
+                        scenario.invoke_unknown(2, &scenario.set("k4", "E", LONG_MS), true);
+                        scenario.invoke(1, &scenario.get("k2"));
                     },
                     |run| last_at(run, 4),
                 )
             },
         ),
         rule(
-            "A renewal says that it was repeated, and was made before it was asked for",
-            &[("ledger_order", "was answered before")],
+            "A renewal is marked as replayed, and took effect before it was invoked",
+            &[("ledger_order", "completed earlier at")],
             || {
-                told_then(
-                    |story| {
-                        story.ask(0, &story.set("k4", "E", LONG_MS));
-                        story.ask(1, &story.get("k2"));
+                extended_then(
+                    |scenario| {
+                        scenario.invoke(0, &scenario.set("k4", "E", LONG_MS));
+                        scenario.invoke(1, &scenario.get("k2"));
                     },
                     |run| {
                         last_at(run, 4);
-                        last_answer(run, |answer| {
-                            answer.replayed = true;
-                            answer.size = None;
+                        last_response(run, |response| {
+                            response.replayed = true;
+                            response.size = None;
                         });
                     },
                 )
             },
         ),
         rule(
-            "A client's answers go back, and say that they were repeated",
+            "A client's responses go backwards and are marked as replayed",
             &[
-                ("ledger_order", "was answered before"),
-                ("session", "it stands at"),
+                ("ledger_order", "completed earlier at"),
+                ("session", "its entry is"),
             ],
             || {
-                told_then(
-                    |story| {
-                        story.ask(0, &story.get("k2"));
-                        story.ask(0, &story.get("k2"));
-                        story.swap_last_two_answers();
+                extended_then(
+                    |scenario| {
+                        scenario.invoke(0, &scenario.get("k2"));
+                        scenario.invoke(0, &scenario.get("k2"));
+                        scenario.swap_last_two_responses();
                     },
-                    |run| last_answer(run, |answer| answer.replayed = true),
+                    |run| last_response(run, |response| response.replayed = true),
                 )
             },
         ),
         rule(
             "A value was served under a checkpoint that does not cover its write",
             &[("cache_validity", "is not covered by the checkpoint")],
-            || told(|story| drop(story.ask(1, &story.get("k4")))),
+            || extended(|scenario| drop(scenario.invoke(1, &scenario.get("k4")))),
         ),
         rule(
-            "A revoked output was served at the moment in which its reinstatement was asked for",
+            "A revoked output was served at the instant when its reinstatement was invoked",
             &[],
             || {
-                told_then(
-                    |story| {
-                        story.seal();
-                        story.ask(0, &story.revoke("k4", "E"));
-                        story.ask(2, &story.reinstate("k4", "E"));
-                        story.ask(1, &story.get("k4"));
+                extended_then(
+                    |scenario| {
+                        scenario.seal();
+                        scenario.invoke(0, &scenario.revoke("k4", "E"));
+                        scenario.invoke(2, &scenario.reinstate("k4", "E"));
+                        scenario.invoke(1, &scenario.get("k4"));
                     },
                     |run| {
                         let events = &mut run.history.events;
                         let from = events.len() - 4;
                         let times: Vec<u64> =
-                            events[from..].iter().map(|one| one.time_ns).collect();
+                            events[from..].iter().map(|item| item.time_ns).collect();
                         events[from..].rotate_left(2);
                         for (event, at) in events[from..].iter_mut().zip([0, 1, 1, 2]) {
                             event.time_ns = times[at];
@@ -91,23 +91,24 @@ pub(super) fn all() -> Vec<Rule> {
             },
         ),
         rule(
-            "A revoked output was served after a long revocation that was answered later, and a reinstatement between",
+            "A revoked output was served after two overlapping revocations with a \
+                 reinstatement between them",
             &[
                 ("cache_validity", "it was revoked"),
-                ("ledger_order", "it says"),
-                ("wgl", "no order"),
+                ("ledger_order", "it records"),
+                ("wgl", "not linearizable"),
             ],
             served_after_the_second_revocation,
         ),
         rule(
-            "A result was called expired early, long after another was reinstated",
-            &[("ledger_order", "it says"), ("ttl", "at the earliest")],
+            "A result was reported as expired too early, long after an earlier reinstatement",
+            &[("ledger_order", "it records"), ("ttl", "at the earliest")],
             || {
-                let mut run = told(|story| {
-                    story.ask(0, &story.revoke("k4", "E"));
-                    story.ask(0, &story.reinstate("k4", "E"));
-                    story.ask(0, &story.set("k4", "E", LONG_MS));
-                    story.ask(1, &story.get("k4"));
+                let mut run = extended(|scenario| {
+                    scenario.invoke(0, &scenario.revoke("k4", "E"));
+                    scenario.invoke(0, &scenario.reinstate("k4", "E"));
+                    scenario.invoke(0, &scenario.set("k4", "E", LONG_MS));
+                    scenario.invoke(1, &scenario.get("k4"));
                 });
                 missed_instead(&mut run);
                 run
@@ -116,16 +117,17 @@ pub(super) fn all() -> Vec<Rule> {
     ]
 }
 
-/// Two revocations, the first answered after the second, and a reinstatement between them.
-fn served_after_the_second_revocation() -> Stored {
-    let mut story = Story::whole();
-    story.ask(2, &story.revoke("k4", "E"));
-    story.ask(0, &story.reinstate("k4", "E"));
-    story.ask(0, &story.revoke("k4", "E"));
-    story.seal();
-    story.ask(1, &story.get("k4"));
-    let mut run = story.stored();
-    // The answer to the first revocation comes after that to the second, before the lookup is asked for.
+/// Builds two revocations, the first completing after the second, with a reinstatement between
+/// them.
+fn served_after_the_second_revocation() -> RunFiles {
+    let mut scenario = Scenario::base();
+    scenario.invoke(2, &scenario.revoke("k4", "E"));
+    scenario.invoke(0, &scenario.reinstate("k4", "E"));
+    scenario.invoke(0, &scenario.revoke("k4", "E"));
+    scenario.seal();
+    scenario.invoke(1, &scenario.get("k4"));
+    let mut run = scenario.stored();
+    // The first revocation completes after the second, but before the lookup is invoked.
     let events = &mut run.history.events;
     let first = events.len() - 8;
     let late = events.remove(first + 1);
@@ -141,15 +143,15 @@ fn served_after_the_second_revocation() -> Stored {
     run
 }
 
-fn hit_instead_of_the_last_miss(run: &mut Stored, write_seq: u64) {
+fn hit_instead_of_the_last_miss(run: &mut RunFiles, write_seq: u64) {
     let digest = format!("sha3-256:{}", output("E"));
     run.rewrite(|entries| {
         let last = entries.last_mut().unwrap();
         last["op"] = json!("cache.read_hit");
         last["body"] = json!({"output_hash": digest, "version": 1, "write_seq": write_seq});
     });
-    last_answer(run, |answer| {
-        answer.found = Found::Hit {
+    last_response(run, |response| {
+        response.result = OpResult::Hit {
             output: output("E"),
             version: 1,
             write_seq,
@@ -157,12 +159,12 @@ fn hit_instead_of_the_last_miss(run: &mut Stored, write_seq: u64) {
     });
 }
 
-/// The last lookup is told that the result has expired, by all nodes.
-fn missed_instead(run: &mut Stored) {
+/// Turns the last lookup into an expired miss, in both the history and the ledger.
+fn missed_instead(run: &mut RunFiles) {
     last(run, |entry| {
         entry["op"] = json!("cache.read_miss");
         entry["body"] = json!({"reason": "expired"});
     });
     let expired = Miss::Expired;
-    last_answer(run, |answer| answer.found = Found::Missed(expired));
+    last_response(run, |response| response.result = OpResult::Missed(expired));
 }

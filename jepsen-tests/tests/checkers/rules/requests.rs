@@ -1,16 +1,16 @@
-//! Findings about who asked for an entry, and what.
+//! Findings about the relationship between entries and requests.
 
-use candor_jepsen::history::{Asked, What};
+use candor_jepsen::history::{EventKind, Invocation};
 use serde_json::{Value, json};
 
 use super::{LONG_MS, Rule, last, rule};
-use crate::mutations::{changed, last_answer, last_at, number, told, told_then};
-use crate::scenario::{Stored, Story};
+use crate::mutations::{changed, extended, extended_then, last_at, last_response, number};
+use crate::scenario::{RunFiles, Scenario};
 use crate::world::output;
 
 pub(super) fn all() -> Vec<Rule> {
     let mut all = about_actors();
-    all.extend(about_questions());
+    all.extend(about_invocations());
     all.extend(about_ids());
     all
 }
@@ -19,32 +19,32 @@ fn about_actors() -> Vec<Rule> {
     vec![
         rule(
             "The log wrote a result by itself",
-            &[("exactly_once", "the log does not do that by itself")],
+            &[("exactly_once", "the log never appends this by itself")],
             || changed(|run| last(run, |entry| entry["actor"] = json!("log"))),
         ),
         rule(
-            "Somebody wrote a result who took no part",
-            &[("exactly_once", "took no part in the run")],
+            "An actor outside the run wrote a result",
+            &[("exactly_once", "the actor is not part of the run")],
             || changed(|run| last(run, |entry| entry["actor"] = json!("stranger"))),
         ),
         rule(
-            "An entry has no id",
+            "An entry has no request ID",
             &[
-                ("exactly_once", "has no id"),
-                ("ledger_order", "it is another request's"),
+                ("exactly_once", "has no request ID"),
+                ("ledger_order", "it belongs to another request"),
                 ("set_full", "is lost on nodes"),
             ],
             || changed(|run| last(run, |entry| entry["request_id"] = Value::Null)),
         ),
         rule(
-            "Nobody asked for an entry but for its proof",
-            &[("exactly_once", "nobody asked for it")],
+            "Only an entry's receipt was requested, not the entry",
+            &[("exactly_once", "no operation requested it")],
             || {
-                let mut story = Story::whole();
-                let seq = story.ask(0, &story.get("k2")).seq;
-                story.seal();
-                story.ask(1, &Asked::Receipt { seq });
-                let mut run = story.stored();
+                let mut scenario = Scenario::base();
+                let seq = scenario.invoke(0, &scenario.get("k2")).seq;
+                scenario.seal();
+                scenario.invoke(1, &Invocation::Receipt { seq });
+                let mut run = scenario.stored();
                 let events = &mut run.history.events;
                 let at = events.len() - 4;
                 events.drain(at..at + 2);
@@ -55,34 +55,37 @@ fn about_actors() -> Vec<Rule> {
     ]
 }
 
-fn about_questions() -> Vec<Rule> {
+fn about_invocations() -> Vec<Rule> {
     vec![
         rule(
-            "Another output was asked to be recorded than is",
+            "The stored output differs from the requested one",
             &[
-                ("exactly_once", "its id stands for something else"),
-                ("ledger_order", "it answers another question"),
+                ("exactly_once", "its ID has an entry for another operation"),
+                ("ledger_order", "it records another operation"),
             ],
             || {
                 changed(|run| {
-                    last_asked(run, |asked| {
-                        if let Asked::Set { output: asked, .. } = asked {
-                            *asked = output("other");
+                    last_invocation(run, |invocation| {
+                        if let Invocation::Set {
+                            output: invocation, ..
+                        } = invocation
+                        {
+                            *invocation = output("other");
                         }
                     });
                 })
             },
         ),
         rule(
-            "A result was asked to be held for another time than it is",
+            "The stored TTL differs from the requested one",
             &[
-                ("exactly_once", "its id stands for something else"),
-                ("ledger_order", "it answers another question"),
+                ("exactly_once", "its ID has an entry for another operation"),
+                ("ledger_order", "it records another operation"),
             ],
             || {
                 changed(|run| {
-                    last_asked(run, |asked| {
-                        if let Asked::Set { ttl_ms, .. } = asked {
+                    last_invocation(run, |invocation| {
+                        if let Invocation::Set { ttl_ms, .. } = invocation {
                             *ttl_ms += 1;
                         }
                     });
@@ -96,53 +99,53 @@ fn about_questions() -> Vec<Rule> {
 fn about_ids() -> Vec<Rule> {
     vec![
         rule(
-            "One id was answered with two entries",
+            "One request ID got responses with two entries",
             &[
                 ("exactly_once", "one request, two entries"),
-                ("ledger_order", "it is another request's"),
+                ("ledger_order", "it belongs to another request"),
             ],
             || {
-                told_then(
-                    |story| {
-                        story.ask(1, &story.get("k1"));
-                        story.ask_twice(0, &story.set("k4", "E", LONG_MS));
+                extended_then(
+                    |scenario| {
+                        scenario.invoke(1, &scenario.get("k1"));
+                        scenario.invoke_twice(0, &scenario.set("k4", "E", LONG_MS));
                     },
-                    |run| last_answer(run, |answer| answer.seq -= 1),
+                    |run| last_response(run, |response| response.seq -= 1),
                 )
             },
         ),
         rule(
-            "An answer names the entry of another request",
+            "A response refers to another request's entry",
             &[
-                ("ledger_order", "it is another request's"),
+                ("ledger_order", "it belongs to another request"),
                 ("set_full", "is lost on nodes"),
             ],
             || {
                 changed(|run| {
-                    last_answer(run, |answer| {
-                        answer.request = Some("019e2600-0000-7000-8000-0000000000ff".to_owned());
+                    last_response(run, |response| {
+                        response.request = Some("019e2600-0000-7000-8000-0000000000ff".to_owned());
                     });
                 })
             },
         ),
         rule(
-            "Under the id of a change that is unknown stands something else",
-            &[("exactly_once", "its id stands for something else")],
+            "The entry with an unknown change's ID is for another operation",
+            &[("exactly_once", "its ID has an entry for another operation")],
             || {
-                told_then(
-                    |story| story.ask_in_vain(1, &story.set("k4", "E", LONG_MS), true),
+                extended_then(
+                    |scenario| scenario.invoke_unknown(1, &scenario.set("k4", "E", LONG_MS), true),
                     |run| last(run, |entry| entry["body"]["ttl_ms"] = json!(1_000)),
                 )
             },
         ),
         rule(
-            "Under the id of a lookup that is unknown stand two questions",
-            &[("exactly_once", "stands for several questions")],
+            "An unknown lookup's ID has entries for two different operations",
+            &[("exactly_once", "was used for different operations")],
             || {
-                told_then(
-                    |story| {
-                        story.ask(0, &story.get("k2"));
-                        story.ask_in_vain(1, &story.get("k2"), true);
+                extended_then(
+                    |scenario| {
+                        scenario.invoke(0, &scenario.get("k2"));
+                        scenario.invoke_unknown(1, &scenario.get("k2"), true);
                     },
                     |run| {
                         run.rewrite(|entries| {
@@ -158,74 +161,78 @@ fn about_ids() -> Vec<Rule> {
             },
         ),
         rule(
-            "An answer rests on a seal",
+            "A response refers to a seal",
             &[
-                ("exactly_once", "nobody asked for it"),
+                ("exactly_once", "no operation requested it"),
                 ("ledger_order", "it is a `ledger.seal`"),
             ],
             || {
-                told_then(Story::seal, |run| {
-                    last_answer(run, |answer| {
-                        answer.request = None;
-                        answer.seq += 1;
+                extended_then(Scenario::seal, |run| {
+                    last_response(run, |response| {
+                        response.request = None;
+                        response.seq += 1;
                     });
                 })
             },
         ),
         rule(
-            "One entry answers two questions",
-            &[("exactly_once", "two questions, one entry")],
+            "One entry backs two operations",
+            &[("exactly_once", "two operations, one entry")],
             || {
-                told_then(
-                    |story| {
-                        story.ask(0, &story.get("k2"));
-                        story.ask(1, &story.get("k2"));
+                extended_then(
+                    |scenario| {
+                        scenario.invoke(0, &scenario.get("k2"));
+                        scenario.invoke(1, &scenario.get("k2"));
                     },
                     |run| {
                         run.rewrite(|entries| drop(entries.pop()));
-                        last_answer(run, |answer| {
-                            answer.seq -= 1;
-                            (answer.request, answer.time_us) = (None, None);
+                        last_response(run, |response| {
+                            response.seq -= 1;
+                            (response.request, response.time_us) = (None, None);
                         });
-                        at_once(run);
+                        make_concurrent(run);
                     },
                 )
             },
         ),
         rule(
-            "An entry stands before anybody asked for it",
-            &[("exactly_once", "nobody asked for it")],
+            "An entry precedes its invocation",
+            &[("exactly_once", "no operation requested it")],
             || {
-                told_then(
-                    |story| {
-                        story.ask_in_vain(1, &story.get("k2"), true);
-                        story.ask(0, &story.get("k2"));
+                extended_then(
+                    |scenario| {
+                        scenario.invoke_unknown(1, &scenario.get("k2"), true);
+                        scenario.invoke(0, &scenario.get("k2"));
                     },
                     |run| last_at(run, 4),
                 )
             },
         ),
         rule(
-            "A proof was shown of another entry than was asked for",
-            &[("receipts", "it was shown entry")],
+            "A receipt is for another entry than the requested one",
+            &[("receipts", "it received entry")],
             || {
-                told_then(
-                    |story| drop(story.ask(1, &Asked::Receipt { seq: 2 })),
-                    |run| last_asked(run, |asked| *asked = Asked::Receipt { seq: 3 }),
+                extended_then(
+                    |scenario| drop(scenario.invoke(1, &Invocation::Receipt { seq: 2 })),
+                    |run| {
+                        last_invocation(run, |invocation| {
+                            *invocation = Invocation::Receipt { seq: 3 };
+                        });
+                    },
                 )
             },
         ),
-        rule("A change is repeated, and so is its answer", &[], || {
-            told(|story| {
-                story.ask_twice(0, &story.revoke("k4", "E"));
-                story.ask(1, &story.get("k4"));
+        rule("A retried change gets the same response", &[], || {
+            extended(|scenario| {
+                scenario.invoke_twice(0, &scenario.revoke("k4", "E"));
+                scenario.invoke(1, &scenario.get("k4"));
             })
         }),
     ]
 }
 
-/// The last two questions are asked before either is answered.
-fn at_once(run: &mut Stored) {
+/// Makes the last two operations concurrent.
+fn make_concurrent(run: &mut RunFiles) {
     let events = &mut run.history.events;
     let at = events.len() - 3;
     let times = [events[at].time_ns, events[at + 1].time_ns];
@@ -234,12 +241,12 @@ fn at_once(run: &mut Stored) {
     number(run);
 }
 
-fn last_asked(run: &mut Stored, change: impl FnOnce(&mut Asked)) {
-    let asked = run.history.events.iter_mut().filter_map(|event| {
-        if let What::Asked(asked) = &mut event.what {
-            return Some(asked);
+fn last_invocation(run: &mut RunFiles, change: impl FnOnce(&mut Invocation)) {
+    let invocation = run.history.events.iter_mut().filter_map(|event| {
+        if let EventKind::Invoke(invocation) = &mut event.kind {
+            return Some(invocation);
         }
         None
     });
-    change(asked.last().unwrap());
+    change(invocation.last().unwrap());
 }

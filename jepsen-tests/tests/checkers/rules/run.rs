@@ -1,14 +1,14 @@
 //! Findings about the run as a whole.
 
-use candor_jepsen::history::{Answer, Event, Fault, Found, Process, Step, Trouble, What};
+use candor_jepsen::history::{Event, EventKind, Fault, OpError, OpResult, Process, Response, Step};
 use candor_ledger::time::Micros;
 use serde_json::json;
 
 use super::{Rule, rule};
 use crate::mutations::{
-    add, again, changed, error, get_of, last_answer, number, speaks_after_info,
+    add, again, changed, continues_after_info, error, get_of, last_response, number,
 };
-use crate::scenario::Stored;
+use crate::scenario::RunFiles;
 
 pub(super) fn all() -> Vec<Rule> {
     let mut all = without_operations();
@@ -21,7 +21,7 @@ fn in_the_run() -> Vec<Rule> {
     vec![
         rule(
             "A fault stops that never started",
-            &[("well_formed", "stops and did not last")],
+            &[("well_formed", "stops but was not active")],
             || changed(|run| fault_after_the_first(run, "partition", Step::Stop, vec![1])),
         ),
         rule(
@@ -30,29 +30,29 @@ fn in_the_run() -> Vec<Rule> {
             || changed(|run| fault_after_the_first(run, "kill", Step::Start, vec![2])),
         ),
         rule(
-            "A call ended without a reason",
-            &[("liveness", "has no reason")],
+            "A call failed without an error code",
+            &[("liveness", "has no error code")],
             || changed(|run| error(run, "")),
         ),
         rule(
-            "A call took longer than it may",
+            "A call exceeded its time limit",
             &[("liveness", "not within")],
             || {
                 changed(|run| {
                     let get = get_of(run);
-                    add(run, 90, vec![What::Asked(get)]);
-                    error_of_the_open(run, 20_000);
+                    add(run, 90, vec![EventKind::Invoke(get)]);
+                    time_out_last(run, 20_000);
                 })
             },
         ),
         rule(
-            "The plan demands nothing",
-            &[("coverage", "the plan demands nothing")],
+            "The plan requires no operations",
+            &[("coverage", "the plan requires nothing")],
             || changed(|run| run.plan["demands"]["ok"] = json!(0)),
         ),
         rule(
-            "The plan demands an operation that there is not",
-            &[("coverage", "which is no operation")],
+            "The plan requires an unknown operation",
+            &[("coverage", "which is not an operation")],
             || changed(|run| run.plan["demands"]["ok_of"]["fetch"] = json!(0)),
         ),
         rule(
@@ -60,12 +60,12 @@ fn in_the_run() -> Vec<Rule> {
             &[],
             || changed(|run| run.rewrite(|entries| again(entries, "cache.read_miss"))),
         ),
-        rule("A name that EDN cannot spell as a keyword", &[], || {
+        rule("An error code that is not a valid EDN keyword", &[], || {
             changed(|run| error(run, "not a: code"))
         }),
         rule(
-            "A node lied to a client, which was then told the truth by another",
-            &[("alarms", "did not prove 3 answers")],
+            "One node returned unverifiable responses, and another then responded correctly",
+            &[("alarms", "returned 3 unverifiable responses")],
             || {
                 changed(|run| {
                     let last = "the root is another";
@@ -74,7 +74,7 @@ fn in_the_run() -> Vec<Rule> {
             },
         ),
         rule(
-            "A node left with a ledger of its own",
+            "A removed node has a forked ledger",
             &[("chain", "forked")],
             || {
                 changed(|run| {
@@ -84,11 +84,11 @@ fn in_the_run() -> Vec<Rule> {
                 })
             },
         ),
-        rule("A node left with a beginning of the ledger", &[], || {
+        rule("A removed node has a prefix of the ledger", &[], || {
             changed(left_early)
         }),
         rule(
-            "The ledger's time went ten minutes ahead, and no clock did",
+            "The ledger's time jumped ten minutes ahead of the harness's clock",
             &[("ttl", "the ledger's time is")],
             || {
                 changed(|run| {
@@ -99,9 +99,9 @@ fn in_the_run() -> Vec<Rule> {
                         time.0 += 600_000_000;
                         last["time"] = json!(time.to_string());
                     });
-                    last_answer(run, |answer| {
-                        answer.time_us = Some(time.0);
-                        if let Found::Written { expires_us, .. } = &mut answer.found {
+                    last_response(run, |response| {
+                        response.time_us = Some(time.0);
+                        if let OpResult::Written { expires_us, .. } = &mut response.result {
                             *expires_us += 600_000_000;
                         }
                     });
@@ -111,90 +111,91 @@ fn in_the_run() -> Vec<Rule> {
     ]
 }
 
-fn left_early(run: &mut Stored) {
+fn left_early(run: &mut RunFiles) {
     let mut ledger = run.chains[&1].clone();
     ledger.truncate(5);
     run.left.insert(9, ledger);
     run.plan["left"] = json!([9]);
 }
 
-const NOT_JUDGED_AS_NO_ANSWER: [(&str, &str); 12] = not_judged("answers no `set`");
-const NOT_JUDGED_AS_AFTER_INFO: [(&str, &str); 12] = not_judged("speaks again after `:info`");
+const MALFORMED_BY_RESULT: [(&str, &str); 12] = malformed("is not a result of `set`");
+const MALFORMED_AFTER_INFO: [(&str, &str); 12] = malformed("continues after `:info`");
 
-/// What is found where a history is malformed for this reason: no checker has operations to judge.
-const fn not_judged(why: &'static str) -> [(&'static str, &'static str); 12] {
-    const NOTHING: &str = "there was nothing to judge";
+/// Returns the findings for a history that is malformed for this reason, so that no checker has
+/// operations.
+const fn malformed(reason: &'static str) -> [(&'static str, &'static str); 12] {
+    const NOTHING: &str = "there was nothing to check";
     [
         ("alarms", NOTHING),
         ("cache_validity", NOTHING),
         ("coverage", ""),
         ("exactly_once", NOTHING),
         ("ledger_order", NOTHING),
-        ("liveness", "no change was answered"),
-        ("receipts", "nothing was answered there"),
+        ("liveness", "no change was acknowledged"),
+        ("receipts", "that operation has no response"),
         ("session", NOTHING),
         ("set_full", NOTHING),
         ("ttl", NOTHING),
-        ("well_formed", why),
+        ("well_formed", reason),
         ("wgl", NOTHING),
     ]
 }
 
-/// Histories of which nothing can be judged.
+/// Returns the cases with malformed histories.
 fn without_operations() -> Vec<Rule> {
     vec![
         rule(
-            "An answer is none to the question",
-            &NOT_JUDGED_AS_NO_ANSWER,
+            "A response does not match its invocation",
+            &MALFORMED_BY_RESULT,
             || {
                 changed(|run| {
-                    last_answer(run, |answer| {
-                        *answer = Answer::new(answer.seq, Found::Proved);
+                    last_response(run, |response| {
+                        *response = Response::new(response.seq, OpResult::Proved);
                     });
                 })
             },
         ),
         rule(
-            "A process goes on after it was told nothing",
-            &NOT_JUDGED_AS_AFTER_INFO,
-            || changed(speaks_after_info),
+            "A process continues after `:info`",
+            &MALFORMED_AFTER_INFO,
+            || changed(continues_after_info),
         ),
     ]
 }
 
-fn fault_after_the_first(run: &mut Stored, name: &str, step: Step, nodes: Vec<u64>) {
+fn fault_after_the_first(run: &mut RunFiles, name: &str, step: Step, nodes: Vec<u64>) {
     let events = &mut run.history.events;
-    let is_fault = |what: &What| matches!(what, What::Fault(_));
+    let is_fault = |kind: &EventKind| matches!(kind, EventKind::Fault(_));
     let first = events
         .iter()
-        .position(|event| is_fault(&event.what))
+        .position(|event| is_fault(&event.kind))
         .unwrap();
     let mut fault = events[first].clone();
     assert_eq!(fault.process, Process::Nemesis);
     let name = name.to_owned();
-    fault.what = What::Fault(Fault { name, step, nodes });
+    fault.kind = EventKind::Fault(Fault { name, step, nodes });
     events.insert(first + 1, fault);
     number(run);
 }
 
-/// Ends what the last event asked, so late.
-fn error_of_the_open(run: &mut Stored, millis: u64) {
-    let asked = run.history.events.last().unwrap().clone();
-    let What::Asked(question) = &asked.what else {
-        panic!("the last event asks")
+/// Completes the last invocation with an error after `millis`.
+fn time_out_last(run: &mut RunFiles, millis: u64) {
+    let last = run.history.events.last().unwrap().clone();
+    let EventKind::Invoke(invocation) = &last.kind else {
+        panic!("the last event must be an invocation")
     };
-    let trouble = Trouble {
-        f: question.f(),
+    let failure = OpError {
+        f: invocation.f(),
         error: "UNAVAILABLE".to_owned(),
         request: None,
     };
-    let time_ns = asked.time_ns + millis * 1_000_000;
-    let what = What::Unknown(trouble);
+    let time_ns = last.time_ns + millis * 1_000_000;
+    let kind = EventKind::Info(failure);
     run.history.events.push(Event {
         index: u64::MAX,
         time_ns,
-        what,
-        ..asked
+        kind,
+        ..last
     });
     number(run);
 }

@@ -1,10 +1,10 @@
 //! Findings about checkpoints, receipts and signatures.
 
-use candor_jepsen::history::Asked;
+use candor_jepsen::history::Invocation;
 
 use super::{LONG_MS, Rule, rule};
-use crate::mutations::{base, changed, last_answer, third_note};
-use crate::scenario::Story;
+use crate::mutations::{base, changed, last_response, third_note};
+use crate::scenario::Scenario;
 
 pub(super) fn all() -> Vec<Rule> {
     let mut all = about_checkpoints();
@@ -15,12 +15,12 @@ pub(super) fn all() -> Vec<Rule> {
 fn about_checkpoints() -> Vec<Rule> {
     vec![
         rule(
-            "An answer showed a checkpoint where no seal stands",
-            &[("checkpoints", "where no seal stands")],
+            "A response has a checkpoint size at which there is no seal",
+            &[("checkpoints", "where there is no seal")],
             || {
                 changed(|run| {
                     let size = u64::try_from(run.chains[&1].len()).unwrap();
-                    last_answer(run, |answer| answer.size = Some(size));
+                    last_response(run, |response| response.size = Some(size));
                 })
             },
         ),
@@ -37,7 +37,7 @@ fn about_checkpoints() -> Vec<Rule> {
         ),
         rule(
             "All checkpoints are another log's",
-            &[("checkpoints", "is of another log")],
+            &[("checkpoints", "belongs to another log")],
             || {
                 changed(|run| {
                     let other =
@@ -50,15 +50,15 @@ fn about_checkpoints() -> Vec<Rule> {
             },
         ),
         rule(
-            "A checkpoint says more than checkpoints do",
-            &[("checkpoints", "is no checkpoint")],
+            "A checkpoint has an extra line",
+            &[("checkpoints", "is not a checkpoint")],
             || third_note(|note| note.trim_end().to_owned() + "\nmore\n\n"),
         ),
         rule(
-            "What was shown is no note, by the policy's reader",
+            "The verifier cannot parse a note",
             &[
-                ("checkpoints", "is no checkpoint"),
-                ("receipts", "was not kept"),
+                ("checkpoints", "is not a checkpoint"),
+                ("receipts", "was not stored"),
                 ("signatures", "the note of size :"),
             ],
             || {
@@ -75,7 +75,7 @@ fn about_checkpoints() -> Vec<Rule> {
             base,
         ),
         rule(
-            "The policy is none",
+            "The policy is invalid",
             &[("signatures", "the policy cannot be read")],
             || {
                 changed(|run| {
@@ -92,7 +92,7 @@ fn about_receipts() -> Vec<Rule> {
         rule(
             "The checkpoint of a receipt cannot be read",
             &[
-                ("checkpoints", "is no checkpoint"),
+                ("checkpoints", "is not a checkpoint"),
                 ("receipts", "its checkpoint cannot be read"),
             ],
             || {
@@ -103,8 +103,8 @@ fn about_receipts() -> Vec<Rule> {
             },
         ),
         rule(
-            "A receipt is of another entry than was asked for",
-            &[("receipts", "which was not asked for")],
+            "A receipt is for another entry than the requested one",
+            &[("receipts", "which was not requested")],
             || {
                 changed(|run| {
                     let receipt = run.receipts[0].1.clone();
@@ -113,8 +113,8 @@ fn about_receipts() -> Vec<Rule> {
             },
         ),
         rule(
-            "A receipt was given where nothing was answered",
-            &[("receipts", "nothing was answered there")],
+            "A receipt belongs to an operation without a response",
+            &[("receipts", "that operation has no response")],
             || {
                 changed(|run| {
                     let receipt = run.receipts[0].1.clone();
@@ -123,8 +123,8 @@ fn about_receipts() -> Vec<Rule> {
             },
         ),
         rule(
-            "A receipt was given and not kept",
-            &[("receipts", "was not kept")],
+            "A receipt was not stored",
+            &[("receipts", "was not stored")],
             || changed(|run| drop(run.receipts.pop())),
         ),
         rule(
@@ -136,13 +136,13 @@ fn about_receipts() -> Vec<Rule> {
                 ("set_full", "is lost on nodes"),
             ],
             || {
-                let mut story = Story::whole();
-                let seq = story.ask(0, &story.set("k2", "G", LONG_MS)).seq;
-                story.seal();
-                story.ask(1, &Asked::Receipt { seq });
-                let mut run = story.stored();
-                let kept = usize::try_from(seq).unwrap();
-                run.chains.get_mut(&1).unwrap().truncate(kept);
+                let mut scenario = Scenario::base();
+                let seq = scenario.invoke(0, &scenario.set("k2", "G", LONG_MS)).seq;
+                scenario.seal();
+                scenario.invoke(1, &Invocation::Receipt { seq });
+                let mut run = scenario.stored();
+                let len = usize::try_from(seq).unwrap();
+                run.chains.get_mut(&1).unwrap().truncate(len);
                 run
             },
         ),

@@ -1,4 +1,4 @@
-//! Results that may not be served: ended ones, other bytes, writes that are not sealed.
+//! Results that must not be served: invalidated ones, conflicting outputs and unsealed writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use candor_proto::cache_v1::{self as wire, get_result::Outcome};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::super::common::{founded, founded_with};
+use super::super::common::{new_cluster, new_cluster_with};
 use super::raw::{Raw, fingerprint, new_id};
 
 const REPLAYS: usize = 1_000;
-const UNDER_WAY: usize = 64;
+const IN_FLIGHT: usize = 64;
 
-/// INV-6: an ended result is not served, and each refusal to serve it is an entry that says why. A
-/// get's id opens nothing again.
+/// INV-6: an invalidated result is not served, and each miss is an entry with the reason. Replaying
+/// a get's ID does not disclose the value again.
 #[tokio::test(flavor = "multi_thread")]
-async fn ended_results_are_never_served_and_every_try_is_recorded() {
-    let cluster = founded().await;
+async fn invalidated_results_are_never_served_and_every_attempt_is_recorded() {
+    let cluster = new_cluster().await;
     let client = cluster.client("service-a").unwrap();
     let options = ChangeOptions::default();
     for name in ["old", "new", "wrong"] {
@@ -38,7 +38,7 @@ async fn ended_results_are_never_served_and_every_try_is_recorded() {
         .await
         .unwrap();
 
-    // While it is ACTIVE, this id gets the value.
+    // While the result is ACTIVE, this ID gets the value.
     let id = new_id();
     let first = Raw::new(&cluster, "service-a", 1).get(&id, "wrong").await;
     assert!(matches!(first.unwrap().outcome, Some(Outcome::Hit(_))));
@@ -73,28 +73,28 @@ async fn ended_results_are_never_served_and_every_try_is_recorded() {
         offered,
     }) = conflict
     else {
-        panic!("other bytes were taken: {conflict:?}");
+        panic!("a conflicting output was accepted: {conflict:?}");
     };
     assert_ne!(held, offered);
-    let kept: Option<String> = client.get_verified(&fields("new")).await.unwrap();
-    assert_eq!(kept.as_deref(), Some("new"));
+    let stored: Option<String> = client.get_verified(&fields("new")).await.unwrap();
+    assert_eq!(stored.as_deref(), Some("new"));
 
     let started = Instant::now();
     replay(&cluster, &id).await;
     let took = started.elapsed();
 
     cluster.settle().await.unwrap();
-    cluster.same_ledgers().unwrap();
+    cluster.compare_ledgers().unwrap();
     let entries = cluster.entries(3).unwrap();
     for (missed, reason) in missed {
         assert_eq!(missed.reason, reason);
         let Body::ReadMiss(body) = &at(&entries, missed.seq).body else {
-            panic!("entry {} is no miss", missed.seq);
+            panic!("entry {} is not a miss", missed.seq);
         };
         assert_eq!(body.reason, reason);
     }
     let Body::WriteConflict(body) = &at(&entries, conflict).body else {
-        panic!("entry {conflict} is no conflict");
+        panic!("entry {conflict} is not a conflict");
     };
     assert_eq!(
         (body.held, body.offered),
@@ -104,19 +104,19 @@ async fn ended_results_are_never_served_and_every_try_is_recorded() {
     let (served, refused) = gets_under(&entries, &id);
     assert_eq!(served, 1, "the one get before the revocation");
     println!(
-        "a revoked result asked for {REPLAYS} times under an old id in {took:.1?}: {refused} entries, \
-         no value"
+        "a revoked result was requested {REPLAYS} times with an old ID in {took:.1?}: \
+             {refused} entries, no value"
     );
     assert_eq!(refused, REPLAYS);
 }
 
-/// INV-6, INV-9: a value whose write is under no checkpoint stays here; the get waits for the seal,
-/// or says that it did not come, and is an entry in both cases.
+/// INV-6, INV-9: a value is not returned until a checkpoint covers its write. The get waits for the
+/// seal or reports that it timed out, and appends an entry either way.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_get_of_an_unsealed_write_waits_for_the_seal_or_says_that_there_is_none() {
-    let cluster = founded_with("[sealing]\ninterval_ms = 15000\n").await;
+async fn a_get_of_an_unsealed_write_waits_for_the_seal_or_reports_a_timeout() {
+    let cluster = new_cluster_with("[sealing]\ninterval_ms = 15000\n").await;
     let client = cluster.client("service-a").unwrap();
-    // Whenever the last seal was: after this one the next is an interval away.
+    // Force a seal, so that the next one is a full interval away.
     client
         .set_attested(&fields("first"), "first", TTL)
         .await
@@ -130,17 +130,17 @@ async fn a_get_of_an_unsealed_write_waits_for_the_seal_or_says_that_there_is_non
     assert_eq!(set.recorded.sealed, None, "sealed too soon for this test");
     let write_seq = set.recorded.seq();
 
-    // Nobody gets it by asking the leader, or a follower, which has to send the question on.
+    // Neither the leader nor a follower, which forwards the request, returns the value.
     let leader = cluster.leader().await.unwrap();
-    let ask = |node| in_haste(&cluster, node, name, write_seq);
-    tokio::join!(ask(leader), ask(leader % 3 + 1));
+    let get_from = |node| get_with_short_timeout(&cluster, node, name, write_seq);
+    tokio::join!(get_from(leader), get_from(leader % 3 + 1));
 
-    let patient = GetOptions {
+    let long_timeout = GetOptions {
         timeout: Some(Duration::from_secs(50)),
         ..GetOptions::default()
     };
     let started = Instant::now();
-    let Lookup::Hit(verified) = client.get(&fields(name), patient).await.unwrap() else {
+    let Lookup::Hit(verified) = client.get(&fields(name), long_timeout).await.unwrap() else {
         panic!("the write was lost");
     };
     assert_eq!(&verified.value()[..], name.as_bytes());
@@ -156,53 +156,53 @@ async fn a_get_of_an_unsealed_write_waits_for_the_seal_or_says_that_there_is_non
     assert_eq!(
         ids.len(),
         5,
-        "two gets in haste at each of two nodes, and a patient one"
+        "two short gets at each of two nodes, and one long get"
     );
 }
 
-/// Two gets with little time. A machine that is busy elsewhere may cut one of them off.
-async fn in_haste(cluster: &Cluster, node: u64, name: &str, write: Seq) {
+/// Sends two gets with a short timeout. On a busy machine, one of them may time out entirely.
+async fn get_with_short_timeout(cluster: &Cluster, node: u64, name: &str, write: Seq) {
     let client = cluster.client_builder("service-a", node).unwrap();
     let client = client.build().unwrap();
     let options = GetOptions {
         timeout: Some(Duration::from_millis(2_500)),
         ..GetOptions::default()
     };
-    let mut said = Vec::new();
+    let mut errors = Vec::new();
     for _ in 0..2 {
         match client.get(&fields(name), options).await {
-            Err(error) => said.push(error),
-            Ok(answer) => panic!("an unsealed write was answered with {answer:?}"),
+            Err(error) => errors.push(error),
+            Ok(response) => panic!("a get of an unsealed write returned {response:?}"),
         }
     }
-    let says_so =
+    let is_withheld =
         |error: &Error| matches!(error, Error::Withheld { write_seq } if *write_seq == write);
     assert!(
-        said.iter().any(says_so),
-        "node {node} did not say why: {said:?}"
+        errors.iter().any(is_withheld),
+        "node {node} did not report `Withheld`: {errors:?}"
     );
 }
 
 async fn missed(client: &Client, name: &str) -> Missed {
     match client.get(&fields(name), GetOptions::default()).await {
         Ok(Lookup::Miss(missed)) => *missed,
-        other => panic!("`{name}` was answered with {other:?}"),
+        other => panic!("`{name}` returned {other:?}"),
     }
 }
 
-/// The same get under the same id, over all nodes; none of the answers may bring a value.
+/// Replays one get with the same ID on all nodes, and asserts that no response has a value.
 async fn replay(cluster: &Cluster, id: &str) {
     let nodes = [1, 2, 3].map(|node| Raw::new(cluster, "service-a", node));
-    let under_way = Arc::new(Semaphore::new(UNDER_WAY));
+    let in_flight = Arc::new(Semaphore::new(IN_FLIGHT));
     let mut gets = JoinSet::new();
     for number in 0..REPLAYS {
-        let permit = Arc::clone(&under_way).acquire_owned().await.unwrap();
+        let permit = Arc::clone(&in_flight).acquire_owned().await.unwrap();
         let (node, id) = (nodes[number % 3].clone(), id.to_owned());
         gets.spawn(async move {
             let result = node.get(&id, "wrong").await.unwrap();
             drop(permit);
             let Some(Outcome::Miss(miss)) = result.outcome else {
-                panic!("answered with {result:?}");
+                panic!("unexpected response {result:?}");
             };
             assert_eq!(miss.reason(), wire::MissReason::Revoked);
             result.recorded.unwrap().seq
@@ -210,16 +210,16 @@ async fn replay(cluster: &Cluster, id: &str) {
     }
     let mut seqs = BTreeSet::new();
     while let Some(seq) = gets.join_next().await {
-        assert!(seqs.insert(seq.unwrap()), "an entry stands for two answers");
+        assert!(seqs.insert(seq.unwrap()), "two responses share an entry");
     }
 }
 
-/// Hits, and misses because it was revoked; there is nothing else under this id.
+/// Counts the hits and revoked misses with this ID, and asserts that there are no other entries.
 fn gets_under(entries: &[Entry], id: &str) -> (usize, usize) {
     let has_id = |entry: &&Entry| {
         entry
             .request_id
-            .is_some_and(|found| found.to_string() == id)
+            .is_some_and(|other_id| other_id.to_string() == id)
     };
     let is_hit = |entry: &&Entry| entry.op() == Op::CacheReadHit;
     let (served, refused): (Vec<_>, Vec<_>) = entries.iter().filter(has_id).partition(is_hit);

@@ -1,4 +1,4 @@
-//! What a request leaves in the ledger, however often it is sent, wherever, and whoever dies.
+//! The entries that requests append, across retries, nodes and crashes.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

@@ -1,4 +1,5 @@
-//! What each pattern leaves behind: the similar prompt on the trail, the hidden input nowhere.
+//! The traces of each cache pattern: a similar prompt is recorded, and a hidden input is stored
+//! nowhere.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,10 +12,10 @@ use candor_ledger::digest::{sha3_256, sha256_parts};
 use candor_ledger::entry::{Body, SemanticMatch};
 use candor_proto::cache_v1;
 
-use super::super::common::founded;
+use super::super::common::new_cluster;
 use super::raw::{Raw, code, new_id};
 
-/// Inputs of which nothing may be found in any file of any node.
+/// Inputs that must leave no trace in any file of any node.
 const HIDDEN: [&str; 4] = [
     "transfer 4,711.00 EUR to account DE02120300000000202051",
     "What does my tumour marker of 38 mean?",
@@ -22,14 +23,14 @@ const HIDDEN: [&str; 4] = [
     "patient Jane Roe, born 1961-07-08",
 ];
 
-/// Results without a named input and results under a tenant's key: with either, the input leaves no
-/// trace that somebody who guesses it could recognise, in log, ledger, values or state of any node.
+/// With result-only fingerprints or a tenant key, the input leaves no trace that could confirm a
+/// guess, in any node's log, ledger, values or state.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hidden_input_leaves_nothing_on_any_node_that_a_guess_could_be_held_against() {
-    let mut cluster = founded().await;
+async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
+    let mut cluster = new_cluster().await;
     let plain = cluster.client("service-a").unwrap();
 
-    // The input, HIDDEN[0], is not even told to the SDK.
+    // The input, HIDDEN[0], is not even passed to the SDK.
     let score = ResultOnlyFields {
         model_version: "fraud-7".to_owned(),
         computation_type: "fraud-score".to_owned(),
@@ -53,26 +54,26 @@ async fn a_hidden_input_leaves_nothing_on_any_node_that_a_guess_could_be_held_ag
     let key = TenantKey::generate(plain.tenant(), &mut |bytes| rand::fill(bytes)).unwrap();
     let keyed = cluster.client_builder("service-a", 1).unwrap();
     let keyed = keyed.tenant_key(key).build().unwrap();
-    let mut asked = fields(HIDDEN[1]);
-    asked.system_prompt_hash = hex::encode(sha3_256(HIDDEN[2].as_bytes()));
+    let mut request = fields(HIDDEN[1]);
+    request.system_prompt_hash = hex::encode(sha3_256(HIDDEN[2].as_bytes()));
     let context = Parameters::new().with_digest_of("context", HIDDEN[3].as_bytes());
-    let asked = asked.with_parameters(context);
+    let request = request.with_parameters(context);
     let output = "It is slightly raised, which is common and mostly harmless.";
-    keyed.set_attested(&asked, output, TTL).await.unwrap();
-    let read: Option<Verified<String>> = keyed.get_verified(&asked).await.unwrap();
+    keyed.set_attested(&request, output, TTL).await.unwrap();
+    let read: Option<Verified<String>> = keyed.get_verified(&request).await.unwrap();
     assert_eq!(read.unwrap().value(), output);
 
-    // The same scan finds what is not hidden.
-    let shown = "What is the capital of France?";
+    // As a control, the same scan must find an input that is not hidden.
+    let visible = "What is the capital of France?";
     plain
-        .set_attested(&fields(shown), "Paris, of course.", TTL)
+        .set_attested(&fields(visible), "Paris, of course.", TTL)
         .await
         .unwrap();
     cluster.settle().await.unwrap();
     cluster.stop_all().await.unwrap();
     let hidden = HIDDEN.into_iter().chain([output]);
-    let needles: Vec<_> = hidden.map(|input| (input, functions_of(input))).collect();
-    let [prompt, value] = [shown, "Paris, of course."].map(functions_of);
+    let needles: Vec<_> = hidden.map(|input| (input, encodings_of(input))).collect();
+    let [prompt, value] = [visible, "Paris, of course."].map(encodings_of);
     let files = files_of(&cluster);
     let (mut seen_prompt, mut seen_value) = (BTreeSet::new(), BTreeSet::new());
     for node in cluster.nodes() {
@@ -109,11 +110,11 @@ async fn a_hidden_input_leaves_nothing_on_any_node_that_a_guess_could_be_held_ag
     );
 }
 
-/// A semantic answer says on the trail which prompt was asked, which answered, and how similar they
-/// are; without that it is refused before it becomes an entry.
+/// A semantic hit records the caller's prompt, the canonical prompt and their similarity. Without
+/// those, the request is rejected before it becomes an entry.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_semantic_answer_names_both_prompts_and_their_similarity_or_is_refused() {
-    let cluster = founded().await;
+async fn a_semantic_hit_records_both_prompts_and_their_similarity_or_is_rejected() {
+    let cluster = new_cluster().await;
     let client = cluster.client("service-a").unwrap();
     let similar = |original: &str, similarity: &str| -> SemanticFields {
         fields("Capital of France?")
@@ -162,16 +163,16 @@ async fn a_semantic_answer_names_both_prompts_and_their_similarity_or_is_refused
     assert_eq!(recorded.collect::<Vec<_>>(), expected);
 }
 
-fn functions_of(input: &str) -> Vec<Vec<u8>> {
+fn encodings_of(input: &str) -> Vec<Vec<u8>> {
     let input = input.as_bytes();
-    let mut found = vec![input.to_vec(), BASE64_STANDARD.encode(input).into_bytes()];
+    let mut result = vec![input.to_vec(), BASE64_STANDARD.encode(input).into_bytes()];
     for digest in [sha3_256(input), sha256_parts(&[input])] {
-        found.push(digest.to_vec());
-        found.push(hex::encode(digest).into_bytes());
-        found.push(BASE64_STANDARD.encode(digest).into_bytes());
-        found.push(BASE64_URL_SAFE_NO_PAD.encode(digest).into_bytes());
+        result.push(digest.to_vec());
+        result.push(hex::encode(digest).into_bytes());
+        result.push(BASE64_STANDARD.encode(digest).into_bytes());
+        result.push(BASE64_URL_SAFE_NO_PAD.encode(digest).into_bytes());
     }
-    found
+    result
 }
 
 fn holds(hay: &[u8], needles: &[Vec<u8>]) -> bool {
@@ -181,20 +182,20 @@ fn holds(hay: &[u8], needles: &[Vec<u8>]) -> bool {
 }
 
 fn files_of(cluster: &Cluster) -> Vec<(u64, PathBuf)> {
-    fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
+    fn collect(folder: &Path, all: &mut Vec<PathBuf>) {
         for file in std::fs::read_dir(folder).unwrap() {
             let path = file.unwrap().path();
             if path.is_dir() {
-                collect(&path, found);
+                collect(&path, all);
             } else {
-                found.push(path);
+                all.push(path);
             }
         }
     }
     let of_node = |node: u64| {
-        let mut found = Vec::new();
-        collect(&cluster.folder(node), &mut found);
-        found.into_iter().map(move |path| (node, path))
+        let mut all = Vec::new();
+        collect(&cluster.folder(node), &mut all);
+        all.into_iter().map(move |path| (node, path))
     };
     cluster.nodes().flat_map(of_node).collect()
 }

@@ -1,4 +1,5 @@
-//! What gets met, asked again later: with the value, by those who may, each time as an entry.
+//! Point-in-time lookups return what earlier gets returned, only to auditors, and each appends an
+//! entry.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use candor_client::{
     ChangeOptions, Client, Error, FingerprintFields, GetOptions, Historical, Lookup, Moment,
     ResultOnlyFields, Then,
 };
-use candor_jepsen::harness::folders::{files_below, flip};
+use candor_jepsen::harness::directories::{flip_bit, list_files};
 use candor_jepsen::harness::{Cluster, Setup};
 use candor_jepsen::workload::{TTL, fields};
 use candor_ledger::digest::sha3_256;
@@ -16,110 +17,121 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_node::principal::Right;
 
-/// Longer than what a frame of a pack has before its value.
+/// Longer than the frame header that precedes a value in a pack.
 const FIRST: &str = "the first output, which is long enough for a byte of it to be flipped";
-/// Where a byte of the first value of a pack lies.
+/// An offset inside the first value of a pack.
 const IN_FIRST: usize = 60;
-/// A result is read within this time after it was set, on however busy a machine.
+/// A TTL within which a result can be read back, even on a busy machine.
 const SHORT: Duration = Duration::from_secs(3);
 
-/// What a get met, and where.
-struct Met {
+/// The result of a get and its position in the ledger.
+struct Observation {
     about: Fingerprint,
     seq: Seq,
     time: Micros,
-    found: Result<Vec<u8>, MissReason>,
+    result: Result<Vec<u8>, MissReason>,
 }
 
 fn clients(cluster: &Cluster) -> [Client; 4] {
     ["service-a", "inspector", "reader", "service-g"].map(|actor| cluster.client(actor).unwrap())
 }
 
-async fn met(client: &Client, about: &FingerprintFields) -> Met {
-    let found = client.get(about, GetOptions::default()).await.unwrap();
-    let (seq, found) = match found {
+async fn observation(client: &Client, about: &FingerprintFields) -> Observation {
+    let result = client.get(about, GetOptions::default()).await.unwrap();
+    let (seq, result) = match result {
         Lookup::Hit(hit) => (hit.about().read_seq, Ok(hit.into_value().to_vec())),
         Lookup::Miss(missed) => (missed.seq, Err(missed.reason)),
     };
     let read = client.receipt(seq).await.unwrap();
-    Met {
+    Observation {
         about: client.fingerprint(about).unwrap(),
         seq,
         time: read.entry.time,
-        found,
+        result,
     }
 }
 
-/// Missed, set, overdue, set anew, revoked, reinstated, superseded by another, and that one's model gone: a
-/// get after each step.
-async fn live(client: &Client) -> Vec<Met> {
+/// Takes a result through miss, set, expiry, set, revocation, reinstatement, supersession and model
+/// supersession, with a get after each step.
+async fn run_lifecycle(client: &Client) -> Vec<Observation> {
     let (about, other) = (fields("asked"), fields("other"));
     let [one, two] = [&about, &other].map(|fields| client.fingerprint(fields).unwrap());
     let (options, hash) = (ChangeOptions::default(), sha3_256(b"second"));
-    let mut all = vec![met(client, &about).await];
+    let mut all = vec![observation(client, &about).await];
     client.set_attested(&about, FIRST, SHORT).await.unwrap();
-    all.push(met(client, &about).await);
+    all.push(observation(client, &about).await);
     tokio::time::sleep(SHORT).await;
-    all.push(met(client, &about).await);
+    all.push(observation(client, &about).await);
     client.set_attested(&about, "second", TTL).await.unwrap();
-    all.push(met(client, &about).await);
+    all.push(observation(client, &about).await);
     let revoked = client.revoke(one, hash, "wrong", options).await;
     revoked.unwrap();
-    all.push(met(client, &about).await);
+    all.push(observation(client, &about).await);
     let back = client
         .reinstate(one, hash, "right after all", options)
         .await;
     back.unwrap();
-    all.push(met(client, &about).await);
+    all.push(observation(client, &about).await);
     client.set_attested(&other, "better", TTL).await.unwrap();
-    all.push(met(client, &other).await);
+    all.push(observation(client, &other).await);
     client.supersede(one, two, "better", options).await.unwrap();
-    all.push(met(client, &about).await);
+    all.push(observation(client, &about).await);
     let [from, to] = ["1", "2"].map(|version| Model {
         name: "model".to_owned(),
         version: version.to_owned(),
     });
     let gone = client.supersede_model(&from, &to, "retired", options).await;
     gone.unwrap();
-    all.push(met(client, &other).await);
+    all.push(observation(client, &other).await);
     all
 }
 
-fn same(then: &Then, met: &Met) {
-    match (then, &met.found) {
+fn assert_matches(then: &Then, observation: &Observation) {
+    match (then, &observation.result) {
         (Then::Value(value), Ok(bytes)) => assert_eq!(value.bytes, bytes[..]),
         (Then::Nothing(reason), Err(expected)) => assert_eq!(reason, expected),
-        (then, found) => panic!("{then:?}, and a get met {found:?}"),
+        (then, result) => panic!("{then:?}, but the get returned {result:?}"),
     }
 }
 
-/// Each stage by the size before its get, by the size with it, and by its time.
-async fn asked_again(inspector: &Client, all: &[Met]) -> Vec<Historical> {
-    let mut answers = Vec::new();
-    for met in all {
-        let before = Moment::After(Seq(met.seq.0 - 1));
-        for moment in [before, Moment::After(met.seq), Moment::At(met.time)] {
-            let answer = inspector.get_as_of(met.about, moment).await.unwrap();
-            same(answer.then(), met);
-            assert_eq!(answer.fingerprint(), met.about);
-            assert!(answer.read().sealed.is_some());
-            assert!(answer.past().next.is_some(), "the question is an event");
-            let size = answer.size().0;
+/// Looks up each step by the size before its get, by the size including it, and by its time.
+async fn look_up_each_step(inspector: &Client, all: &[Observation]) -> Vec<Historical> {
+    let mut responses = Vec::new();
+    for observation in all {
+        let before = Moment::After(Seq(observation.seq.0 - 1));
+        for moment in [
+            before,
+            Moment::After(observation.seq),
+            Moment::At(observation.time),
+        ] {
+            let response = inspector
+                .get_as_of(observation.about, moment)
+                .await
+                .unwrap();
+            assert_matches(response.then(), observation);
+            assert_eq!(response.fingerprint(), observation.about);
+            assert!(response.read().sealed.is_some());
+            assert!(
+                response.past().next.is_some(),
+                "the lookup itself must be an event"
+            );
+            let size = response.size().0;
             match moment {
                 Moment::After(seq) => assert_eq!(size, seq.0 + 1),
                 Moment::At(time) => {
-                    assert!(size > met.seq.0);
-                    assert_eq!(answer.time(), time);
+                    assert!(size > observation.seq.0);
+                    assert_eq!(response.time(), time);
                 }
             }
-            answers.push(answer);
+            responses.push(response);
         }
     }
-    answers
+    responses
 }
 
-/// Nobody but an auditor, nothing but a past, nobody else's times, and no record that answers no get.
-async fn refuses(cluster: &Cluster, all: &[Met], record: Fingerprint) {
+/// Checks the rejections: non-auditors, the future, other tenants' times, and result-only
+/// fingerprints.
+async fn refuses(cluster: &Cluster, all: &[Observation], record: Fingerprint) {
     let [service, inspector, reader, other] = clients(cluster);
     let (about, last) = (all[0].about, all.last().unwrap());
     let refused = async |client: &Client, about, moment| match client
@@ -143,14 +155,14 @@ async fn refuses(cluster: &Cluster, all: &[Met], record: Fingerprint) {
         (Moment::At(Micros(0)), "time"),
         (future, "time"),
     ] {
-        let found = refused(&inspector, about, moment).await;
-        assert_eq!(found, is("INVALID_FIELD", field), "{moment:?}");
+        let result = refused(&inspector, about, moment).await;
+        assert_eq!(result, is("INVALID_FIELD", field), "{moment:?}");
     }
     assert_eq!(
         refused(&inspector, record, past).await,
         is("INVALID_FIELD", "fingerprint")
     );
-    // Of another tenant's entry not even the time, nor of its results that there are any.
+    // Another tenant learns neither an entry's time nor that the results exist.
     assert_eq!(
         refused(&other, about, past).await,
         is("ENTRY_NOT_FOUND", "size")
@@ -159,32 +171,32 @@ async fn refuses(cluster: &Cluster, all: &[Met], record: Fingerprint) {
         .get(&fields("asked"), GetOptions::default())
         .await
         .unwrap();
-    let answer = other.get_as_of(about, Moment::At(last.time)).await.unwrap();
-    assert_eq!(answer.then(), &Then::Nothing(MissReason::Absent));
+    let response = other.get_as_of(about, Moment::At(last.time)).await.unwrap();
+    assert_eq!(response.then(), &Then::Nothing(MissReason::Absent));
     let never = service.fingerprint(&fields("never")).unwrap();
-    let answer = inspector.get_as_of(never, past).await.unwrap();
-    assert_eq!(answer.then(), &Then::Nothing(MissReason::Absent));
+    let response = inspector.get_as_of(never, past).await.unwrap();
+    assert_eq!(response.then(), &Then::Nothing(MissReason::Absent));
 }
 
-/// The entries that the questions left, and no answer without one.
-fn recorded(entries: &[Entry], answers: &[Historical]) {
-    let asked = |entry: &&Entry| entry.op() == Op::CacheReadAsOf && entry.actor == "inspector";
-    assert!(entries.iter().filter(asked).count() >= answers.len());
-    for answer in answers {
-        let entry = &entries[usize::try_from(answer.read().seq().0).unwrap()];
+/// Checks that every response has its entry.
+fn recorded(entries: &[Entry], responses: &[Historical]) {
+    let is_lookup = |entry: &&Entry| entry.op() == Op::CacheReadAsOf && entry.actor == "inspector";
+    assert!(entries.iter().filter(is_lookup).count() >= responses.len());
+    for response in responses {
+        let entry = &entries[usize::try_from(response.read().seq().0).unwrap()];
         let Body::ReadAsOf(body) = &entry.body else {
             panic!("entry {} is {}", entry.seq, entry.op());
         };
-        assert_eq!(*entry, answer.read().entry);
+        assert_eq!(*entry, response.read().entry);
         assert_eq!(
             (entry.tenant.as_str(), entry.actor.as_str()),
             ("acme", "inspector")
         );
-        assert_eq!(entry.subject, Subject::Fingerprint(answer.fingerprint()));
-        assert_eq!(body.as_of, answer.size());
+        assert_eq!(entry.subject, Subject::Fingerprint(response.fingerprint()));
+        assert_eq!(body.as_of, response.size());
         let last = &entries[usize::try_from(body.as_of.0 - 1).unwrap()];
         match body.time {
-            None => assert_eq!(answer.time(), last.time),
+            None => assert_eq!(response.time(), last.time),
             Some(time) => {
                 let next = &entries[usize::try_from(body.as_of.0).unwrap()];
                 assert!(
@@ -192,48 +204,53 @@ fn recorded(entries: &[Entry], answers: &[Historical]) {
                     "{time}: {}",
                     body.as_of
                 );
-                assert_eq!(answer.time(), time);
+                assert_eq!(response.time(), time);
             }
         }
     }
 }
 
-/// A value that a node lost is had from another; one that all lost is said not to be kept.
-async fn loses_the_first_value(cluster: &Cluster, inspector: &Client, met: &Met) {
+/// A value that one node lost is fetched from another. One that all lost is reported as not kept.
+async fn loses_the_first_value(cluster: &Cluster, inspector: &Client, observation: &Observation) {
     let damage = |node| {
         let folder = cluster.folder(node).join("values");
-        let file = files_below(&folder).unwrap().into_iter().next().unwrap();
-        flip(&folder.join(file), IN_FIRST).unwrap();
+        let file = list_files(&folder).unwrap().into_iter().next().unwrap();
+        flip_bit(&folder.join(file), IN_FIRST).unwrap();
     };
     let leader = cluster.leader().await.unwrap();
     damage(leader);
-    let answer = inspector.get_as_of(met.about, Moment::After(met.seq)).await;
-    same(answer.unwrap().then(), met);
+    let response = inspector
+        .get_as_of(observation.about, Moment::After(observation.seq))
+        .await;
+    assert_matches(response.unwrap().then(), observation);
     cluster
         .nodes()
         .filter(|node| *node != leader)
         .for_each(damage);
-    let answer = inspector.get_as_of(met.about, Moment::After(met.seq)).await;
-    let answer = answer.unwrap();
+    let response = inspector
+        .get_as_of(observation.about, Moment::After(observation.seq))
+        .await;
+    let response = response.unwrap();
     assert!(
-        matches!(answer.then(), Then::NotKept(_)),
+        matches!(response.then(), Then::NotKept(_)),
         "{:?}",
-        answer.then()
+        response.then()
     );
 }
 
-/// INV-6 of the past: whoever is shown what was ACTIVE once had the right to, and left an entry.
+/// INV-6 for point-in-time lookups: everyone who gets a formerly ACTIVE value is authorized and
+/// leaves an entry.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_past_is_answered_as_it_was_by_size_and_time_to_auditors_with_an_entry_each() {
+async fn auditors_get_past_results_by_size_and_time_and_each_lookup_is_recorded() {
     let cluster = Setup::new(env!("CARGO_BIN_EXE_candor-jepsen"))
         .principal("acme", "inspector", &[Right::Audit])
         .principal("acme", "reader", &[Right::Read, Right::Write])
         .sections("[verifier]\nheal = false\n")
-        .found()
+        .bootstrap()
         .await
         .unwrap();
     let [service, inspector, ..] = clients(&cluster);
-    let all = live(&service).await;
+    let all = run_lifecycle(&service).await;
     let record = ResultOnlyFields {
         model_version: "1".to_owned(),
         computation_type: "fraud-check".to_owned(),
@@ -241,11 +258,14 @@ async fn the_past_is_answered_as_it_was_by_size_and_time_to_auditors_with_an_ent
         ..ResultOnlyFields::default()
     };
     let record = service.set_attested(&record, "fraud", TTL).await.unwrap();
-    let answers = asked_again(&inspector, &all).await;
+    let responses = look_up_each_step(&inspector, &all).await;
     refuses(&cluster, &all, record.fingerprint).await;
     cluster.settle().await.unwrap();
-    cluster.same_ledgers().unwrap();
-    recorded(&cluster.entries(2).unwrap(), &answers);
-    let first = all.iter().find(|met| met.found.is_ok()).unwrap();
+    cluster.compare_ledgers().unwrap();
+    recorded(&cluster.entries(2).unwrap(), &responses);
+    let first = all
+        .iter()
+        .find(|observation| observation.result.is_ok())
+        .unwrap();
     loses_the_first_value(&cluster, &inspector, first).await;
 }

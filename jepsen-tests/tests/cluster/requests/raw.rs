@@ -1,4 +1,4 @@
-//! Requests as they travel, under ids that a test chooses.
+//! Raw gRPC requests with request IDs chosen by the test.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ impl Raw {
         Ok(reply.into_inner().result.unwrap())
     }
 
-    /// Sets; the answer comes when it is committed.
+    /// Sends a set that is acknowledged once it is committed.
     pub async fn set(
         &self,
         request_id: &str,
@@ -92,7 +92,7 @@ pub fn fingerprint(name: &str) -> Fingerprint {
     fields(name).to_fingerprint_fields().unwrap().fingerprint()
 }
 
-/// The stable code of a refusal.
+/// Returns the stable code of an error status.
 pub fn code(status: &Status) -> String {
     let info = status.get_details_error_info();
     info.map_or_else(|| format!("{status:?}"), |info| info.reason)

@@ -6,11 +6,11 @@ use std::time::Duration;
 use candor_client::{Client, Error, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 use serde_json::{Value, json};
 
-use super::super::common::founded;
+use super::super::common::new_cluster;
 
-/// A model that stops at `max_tokens`, and how often it was asked.
-fn answer(request: &str, asked: &AtomicU32) -> String {
-    asked.fetch_add(1, Ordering::Relaxed);
+/// A mock model that stops at `max_tokens` and counts its calls.
+fn response(request: &str, model_calls: &AtomicU32) -> String {
+    model_calls.fetch_add(1, Ordering::Relaxed);
     let request: Value = serde_json::from_str(request).unwrap();
     let tokens = request["max_tokens"].as_u64().unwrap();
     "word ".repeat(usize::try_from(tokens).unwrap())
@@ -18,8 +18,8 @@ fn answer(request: &str, asked: &AtomicU32) -> String {
 
 #[rustfmt::skip]
 #[expect(clippy::duration_suboptimal_units, reason = "as it stands in the README")]
-async fn example(client: &Client, request: String, asked: &AtomicU32) -> Result<String, Error> {
-    let call_llm = async |request: &String| Ok::<_, Error>(answer(request, asked));
+async fn example(client: &Client, request: String, model_calls: &AtomicU32) -> Result<String, Error> {
+    let call_llm = async |request: &String| Ok::<_, Error>(response(request, model_calls));
 // The whole JSON request counts, so another `max_tokens` never gets this answer.
 let fields = FieldsWithParameters::of_request(&request, "2024-07-18", HARDWARE_UNDISCLOSED)?;
 if let Some(result) = client.get_verified(&fields).await? {
@@ -44,9 +44,9 @@ async fn the_readme_s_example_never_gives_a_request_the_answer_of_another_max_to
         "the SDK's first example must take the whole request too"
     );
 
-    let cluster = founded().await;
+    let cluster = new_cluster().await;
     let client = cluster.client("service-a").unwrap();
-    let asked = AtomicU32::new(0);
+    let model_calls = AtomicU32::new(0);
     for round in ["the model answers", "the ledger answers"] {
         for max_tokens in [20, 2_000, 21] {
             let request = json!({
@@ -55,9 +55,11 @@ async fn the_readme_s_example_never_gives_a_request_the_answer_of_another_max_to
                 "max_tokens": max_tokens,
                 "temperature": 0,
             });
-            let answer = example(&client, request.to_string(), &asked).await.unwrap();
-            assert_eq!(answer.split_whitespace().count(), max_tokens, "{round}");
+            let response = example(&client, request.to_string(), &model_calls)
+                .await
+                .unwrap();
+            assert_eq!(response.split_whitespace().count(), max_tokens, "{round}");
         }
-        assert_eq!(asked.load(Ordering::Relaxed), 3, "{round}");
+        assert_eq!(model_calls.load(Ordering::Relaxed), 3, "{round}");
     }
 }

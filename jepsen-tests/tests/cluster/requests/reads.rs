@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use candor_client::{Client, GetOptions, Lookup, SetItem};
-use candor_jepsen::harness::{Cluster, PATIENCE, Setup};
+use candor_jepsen::harness::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_jepsen::workload::{TTL, fields, get_all, seed};
 use candor_ledger::entry::{Entry, Op};
 use candor_ledger::ids::RequestId;
@@ -16,22 +16,22 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 const CLIENTS: usize = 8;
-/// One at a time, so many of them under way for each client.
+/// The number of single gets per client, and how many are in flight at once.
 const SINGLE_EACH: usize = 500;
-const UNDER_WAY: usize = 32;
-/// And in batches.
+const IN_FLIGHT: usize = 32;
+/// The number of batches per client, and their size.
 const BATCHES_EACH: usize = 15;
 const BATCH: usize = 50;
 const GETS: usize = CLIENTS * (SINGLE_EACH + BATCHES_EACH * BATCH);
 const _: () = assert!(GETS == 10_000);
-/// Computations that are asked for; every other one has a result, in one of two tenants.
+/// The number of keys. Every other one has a result, in one of the two tenants.
 const NAMES: usize = 64;
 
-/// An answered get: who asked, and whether a value came.
-type Answered = (RequestId, String, bool);
+/// A completed get: its request ID, its actor, and whether it was a hit.
+type CompletedGet = (RequestId, String, bool);
 
-/// INV-6, INV-9: every get has its entry, under its own id and in its own principal's name, also
-/// when its node died and it was sent again.
+/// INV-6, INV-9: every get has an entry with its own ID and principal, even if its node was killed
+/// and it was retried.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn ten_thousand_gets_by_eight_clients_leave_ten_thousand_entries_that_name_them() {
     let seed = seed();
@@ -39,7 +39,7 @@ async fn ten_thousand_gets_by_eight_clients_leave_ten_thousand_entries_that_name
     for reader in 0..CLIENTS {
         setup = setup.principal(tenant(reader), &actor(reader), &[Right::Read]);
     }
-    let mut cluster = setup.found().await.unwrap();
+    let mut cluster = setup.bootstrap().await.unwrap();
     set_every_other(&cluster).await;
 
     let started = Instant::now();
@@ -47,36 +47,40 @@ async fn ten_thousand_gets_by_eight_clients_leave_ten_thousand_entries_that_name
     for reader in 0..CLIENTS {
         let first = u64::try_from(reader % 3 + 1).unwrap();
         let settings = cluster.client_builder(&actor(reader), first).unwrap();
-        // Every get is answered in the end, however often it has to be sent.
-        let settings = settings.retries_max(1_000_000).timeout(PATIENCE);
+        // Retry until every get has a response.
+        let settings = settings.retries_max(1_000_000).timeout(WAIT_TIMEOUT);
         let client = settings.build().unwrap();
         let rng = Rng::seed_from_u64(seed.wrapping_add(u64::try_from(reader).unwrap()));
         readers.spawn(read(client, reader, rng));
     }
-    // Two of the nodes that are being asked die and come back, the leader first.
+    // Kill and restart the leader twice during the load.
     for _ in 0..2 {
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
         let leader = cluster.leader().await.unwrap();
         cluster.kill(leader).unwrap();
         cluster.start(leader).await.unwrap();
     }
-    let mut answered = BTreeMap::new();
+    let mut completed = BTreeMap::new();
     while let Some(reader) = readers.join_next().await {
         for (id, actor, hit) in reader.unwrap() {
-            assert_eq!(answered.insert(id, (actor, hit)), None, "{id} stands twice");
+            assert_eq!(
+                completed.insert(id, (actor, hit)),
+                None,
+                "duplicate ID {id}"
+            );
         }
     }
     let took = started.elapsed();
-    assert_eq!(answered.len(), GETS);
+    assert_eq!(completed.len(), GETS);
 
     cluster.settle().await.unwrap();
-    cluster.same_ledgers().unwrap();
+    cluster.compare_ledgers().unwrap();
     let entries = cluster.entries(1).unwrap();
     let reads: Vec<&Entry> = entries.iter().filter(|entry| is_read(entry)).collect();
     let mut ids = BTreeSet::new();
     for entry in &reads {
         let id = entry.request_id.unwrap();
-        let (actor, hit) = &answered[&id];
+        let (actor, hit) = &completed[&id];
         assert_eq!(&entry.actor, actor, "entry {}", entry.seq);
         let reader = actor.strip_prefix("reader-").unwrap().parse().unwrap();
         assert_eq!(entry.tenant, tenant(reader), "entry {}", entry.seq);
@@ -120,31 +124,31 @@ async fn set_every_other(cluster: &Cluster) {
     }
 }
 
-/// All gets of one client: some by themselves, some in batches, in random order of computations.
-async fn read(client: Client, reader: usize, mut rng: Rng) -> Vec<Answered> {
-    let under_way = Arc::new(Semaphore::new(UNDER_WAY));
+/// Sends all gets of one client, some singly and some in batches, for random keys.
+async fn read(client: Client, reader: usize, mut rng: Rng) -> Vec<CompletedGet> {
+    let in_flight = Arc::new(Semaphore::new(IN_FLIGHT));
     let mut gets = JoinSet::new();
     for number in 0..SINGLE_EACH + BATCHES_EACH {
         let count = if number < SINGLE_EACH { 1 } else { BATCH };
         let names: Vec<usize> = (0..count).map(|_| rng.random_range(0..NAMES)).collect();
-        let permit = Arc::clone(&under_way).acquire_owned().await.unwrap();
+        let permit = Arc::clone(&in_flight).acquire_owned().await.unwrap();
         let client = client.clone();
         gets.spawn(async move {
-            let answers = ask(&client, &names).await;
+            let responses = get_names(&client, &names).await;
             drop(permit);
-            let pairs = names.into_iter().zip(answers);
-            let checked = pairs.map(|(name, answer)| check(reader, name, &answer));
+            let pairs = names.into_iter().zip(responses);
+            let checked = pairs.map(|(name, response)| check(reader, name, &response));
             checked.collect::<Vec<_>>()
         });
     }
-    let mut answered = Vec::new();
+    let mut completed = Vec::new();
     while let Some(done) = gets.join_next().await {
-        answered.extend(done.unwrap());
+        completed.extend(done.unwrap());
     }
-    answered
+    completed
 }
 
-async fn ask(client: &Client, names: &[usize]) -> Vec<Lookup> {
+async fn get_names(client: &Client, names: &[usize]) -> Vec<Lookup> {
     let names: Vec<_> = names.iter().map(ToString::to_string).collect();
     if let [name] = &names[..] {
         let options = GetOptions::default();
@@ -153,9 +157,9 @@ async fn ask(client: &Client, names: &[usize]) -> Vec<Lookup> {
     get_all(client, &names).await.unwrap()
 }
 
-fn check(reader: usize, name: usize, answer: &Lookup) -> Answered {
+fn check(reader: usize, name: usize, response: &Lookup) -> CompletedGet {
     let is_held = name.is_multiple_of(2) && tenant(reader) == "acme";
-    let (id, hit) = match answer {
+    let (id, hit) = match response {
         Lookup::Hit(verified) => {
             assert_eq!(&verified.value()[..], name.to_string().as_bytes());
             (verified.about().request_id, true)
