@@ -5,7 +5,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::check::{Blamed, IssuedReceipt, ObservedCheckpoint};
-use crate::history::{Completion, Event, EventKind, Fault, History, Invocation, Process, Step};
+use crate::history::{
+    Completion, Event, EventKind, Fault, History, Invocation, Malformed, Operation, Process, Step,
+};
 
 /// Records the events of the clients, the nemesis and the observer, in one order and on one clock.
 ///
@@ -93,6 +95,14 @@ impl Recorder {
             time,
             note: checkpoint,
         });
+    }
+
+    /// Returns the operations so far.
+    ///
+    /// # Errors
+    /// Fails if the history is malformed.
+    pub fn operations(&self) -> Result<Vec<Operation>, Malformed> {
+        self.recording().history.operations()
     }
 
     /// Takes everything recorded so far. Call it once, at the end.

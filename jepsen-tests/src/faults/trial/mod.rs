@@ -30,7 +30,7 @@ use crate::harness::injectors::Clocks;
 use crate::harness::loop_disk::LoopDisk;
 use crate::harness::network::{Network, PacketCounts};
 use crate::harness::{Cluster, Setup, Testbed, WAIT_TIMEOUT, directories};
-use crate::history::F;
+use crate::history::{F, Operation};
 use crate::recording::{ClientPlan, Clients, Recorder, RunFiles, TIMEOUT, TRY_TIMEOUT};
 
 /// The actor of all clients.
@@ -65,7 +65,8 @@ pub struct Plan {
     pub clients: u64,
     /// The duration of the faults.
     pub faults: Duration,
-    /// The duration of the fault-free period afterwards.
+    /// The duration of the fault-free period afterwards. With [`Bounds::RELAXED`], it is extended
+    /// until there are enough responses.
     pub quiet: Duration,
     /// The classes of faults beyond those of processes and leadership.
     pub fault_classes: BTreeSet<FaultClass>,
@@ -220,7 +221,11 @@ async fn drive(
     nemesis.run(&schedule).await?;
     let left = std::mem::take(&mut nemesis.left);
     drop(nemesis);
+    let healed_ns = u64::try_from(origin.elapsed().as_nanos())?;
     tokio::time::sleep(plan.quiet).await;
+    if plan.bounds == Bounds::RELAXED {
+        wait_for_responses(&recorder, plan.min_ok, healed_ns).await?;
+    }
     clients.finish().await?;
     let leader_changes = observer.finish().await?;
 
@@ -248,6 +253,39 @@ async fn drive(
     };
     stored.write(&plan.folder)?;
     Ok(leader_changes)
+}
+
+/// Extends the quiet period until the history has the responses that the checkers require, so that
+/// the verdict does not depend on the machine's speed. Gives up if the cluster stops making progress,
+/// which the checkers then report.
+async fn wait_for_responses(
+    recorder: &Recorder,
+    min_ok: u64,
+    healed_ns: u64,
+) -> anyhow::Result<()> {
+    let (mut fewest, mut progress_at) = (u64::MAX, Instant::now());
+    while progress_at.elapsed() < WAIT_TIMEOUT {
+        let missing = missing_responses(&recorder.operations()?, min_ok, healed_ns)?;
+        if missing == 0 {
+            break;
+        }
+        if missing < fewest {
+            (fewest, progress_at) = (missing, Instant::now());
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    Ok(())
+}
+
+/// Counts the responses still needed: `min_ok` in total and one per function for `coverage`, and one
+/// change invoked after the last fault for `liveness`.
+fn missing_responses(all: &[Operation], min_ok: u64, healed_ns: u64) -> anyhow::Result<u64> {
+    let ok = || all.iter().filter(|op| op.response().is_some());
+    let is_unseen = |f: &F| !ok().any(|op| op.invocation.f() == *f);
+    let unseen = F::ALL.into_iter().filter(is_unseen).count();
+    let has_recovered = ok().any(|op| op.invoked_ns >= healed_ns && op.invocation.f().is_change());
+    let below_minimum = min_ok.saturating_sub(u64::try_from(ok().count())?);
+    Ok(below_minimum + u64::try_from(unseen)? + u64::from(!has_recovered))
 }
 
 /// Waits until the files of the settled nodes are identical.
