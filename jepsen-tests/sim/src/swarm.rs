@@ -100,16 +100,16 @@ pub(crate) struct Overrides {
 impl Overrides {
     /// Returns the command-line arguments that reproduce these overrides.
     pub(crate) fn to_arguments(&self) -> Vec<String> {
-        let mut to_arguments = vec!["--seconds".to_owned(), self.seconds.to_string()];
+        let mut arguments = vec!["--seconds".to_owned(), self.seconds.to_string()];
         for (flag, kinds) in [("--with", &self.with), ("--without", &self.without)] {
             if !kinds.is_empty() {
                 let names: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
-                to_arguments.extend([flag.to_owned(), names.join(",")]);
+                arguments.extend([flag.to_owned(), names.join(",")]);
             }
         }
         let pace = self.pace.iter();
-        to_arguments.extend(pace.flat_map(|pace| ["--pace".to_owned(), pace.to_string()]));
-        to_arguments
+        arguments.extend(pace.flat_map(|pace| ["--pace".to_owned(), pace.to_string()]));
+        arguments
     }
 }
 

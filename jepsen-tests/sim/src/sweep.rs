@@ -161,8 +161,8 @@ impl Arguments {
         for report in results.values().flatten() {
             all.add(&report.covered);
         }
-        let (count, to_arguments) = (self.count, self.overrides.to_arguments().join(" "));
-        let command = format!("cargo sim sweep --from {from} --count {count} {to_arguments}");
+        let (count, flags) = (self.count, self.overrides.to_arguments().join(" "));
+        let command = format!("cargo sim sweep --from {from} --count {count} {flags}");
         all.write(file, "Simulation", &command)?;
         let kinds: Vec<&str> = Kind::value_variants()
             .iter()
