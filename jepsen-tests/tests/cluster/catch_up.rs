@@ -60,7 +60,7 @@ async fn an_absent_and_a_new_node_catch_up_despite_killed_leaders_and_a_forging_
     let acknowledged = load.finish().await.unwrap();
 
     let log = cluster.log_text(joining);
-    let refused = "a peer sent entries that are not those that were sealed node=1";
+    let refused = "a peer sent entries that do not match the signed checkpoint node=1";
     assert!(log.contains(refused), "the forger was not logged");
     for node in [absent, joining] {
         let log = cluster.log_text(node);

@@ -181,13 +181,16 @@ async fn startup_repairs_what_it_can_derive_and_reports_the_rest() {
 const NEEDS_OPERATOR: [(&str, [&str; 2]); 2] = [
     (
         "keys/log.key",
-        ["candor keys install", "the log keys here are not those"],
+        [
+            "candor keys install",
+            "the log keys on this node do not match",
+        ],
     ),
     (
         "raft/",
         [
-            "add a new node with an empty folder",
-            "a start would refuse the Raft log",
+            "add a new node with an empty directory",
+            "cannot restart until a snapshot replaces it",
         ],
     ),
 ];

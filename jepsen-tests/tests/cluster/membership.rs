@@ -337,7 +337,7 @@ async fn a_wiped_cloned_or_rolled_back_node_is_refused_under_its_old_id() {
     let genesis = leader.identity().await.unwrap().genesis.to_vec();
     let itself = cluster.operator(victim).unwrap();
     itself.prepare_genesis(genesis).await.unwrap();
-    refused(&cluster, "its folder was wiped or replaced").await;
+    refused(&cluster, "its data directory was wiped or replaced").await;
     set(&client, 14).await;
     assert_no_part(&cluster, victim).await;
 

@@ -446,7 +446,7 @@ async fn a_call_forwarded_to_a_paused_leader_fails_once_another_leads() {
     };
     check("a paused leader", response, &lost);
     // The cause must be the election or unanswered votes, not the deadline or the connection.
-    let by_silence = ["leads no more", "dialled anew"];
+    let by_silence = ["lost leadership", "reconnecting"];
     assert!(
         by_silence.iter().any(|why| status.message().contains(why)),
         "{status:?}"

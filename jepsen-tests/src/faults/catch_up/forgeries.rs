@@ -22,9 +22,9 @@ pub const FORGERS: [u64; 3] = [1, 2, 3];
 
 /// The lines that a node must have logged after fetching from all of them.
 pub(super) const NAMED: [&str; 3] = [
-    "a peer sent entries that are not those that were sealed node=1",
+    "a peer sent entries that do not match the signed checkpoint node=1",
     "a source's files are damaged node=2",
-    "a peer sent entries that are not those that were sealed node=3",
+    "a peer sent entries that do not match the signed checkpoint node=3",
 ];
 
 /// The planted forgeries, with the data to undo them.
