@@ -8,29 +8,29 @@ use candor_ledger::ids::RequestId;
 use candor_proto::cache_v1 as wire;
 use tokio::time::Instant;
 
-use crate::answer::output::{FromOutput, Lookup};
-use crate::answer::recorded::{Attested, Recorded, Revoked};
 use crate::client::Client;
 use crate::error::{Doubt, Error};
-use crate::nodes::call::Kind;
-use crate::nodes::change::Made;
-use crate::nodes::endpoint::Line;
-use crate::nodes::gather::GetOne;
-use crate::nodes::inner::Inner;
-use crate::nodes::writes::knowing;
 use crate::proof::unproven::Unproven;
-use crate::question::fields::{Fields, name};
-use crate::question::item::SetItem;
-use crate::question::options::{ChangeOptions, GetOptions, SetOptions, WaitFor, acknowledgement};
+use crate::request::fields::{Fields, name};
+use crate::request::item::SetItem;
+use crate::request::options::{ChangeOptions, GetOptions, SetOptions, WaitFor, acknowledgement};
+use crate::response::output::{FromOutput, Lookup};
+use crate::response::recorded::{Attested, Recorded, Revoked};
+use crate::transport::call::Kind;
+use crate::transport::change::Made;
+use crate::transport::endpoint::Line;
+use crate::transport::inner::Inner;
+use crate::transport::lookup_queue::GetOne;
+use crate::transport::write_cache::knowing;
 use crate::verify::lookup::Found;
 use crate::verify::{change, lookup, tagged};
 
 mod batch;
-mod gather;
-mod wire_form;
+mod coalesce;
+mod convert;
 
-use gather::Departed;
-use wire_form::{semantic_to_wire, set_item};
+use coalesce::Departed;
+use convert::{semantic_to_wire, set_item};
 
 impl Client {
     /// Looks a result up and returns its value only if every check holds; `None` when there is

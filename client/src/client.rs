@@ -9,18 +9,18 @@ use candor_ledger::signature::KeySet;
 use candor_proto::tls::TlsFiles;
 
 use crate::config::{Config, ConfigError, Connection};
+use crate::environment::Surroundings;
 use crate::error::Error;
-use crate::nodes::blame::{Blamed, Blames};
-use crate::nodes::endpoint::Endpoints;
-use crate::nodes::gather::Gathering;
-use crate::nodes::inner::Inner;
-use crate::nodes::memory::Memory;
-use crate::nodes::request_id::IdMint;
-use crate::nodes::retry::Budget;
-use crate::nodes::trust::Trust;
-use crate::nodes::writes::Writes;
-use crate::question::privacy::TenantKey;
-use crate::surroundings::Surroundings;
+use crate::request::privacy::TenantKey;
+use crate::transport::checkpoint_store::Memory;
+use crate::transport::endpoint::Endpoints;
+use crate::transport::inner::Inner;
+use crate::transport::lookup_queue::Gathering;
+use crate::transport::penalty::{Blamed, Blames};
+use crate::transport::request_id::IdMint;
+use crate::transport::retry::Budget;
+use crate::transport::trust::Trust;
+use crate::transport::write_cache::Writes;
 
 /// How old the checkpoint that proves a hit may be when nothing else is said.
 pub const MAX_AGE: Duration = Duration::from_secs(10);

@@ -26,8 +26,8 @@ use candor_proto::tls::{TlsError, TlsFiles};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
-use crate::question::privacy::TenantKey;
-use crate::surroundings;
+use crate::environment;
+use crate::request::privacy::TenantKey;
 
 /// Where a client configuration lies when nothing else is said: what `candor dev` writes.
 pub const DEV_CONFIG: &str = ".candor-dev/client.toml";
@@ -157,7 +157,7 @@ impl Config {
                     "and `token_file` exclude each other",
                 ));
             }
-            (None, None) => surroundings::environment(TOKEN_VARIABLE)
+            (None, None) => environment::environment(TOKEN_VARIABLE)
                 .map(|token| token.to_string_lossy().trim().to_owned()),
             (token, None) => token,
             (None, Some(name)) => Some(text_of(&beside(&name))?.trim().to_owned()),
@@ -235,7 +235,7 @@ pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     if let Some(path) = given {
         return Ok(path.to_owned());
     }
-    if let Some(path) = surroundings::environment(CONFIG_VARIABLE) {
+    if let Some(path) = environment::environment(CONFIG_VARIABLE) {
         return Ok(path.into());
     }
     let dev = PathBuf::from(DEV_CONFIG);

@@ -11,7 +11,7 @@ use candor_proto::ErrorCode;
 use crate::config::ConfigError;
 use crate::proof::misbehaviour::Misbehaviour;
 use crate::proof::unproven::Unproven;
-use crate::question::privacy::OpenError;
+use crate::request::privacy::OpenError;
 
 /// Why a call gave no verified answer.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -63,63 +63,63 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-mod answer;
+mod atomic_file;
 mod audit;
 mod cache;
 mod client;
 mod config;
-mod durable;
+mod dial;
+mod environment;
 mod error;
-mod nodes;
 pub mod operator;
-mod past;
+mod point_in_time;
 mod proof;
-mod question;
 mod range;
 mod record;
-mod secure;
+mod request;
+mod response;
 mod source;
-mod surroundings;
+mod transport;
 mod verify;
 
-pub use answer::output::{About, FromOutput, Lookup, Missed, Verified};
-#[cfg(feature = "page")]
-pub use answer::page::PageError;
-pub use answer::past::{PastLookup, PastOutcome, PastTrail, PastValue};
-/// Old names.
-pub use answer::past::{
-    PastLookup as Historical, PastOutcome as Then, PastValue as HistoricalValue,
-};
-pub use answer::recorded::{Attested, RecordContent, Recorded, Revoked, Sealed};
-pub use answer::report::{ComplianceReport, Counts};
-pub use answer::story::{Chapter, Step, Story};
-pub use answer::trail::{AuditTrail, TrailEntry};
 pub use audit::AttestSigner;
 pub use client::{ATTEMPT_TIMEOUT, Client, ClientBuilder, MAX_AGE, TIMEOUT};
 pub use config::{
     CONFIG_VARIABLE, Config, ConfigError, Connection, DEV_CONFIG, TOKEN_VARIABLE, find_config,
 };
+pub use environment::{Surroundings, tls_from_environment};
 pub use error::{Error, Fault};
-pub use nodes::blame::Blamed;
 pub use operator::Operator;
 pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};
 pub use proof::unproven::Unproven;
-pub use question::fields::{
+pub use range::{Located, RangeItem, RangeReader};
+pub use record::deduplicate::Repeats;
+pub use record::{Found, NextPage};
+pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,
 };
-pub use question::finish::{finish_reason, is_cut_short};
-pub use question::item::SetItem;
-pub use question::options::{ChangeOptions, GetOptions, Moment, SetOptions, WaitFor};
-pub use question::parameters::{ParameterValue, Parameters};
-pub use question::privacy::{OpenError, TenantKey, TenantKeyError};
-pub use question::record::{NewContent, NewRecord, Search};
-pub use question::request::{HARDWARE_UNDISCLOSED, prompt_hash};
-pub use range::{Located, RangeItem, RangeReader};
-pub use record::repeated::Repeats;
-pub use record::{Found, NextPage};
+pub use request::finish_reason::{finish_reason, is_cut_short};
+pub use request::inference::{HARDWARE_UNDISCLOSED, prompt_hash};
+pub use request::item::SetItem;
+pub use request::options::{ChangeOptions, GetOptions, Moment, SetOptions, WaitFor};
+pub use request::parameters::{ParameterValue, Parameters};
+pub use request::privacy::{OpenError, TenantKey, TenantKeyError};
+pub use request::record::{NewContent, NewRecord, Search};
+pub use response::output::{About, FromOutput, Lookup, Missed, Verified};
+#[cfg(feature = "page")]
+pub use response::page::PageError;
+pub use response::point_in_time::{PastLookup, PastOutcome, PastTrail, PastValue};
+/// Old names.
+pub use response::point_in_time::{
+    PastLookup as Historical, PastOutcome as Then, PastValue as HistoricalValue,
+};
+pub use response::recorded::{Attested, RecordContent, Recorded, Revoked, Sealed};
+pub use response::report::{ComplianceReport, Counts};
+pub use response::story::{Chapter, Step, Story};
+pub use response::trail::{AuditTrail, TrailEntry};
 pub use source::Source;
-pub use surroundings::{Surroundings, tls_from_environment};
+pub use transport::penalty::Blamed;
 
 /// Where certificates and keys for `https` endpoints lie.
 pub use candor_proto::tls::{OwnFiles, TlsError, TlsFiles};

@@ -13,10 +13,10 @@ use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
 use candor_proto::whole::Whole;
 use tonic::{Response, Status};
 
+use crate::environment::Surroundings;
 use crate::error::Error;
-use crate::nodes::endpoint::Endpoints;
-use crate::nodes::trust::follow;
-use crate::surroundings::Surroundings;
+use crate::transport::endpoint::Endpoints;
+use crate::transport::trust::follow;
 
 /// The messages of `candor.cluster.v1`, as they travel.
 pub use candor_proto::cluster_v1 as messages;

@@ -11,13 +11,13 @@ use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as Wanted;
 use candor_proto::audit_v1::range_item::Item;
 
-use crate::answer::recorded::Recorded;
 use crate::client::Client;
 use crate::error::{Doubt, Error};
-use crate::nodes::endpoint::Line;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::entry::hashes;
 use crate::proof::unproven::Unproven;
+use crate::response::recorded::Recorded;
+use crate::transport::endpoint::Line;
 
 /// Positions that are looked at for the time of one entry: there is a seal among so many, unless the
 /// groups are large.

@@ -12,27 +12,27 @@ use candor_ledger::ids::{RequestId, Seq};
 use candor_proto::record_v1 as wire;
 use zeroize::Zeroizing;
 
-use crate::answer::recorded::{RecordContent, Recorded};
-use crate::answer::story::Story;
-use crate::answer::trail::AuditTrail;
 use crate::client::Client;
 use crate::error::{Doubt, Error};
-use crate::nodes::call::Kind;
-use crate::nodes::change::Made;
-use crate::nodes::endpoint::Line;
-use crate::nodes::inner::Inner;
-use crate::nodes::rounds::{ItemOutcome, Round, complete, done};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
-use crate::question::options::{ChangeOptions, acknowledgement};
-use crate::question::privacy::TenantKey;
-use crate::question::record::{KEY_ROLE, NewContent, NewRecord, Search};
 use crate::record::schema::Lives;
+use crate::request::options::{ChangeOptions, acknowledgement};
+use crate::request::privacy::TenantKey;
+use crate::request::record::{KEY_ROLE, NewContent, NewRecord, Search};
+use crate::response::recorded::{RecordContent, Recorded};
+use crate::response::story::Story;
+use crate::response::trail::AuditTrail;
+use crate::transport::batch::{ItemOutcome, Round, complete, done};
+use crate::transport::call::Kind;
+use crate::transport::change::Made;
+use crate::transport::endpoint::Line;
+use crate::transport::inner::Inner;
 use crate::verify::entry::{proved, recorded};
-use crate::verify::own::own_entry;
+use crate::verify::own_entry::own_entry;
 use crate::verify::{operation, tagged};
 
-pub(crate) mod repeated;
+pub(crate) mod deduplicate;
 mod schema;
 
 /// Most records of one call; more are sent in several.
@@ -341,7 +341,7 @@ impl Client {
             self.inner.open(record, &key.media_type, key.value)?
         };
         let secret = Zeroizing::new(String::from_utf8_lossy(&secret).into_owned());
-        let forged = crate::question::privacy::OpenError::Forged;
+        let forged = crate::request::privacy::OpenError::Forged;
         let key = match TenantKey::parse_secret_text(&secret) {
             Ok(key) if media_type == KEY_MEDIA_TYPE => key,
             _ => return Err(not_opened(forged)),

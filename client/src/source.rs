@@ -11,9 +11,9 @@ use candor_proto::ErrorCode;
 use candor_proto::audit_v1 as wire;
 use tonic::{Response, Status};
 
+use crate::environment::Surroundings;
 use crate::error::Error;
-use crate::nodes::endpoint::{Endpoints, Line};
-use crate::surroundings::Surroundings;
+use crate::transport::endpoint::{Endpoints, Line};
 
 /// A question that meets a passing trouble is asked again after so many pauses, each twice the one
 /// before: 3 seconds in all, enough for an election.

@@ -15,8 +15,8 @@ pub(crate) mod change;
 pub(crate) mod entry;
 pub(crate) mod lifecycle;
 pub(crate) mod lookup;
-pub(crate) mod own;
-pub(crate) mod past;
+pub(crate) mod own_entry;
+pub(crate) mod point_in_time;
 
 use std::time::Duration;
 

@@ -5,17 +5,17 @@
 
 use std::fmt;
 
-#[cfg(feature = "check")]
-mod check;
+mod import;
 mod lifecycle;
-mod spelled;
-mod times;
-
+mod timestamp;
 #[cfg(feature = "check")]
-pub use check::{check, check_text};
+mod validate;
+
+pub use import::{Spelled, Spelling, names_subject, names_time, read, subject};
 pub use lifecycle::follows;
-pub use spelled::{Spelled, Spelling, names_subject, names_time, read, subject};
-pub use times::{Dates, order_of, parse as parse_time};
+pub use timestamp::{Dates, order_of, parse as parse_time};
+#[cfg(feature = "check")]
+pub use validate::{check, check_text};
 
 /// What the check of a record found.
 #[derive(Clone, Debug, PartialEq, Eq)]

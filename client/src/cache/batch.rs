@@ -9,19 +9,19 @@ use candor_ledger::ids::RequestId;
 use candor_proto::cache_v1 as wire;
 
 use super::{millis, semantic_to_wire, set_item, taken};
-use crate::answer::output::Lookup;
-use crate::answer::recorded::Attested;
 use crate::client::Client;
 use crate::error::{Doubt, Error};
-use crate::nodes::call::Kind;
-use crate::nodes::endpoint::Line;
-use crate::nodes::gather::GetOne;
-use crate::nodes::inner::Inner;
-use crate::nodes::rounds::{ItemOutcome, Round, complete, done};
-use crate::nodes::writes::knowing;
-use crate::question::fields::Fields;
-use crate::question::item::SetItem;
-use crate::question::options::{GetOptions, WaitFor, acknowledgement};
+use crate::request::fields::Fields;
+use crate::request::item::SetItem;
+use crate::request::options::{GetOptions, WaitFor, acknowledgement};
+use crate::response::output::Lookup;
+use crate::response::recorded::Attested;
+use crate::transport::batch::{ItemOutcome, Round, complete, done};
+use crate::transport::call::Kind;
+use crate::transport::endpoint::Line;
+use crate::transport::inner::Inner;
+use crate::transport::lookup_queue::GetOne;
+use crate::transport::write_cache::knowing;
 use crate::verify::{change, lookup};
 
 /// Most items of one call; more are sent in several.

@@ -15,7 +15,7 @@ use candor_ledger::text;
 use candor_ledger::tree::NodeHash;
 use serde::{Deserialize, Serialize};
 
-use crate::durable;
+use crate::atomic_file;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::entry::{Flaw, Shown};
 
@@ -128,7 +128,7 @@ impl Misbehaviour {
             digest.get(..16).unwrap_or(&digest)
         );
         let path = folder.join(name);
-        durable::replace(&path, &json)?;
+        atomic_file::replace(&path, &json)?;
         self.file = Some(path);
         Ok(())
     }

@@ -8,7 +8,7 @@ use candor_ledger::fingerprint::FieldError;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::question::record::{NewRecord, Search};
+use crate::request::record::{NewRecord, Search};
 
 /// The kind of record that tells the life of a model.
 const MODEL: &str = "model";

@@ -9,13 +9,13 @@ use candor_proto::cache_v1::set_result::Outcome;
 use candor_proto::cache_v1::{SetResult, Written};
 use candor_proto::unix_us;
 
-use super::own::{Asked, own_entry};
+use super::own_entry::{Asked, own_entry};
 use super::{operation, tagged};
-use crate::answer::recorded::Attested;
 use crate::error::{Doubt, Error};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
-use crate::question::item::SetItem;
+use crate::request::item::SetItem;
+use crate::response::recorded::Attested;
 
 /// Checks one result of a set or a batch. An error of an item is not for here.
 pub(crate) fn set(

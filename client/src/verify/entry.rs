@@ -5,12 +5,12 @@ use std::sync::Arc;
 use candor_ledger::entry::Entry;
 use candor_proto::audit_v1::Proof;
 
-use crate::answer::recorded::{Recorded, Sealed};
 use crate::error::Doubt;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::entry::{Flaw, Shown};
 use crate::proof::misbehaviour::Misbehaviour;
 use crate::proof::unproven::Unproven;
+use crate::response::recorded::{Recorded, Sealed};
 
 /// An entry of a reply: proved to lie under the reply's checkpoint, or newer than that and the
 /// endpoint's word.

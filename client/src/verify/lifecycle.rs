@@ -6,11 +6,11 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_proto::audit_v1::{ListLifecycleResponse, Proof};
 
 use super::entry::recorded;
-use crate::answer::recorded::Recorded;
-use crate::answer::trail::TrailEntry;
 use crate::error::Doubt;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
+use crate::response::recorded::Recorded;
+use crate::response::trail::TrailEntry;
 
 /// A lifecycle as far as it has been read.
 #[derive(Clone, Debug)]

@@ -12,13 +12,13 @@ use candor_proto::cache_v1::get_result::Outcome;
 use candor_proto::cache_v1::{GetResult, Hit, Miss};
 
 use super::entry::proved;
-use super::own::{Asked, own_entry};
+use super::own_entry::{Asked, own_entry};
 use super::{CLOCK_TOLERANCE, after, fresh, operation, tagged};
-use crate::answer::output::{About, Lookup, Missed, Verified};
-use crate::answer::recorded::Recorded;
 use crate::error::Doubt;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
+use crate::response::output::{About, Lookup, Missed, Verified};
+use crate::response::recorded::Recorded;
 
 /// A get as it was asked.
 #[derive(Clone, Debug)]

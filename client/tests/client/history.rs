@@ -8,12 +8,12 @@ use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 
-use crate::world::{self, Keys, ORIGIN, Shared, World, lock};
+use crate::mock::{self, Keys, ORIGIN, Shared, World, lock};
 use crate::{HOUR, fields, is, keys, with_paris};
 
 /// Gives up soon.
 fn client_in(world: &Shared, endpoints: &[String], folder: &Path) -> Client {
-    let builder = world::builder(&[world], endpoints).retries_max(3);
+    let builder = mock::builder(&[world], endpoints).retries_max(3);
     builder
         .checkpoint_file(folder.join("checkpoint.note"))
         .build()
@@ -25,7 +25,7 @@ async fn a_node_that_is_behind_is_left_without_alarm_and_one_alone_is_stale() {
     let (world, client) = with_paris().await;
     let asked = fields("Capital of France?");
     let old = lock(&world).fork().shared();
-    let behind = world::serve(&old).await;
+    let behind = mock::serve(&old).await;
     client
         .set_attested(&fields("more"), "more", HOUR)
         .await
@@ -48,7 +48,7 @@ async fn a_node_that_is_behind_is_left_without_alarm_and_one_alone_is_stale() {
     let client = client_in(&world, std::slice::from_ref(&behind), folder.path());
     is(client.checkpoint(None).await, "UNPROVEN");
     // Beside one that is not, it does no harm.
-    let endpoints = [behind, world::serve(&world).await];
+    let endpoints = [behind, mock::serve(&world).await];
     let client = client_in(&world, &endpoints, folder.path());
     let value: Option<String> = client.get_verified(&asked).await.unwrap();
     assert_eq!(value.as_deref(), Some("Paris"));
@@ -65,9 +65,9 @@ async fn what_is_remembered_holds_across_runs_and_never_moves_back() {
     let (world, client) = with_paris().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("checkpoint.note");
-    let honest = world::serve(&world).await;
+    let honest = mock::serve(&world).await;
     let rolled_back = lock(&world).fork().shared();
-    let rolled_back = world::serve(&rolled_back).await;
+    let rolled_back = mock::serve(&rolled_back).await;
     client
         .set_attested(&fields("more"), "more", HOUR)
         .await
@@ -98,7 +98,7 @@ async fn what_is_remembered_holds_across_runs_and_never_moves_back() {
     assert_eq!(std::fs::read(&file).unwrap(), remembered);
     std::fs::write(&file, &remembered[..remembered.len() - 9]).unwrap();
     let endpoint = ["http://127.0.0.1:1".to_owned()];
-    let builder = world::builder(&[&world], &endpoint).checkpoint_file(&file);
+    let builder = mock::builder(&[&world], &endpoint).checkpoint_file(&file);
     is(builder.build(), "MEMORY");
 }
 
@@ -111,7 +111,7 @@ async fn a_fork_of_greater_size_is_not_proved_whatever_path_it_shows() {
         .await
         .unwrap();
     let known = client.checkpoint(None).await.unwrap();
-    let forked = world::client(&[&fork], &[world::serve(&fork).await]);
+    let forked = mock::client(&[&fork], &[mock::serve(&fork).await]);
     forked
         .set_attested(&fields("there"), "another way", HOUR)
         .await
@@ -123,7 +123,7 @@ async fn a_fork_of_greater_size_is_not_proved_whatever_path_it_shows() {
     assert!(lock(&fork).sealed_size() > known.size().0);
     let folder = tempfile::tempdir().unwrap();
     drop(remembering(&world, folder.path(), &known.note().encode()));
-    let client = client_in(&world, &[world::serve(&fork).await], folder.path());
+    let client = client_in(&world, &[mock::serve(&fork).await], folder.path());
     let error = is(
         client.get_verified::<String>(&fields("there")).await,
         "UNPROVEN",
@@ -162,8 +162,8 @@ async fn condemned(client: &Client, error: Error, why: &str) {
 }
 
 async fn client_with_folder(world: &Shared, folder: &Path) -> Client {
-    let endpoints = [world::serve(world).await];
-    world::builder(&[world], &endpoints)
+    let endpoints = [mock::serve(world).await];
+    mock::builder(&[world], &endpoints)
         .misbehaviour_dir(folder)
         .build()
         .unwrap()
@@ -273,7 +273,7 @@ async fn an_old_checkpoint_from_the_callers_hand_is_held_against_the_log() {
         .unwrap();
     let (proved, newest) = client.consistency(&old.note().encode()).await.unwrap();
     assert!(proved.size() < newest.size());
-    let forked = world::client(&[&fork], &[world::serve(&fork).await]);
+    let forked = mock::client(&[&fork], &[mock::serve(&fork).await]);
     forked
         .set_attested(&fields("there"), "another way", HOUR)
         .await
@@ -308,13 +308,13 @@ async fn a_pinned_root_counts_as_remembered() {
         let (size, root) = (checkpoint.size(), checkpoint.checkpoint().root);
         format!("{}pin {ORIGIN} {size} {root}\n", keys().policy().to_text())
     };
-    let endpoints = [world::serve(&world).await];
-    let good = world::builder(&[&world], &endpoints)
+    let endpoints = [mock::serve(&world).await];
+    let good = mock::builder(&[&world], &endpoints)
         .policy(pin(&pinned))
         .build()
         .unwrap();
     good.checkpoint(None).await.unwrap();
-    let forked = world::client(&[&fork], &[world::serve(&fork).await]);
+    let forked = mock::client(&[&fork], &[mock::serve(&fork).await]);
     forked
         .set_attested(&fields("there"), "another way", HOUR)
         .await
@@ -323,8 +323,8 @@ async fn a_pinned_root_counts_as_remembered() {
         .set_attested(&fields("there"), "another way", HOUR)
         .await
         .unwrap();
-    let endpoints = [world::serve(&fork).await];
-    let pinned = world::builder(&[&world], &endpoints)
+    let endpoints = [mock::serve(&fork).await];
+    let pinned = mock::builder(&[&world], &endpoints)
         .policy(pin(&newest))
         .build()
         .unwrap();

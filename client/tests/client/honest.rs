@@ -10,7 +10,7 @@ use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::signature::AttestKey;
 use candor_proto::ErrorCode;
 
-use crate::world::{self, World, bytes_from, lock};
+use crate::mock::{self, World, bytes_from, lock};
 use crate::{HOUR, fields, is, keys, with_paris};
 
 fn fingerprint(fields: &impl Fields) -> Fingerprint {
@@ -32,7 +32,7 @@ async fn a_value_comes_back_verified_in_the_type_the_caller_takes() {
         (about.version, about.media_type.as_str()),
         (1, "text/plain; charset=utf-8")
     );
-    assert_eq!(about.writer, world::ACTOR);
+    assert_eq!(about.writer, mock::ACTOR);
     assert!(about.as_of.size.covers(about.write_seq) && about.read_seq > about.write_seq);
     let none: Option<String> = client
         .get_verified(&fields("Capital of Chad?"))
@@ -157,7 +157,7 @@ impl candor_client::AttestSigner for Signer {
 #[tokio::test]
 async fn all_three_patterns_and_everything_that_is_told_are_recorded_as_sent() {
     let world = World::new(&keys()).shared();
-    let client = world::client(&[&world], &[world::serve(&world).await]);
+    let client = mock::client(&[&world], &[mock::serve(&world).await]);
     let told = Told {
         decision: Some("loan-4711".to_owned()),
         input_tokens: Some(12),
@@ -303,14 +303,14 @@ async fn a_value_waits_for_its_seal_and_a_set_says_when_it_has_none() {
     let (world, client) = with_paris().await;
     lock(&world).seals = false;
     let asked = fields("Still unsealed?");
-    let endpoints = [world::serve(&world).await];
-    let hasty = world::builder(&[&world], &endpoints)
+    let endpoints = [mock::serve(&world).await];
+    let hasty = mock::builder(&[&world], &endpoints)
         .retries_max(2)
         .build()
         .unwrap();
     let set = hasty.set_attested(&asked, "yes", HOUR).await.unwrap();
     assert!(set.recorded.sealed.is_none());
-    let hasty = world::builder(&[&world], &endpoints)
+    let hasty = mock::builder(&[&world], &endpoints)
         .retries_max(2)
         .build()
         .unwrap();

@@ -13,22 +13,22 @@
     reason = "test"
 )]
 
+mod dishonest;
 mod exports;
-mod historical;
 mod history;
 mod honest;
-mod lies;
+mod mock;
+mod point_in_time;
 mod privacy;
 mod range;
 mod retries;
 mod trails;
-mod world;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use candor_client::{Client, Error, FingerprintFields};
-use world::{Keys, Shared, World};
+use mock::{Keys, Shared, World};
 
 pub const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -54,7 +54,7 @@ pub fn fields(prompt: &str) -> FingerprintFields {
 /// A served world with one result under `fields("Capital of France?")`, and its client.
 pub async fn with_paris() -> (Shared, Client) {
     let world = World::new(&keys()).shared();
-    let client = world::client(&[&world], &[world::serve(&world).await]);
+    let client = mock::client(&[&world], &[mock::serve(&world).await]);
     client
         .set_attested(&fields("Capital of France?"), "Paris", HOUR)
         .await

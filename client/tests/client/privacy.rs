@@ -8,15 +8,15 @@ use candor_client::{
 use candor_ledger::digest::{TaggedDigest, sha3_256, sha256_parts};
 use candor_ledger::entry::{Body, Entry, Told, Write};
 
-use crate::world::{self, Shared, World, bytes_from, lock};
+use crate::mock::{self, Shared, World, bytes_from, lock};
 use crate::{HOUR, fields, is, keys};
 
 fn key(seed: &str) -> TenantKey {
-    TenantKey::generate(world::TENANT, &mut bytes_from(seed)).unwrap()
+    TenantKey::generate(mock::TENANT, &mut bytes_from(seed)).unwrap()
 }
 
 fn keyed_client(world: &Shared, served: &str, seed: &str) -> Client {
-    let builder = world::builder(&[world], &[served.to_owned()]);
+    let builder = mock::builder(&[world], &[served.to_owned()]);
     builder.tenant_key(key(seed)).build().unwrap()
 }
 
@@ -44,8 +44,8 @@ fn functions_of(input: &str) -> Vec<Vec<u8>> {
 #[tokio::test]
 async fn an_answer_that_was_cut_short_says_so_with_and_without_a_tenant_key() {
     let world = World::new(&keys()).shared();
-    let served = world::serve(&world).await;
-    let plain = world::client(&[&world], std::slice::from_ref(&served));
+    let served = mock::serve(&world).await;
+    let plain = mock::client(&[&world], std::slice::from_ref(&served));
     for client in [plain, keyed_client(&world, &served, "tenant")] {
         let options = SetOptions::default().finished("length").unwrap();
         let cut = fields("Tell me all");
@@ -88,7 +88,7 @@ async fn an_answer_that_was_cut_short_says_so_with_and_without_a_tenant_key() {
 #[tokio::test]
 async fn a_tenant_key_leaves_nothing_guessable_and_changes_nothing_for_the_caller() {
     let world = World::new(&keys()).shared();
-    let served = world::serve(&world).await;
+    let served = mock::serve(&world).await;
     let client = keyed_client(&world, &served, "tenant");
     let inputs = ["Capital of France?", "be brief", "[the context]", "mallory"];
     let asked = || {
@@ -154,8 +154,8 @@ async fn a_tenant_key_leaves_nothing_guessable_and_changes_nothing_for_the_calle
 #[tokio::test]
 async fn what_another_key_or_none_wrote_never_reaches_a_reader() {
     let world = World::new(&keys()).shared();
-    let served = world::serve(&world).await;
-    let plain = world::client(&[&world], std::slice::from_ref(&served));
+    let served = mock::serve(&world).await;
+    let plain = mock::client(&[&world], std::slice::from_ref(&served));
     let (ours, theirs) = (
         keyed_client(&world, &served, "ours"),
         keyed_client(&world, &served, "theirs"),

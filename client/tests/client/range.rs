@@ -12,7 +12,7 @@ use candor_proto::ErrorCode;
 use candor_proto::audit_v1::ListRangeResponse;
 use candor_proto::audit_v1::range_item::Item;
 
-use crate::world::{self, Shared, World, lock};
+use crate::mock::{self, Shared, World, lock};
 use crate::{HOUR, fields, is, keys, with_paris};
 
 const OTHER: &str = "globex";
@@ -120,8 +120,8 @@ async fn a_page_that_is_changed_in_any_bit_is_refused_and_its_endpoint_named() {
     let under = client.checkpoint(None).await.unwrap();
     let last = under.size().0 - 1;
     // One try an endpoint: what is refused is refused at once.
-    let endpoint = world::serve(&world).await;
-    let strict = world::builder(&[&world], &[endpoint])
+    let endpoint = mock::serve(&world).await;
+    let strict = mock::builder(&[&world], &[endpoint])
         .retries_max(1)
         .build()
         .unwrap();
@@ -156,8 +156,8 @@ async fn a_page_that_is_changed_in_any_bit_is_refused_and_its_endpoint_named() {
     // Beside an honest endpoint a lying one does no harm.
     let honest = lock(&world).fork().shared();
     lock(&honest).page = 5;
-    let endpoints = [world::serve(&world).await, world::serve(&honest).await];
-    let client = world::builder(&[&world], &endpoints).build().unwrap();
+    let endpoints = [mock::serve(&world).await, mock::serve(&honest).await];
+    let client = mock::builder(&[&world], &endpoints).build().unwrap();
     assert_eq!(
         read(&client, 1, last).await.unwrap().len(),
         usize::try_from(last).unwrap()

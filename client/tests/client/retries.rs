@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use tonic::Status;
 use tonic::transport::Uri;
 
-use crate::world::{self, Gate, World, lock};
+use crate::mock::{self, Gate, World, lock};
 use crate::{HOUR, fields, is, keys, with_paris};
 
 fn ids_of(world: &World, method: &str) -> Vec<RequestId> {
@@ -92,14 +92,14 @@ async fn an_id_with_a_lost_try_is_never_replaced() {
 async fn an_id_that_the_ledger_refused_at_once_is_replaced_by_one_of_its_time() {
     for hours in [-2_i64, 2] {
         let world = World::new(&keys()).shared();
-        let endpoints = [world::serve(&world).await];
+        let endpoints = [mock::serve(&world).await];
         let theirs = world.clone();
         let around = candor_client::Surroundings::real().with_wall(move || {
             let offset = hours * 3_600_000_000;
             candor_ledger::time::Micros(lock(&theirs).now.0.checked_add_signed(offset).unwrap())
         });
         // Its clock is hours off, so no checkpoint looks right to it; sets need none to be young.
-        let client = world::builder(&[&world], &endpoints)
+        let client = mock::builder(&[&world], &endpoints)
             .surroundings(around)
             .build()
             .unwrap();
@@ -127,14 +127,14 @@ async fn an_id_that_the_ledger_refused_at_once_is_replaced_by_one_of_its_time() 
 #[tokio::test]
 async fn the_leader_is_followed_and_other_nodes_are_tried() {
     let (world, _) = with_paris().await;
-    let (leader, follower) = (world::serve(&world).await, lock(&world).fork().shared());
+    let (leader, follower) = (mock::serve(&world).await, lock(&world).fork().shared());
     let address = leader.trim_start_matches("http://").to_owned();
     lock(&follower).gate = Some(Box::new(move |world, _, _| {
         Some(world.refused_with(ErrorCode::NotLeader, &[("leader_address", &address)]))
     }));
     let dead = "http://127.0.0.1:1".to_owned();
-    let endpoints = [dead, world::serve(&follower).await];
-    let client = world::client(&[&world], &endpoints);
+    let endpoints = [dead, mock::serve(&follower).await];
+    let client = mock::client(&[&world], &endpoints);
     client
         .set_attested(&fields("followed?"), "yes", HOUR)
         .await
@@ -149,9 +149,9 @@ async fn the_leader_is_followed_and_other_nodes_are_tried() {
 #[tokio::test]
 async fn a_client_that_knows_a_follower_alone_soon_asks_the_leader_itself() {
     let (world, _) = with_paris().await;
-    let leader = world::serve(&world).await;
-    let (follower, gets) = world::serve_follower(&world, &leader).await;
-    let client = world::client(&[&world], &[follower]);
+    let leader = mock::serve(&world).await;
+    let (follower, gets) = mock::serve_follower(&world, &leader).await;
+    let client = mock::client(&[&world], &[follower]);
     let asked = fields("Capital of France?");
     let through_follower = async {
         loop {
@@ -201,8 +201,8 @@ async fn retries_stop_at_the_deadline_and_at_the_end_of_the_budget() {
     let down =
         |world: &mut World, _: &str, _: Option<&Request>| Some(world.refused(ErrorCode::NoLeader));
     lock(&world).gate = Some(Box::new(down));
-    let endpoints = [world::serve(&world).await];
-    let client = world::builder(&[&world], &endpoints)
+    let endpoints = [mock::serve(&world).await];
+    let client = mock::builder(&[&world], &endpoints)
         .retries_max(2)
         .build()
         .unwrap();
@@ -219,7 +219,7 @@ async fn retries_stop_at_the_deadline_and_at_the_end_of_the_budget() {
     );
     assert_eq!(lock(&world).requests.len(), before + 4);
 
-    let patient = world::client(&[&world], &endpoints);
+    let patient = mock::client(&[&world], &endpoints);
     let options = SetOptions {
         timeout: Some(Duration::from_millis(300)),
         ..SetOptions::default()
@@ -248,7 +248,7 @@ async fn a_call_ends_at_its_deadline_though_a_connection_hangs() {
     });
     let around = candor_client::Surroundings::real()
         .with_dial(move |endpoint| endpoint.connect_with_connector_lazy(hangs));
-    let client = world::builder(&[&world], &["http://127.0.0.1:1".to_owned()])
+    let client = mock::builder(&[&world], &["http://127.0.0.1:1".to_owned()])
         .surroundings(around)
         .build()
         .unwrap();
@@ -297,7 +297,7 @@ async fn items_of_a_batch_are_replaced_and_retried_each_for_itself() {
 #[tokio::test]
 async fn a_batch_waits_for_room_until_its_deadline_and_then_says_why() {
     let world = World::new(&keys()).shared();
-    let endpoints = [world::serve(&world).await];
+    let endpoints = [mock::serve(&world).await];
     // It draws small numbers, so it waits for short times.
     let (theirs, drawn) = (world.clone(), AtomicU64::new(0));
     let around = candor_client::Surroundings::real()
@@ -308,7 +308,7 @@ async fn a_batch_waits_for_room_until_its_deadline_and_then_says_why() {
             let ends = bytes.iter_mut().rev().zip(next.iter().rev());
             ends.for_each(|(byte, next)| *byte = *next);
         });
-    let client = world::builder(&[&world], &endpoints).surroundings(around);
+    let client = mock::builder(&[&world], &endpoints).surroundings(around);
     let client = client.build().unwrap();
     let full = |mut times: usize| -> Gate {
         Box::new(move |world, method, _| {

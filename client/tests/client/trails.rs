@@ -8,7 +8,7 @@ use candor_ledger::entry::{State, Subject};
 use candor_ledger::evidence::Evidence;
 use candor_proto::audit_v1::ListLifecycleResponse;
 
-use crate::world::{self, Shared, World, lock};
+use crate::mock::{self, Shared, World, lock};
 use crate::{HOUR, fields, is, with_paris};
 
 fn subject() -> String {
@@ -244,7 +244,7 @@ async fn no_lie_about_a_lifecycle_is_believed() {
     ];
     for (what, lie) in lies {
         let (world, _) = busy().await;
-        let client = world::client(&[&world], &[world::serve(&world).await]);
+        let client = mock::client(&[&world], &[mock::serve(&world).await]);
         let honest: AuditTrail = client.auditlog(&subject()).await.unwrap();
         lock(&world).lie_list = Some(Box::new(move |world, page| lie(world, page)));
         let error = client.auditlog(&subject()).await.expect_err(what);
