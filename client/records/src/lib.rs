@@ -1,48 +1,57 @@
-//! What records of AI decisions say: the JSON Schema files beside this code, and a check against them.
+//! Records of AI decisions: their JSON Schemas, the import of rows from other systems, and the
+//! [`privacy`] rules that decide which fields are stored permanently.
 //!
-//! A ledger takes any record. Whether one follows its schema is asked before it is sent, and again by the auditor.
-//! What people and other programs write is read into the one spelling of the schemas.
+//! The ledger accepts any record. The SDK validates a record against its schema before sending it,
+//! and the auditor validates it again. The schemas are in the `schemas` directory.
 
 use std::fmt;
 
+mod aliases;
 mod import;
 mod lifecycle;
+mod mapping;
+pub mod privacy;
+#[cfg(all(test, feature = "check"))]
+mod reference;
 mod timestamp;
 #[cfg(feature = "check")]
 mod validate;
 
-pub use import::{Spelled, Spelling, names_subject, names_time, read, subject};
-pub use lifecycle::follows;
-pub use timestamp::{Dates, order_of, parse as parse_time};
+#[doc(hidden)]
+pub use aliases::*;
+pub use import::{ImportFormat, ImportedRecord, import_row, parse_subject};
+pub use lifecycle::check_model_event;
+pub use mapping::{is_subject_column, is_time_column};
+pub use timestamp::{DateOrder, detect_date_order, parse as parse_time};
 #[cfg(feature = "check")]
 pub use validate::{check, check_text};
 
-/// What the check of a record found.
+/// The result of validating a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It follows its schema.
+    /// The record matches its schema.
     Fits,
-    /// Its schema is not known here: of a newer release, or somebody's own.
+    /// The schema is unknown: it is a custom one or from a newer release.
     NotChecked,
-    /// It does not follow its schema.
-    Differs(Vec<Problem>),
+    /// The record violates its schema.
+    Differs(Vec<Violation>),
 }
 
-/// What is wrong with one member of a record.
+/// A schema violation in one field of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// The member, such as `tokens.input`.
+pub struct Violation {
+    /// The field's path, such as `tokens.input`.
     pub field: String,
-    /// What is wrong with it; its value is not repeated.
+    /// The error message. It never includes the field's value.
     pub problem: String,
 }
 
-/// The schema that a record of this kind follows by default.
+/// Returns the name of the default schema for a record kind.
 pub fn schema_of(kind: &str) -> String {
     format!("candor.{kind}/1")
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}`: {}", self.field, self.problem)
     }

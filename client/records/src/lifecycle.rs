@@ -1,7 +1,8 @@
-//! In which order the steps in the life of a model may come.
+//! The allowed order of a model's lifecycle events.
 
-/// Each step, and those that may stand before it. An evaluation changes nothing: a model is looked at again at any time.
-const STEPS: [(&str, &[&str]); 7] = [
+/// Each event, with the events that may precede it. Evaluations are not listed, because a model may
+/// be evaluated at any time.
+const TRANSITIONS: [(&str, &[&str]); 7] = [
     (
         "training_started",
         &["training_started", "training_completed"],
@@ -22,36 +23,44 @@ const STEPS: [(&str, &[&str]); 7] = [
     ),
 ];
 
-/// Whether a step may follow what happened to the same version of a model, oldest first.
+/// Checks that an event may follow the earlier events of the same model version, given oldest
+/// first.
 ///
 /// # Errors
-/// Which step it cannot follow, and what has to come before it.
-pub fn follows<'s>(before: impl IntoIterator<Item = &'s str>, step: &str) -> Result<(), String> {
+/// Returns a message that names the event which has to come first.
+pub fn check_model_event<'s>(
+    before: impl IntoIterator<Item = &'s str>,
+    event: &str,
+) -> Result<(), String> {
     let before: Vec<&str> = before.into_iter().collect();
-    let last = before.iter().rfind(|step| **step != "evaluation_completed");
-    let Some((_, after)) = STEPS.iter().find(|(name, _)| *name == step) else {
+    let last = before
+        .iter()
+        .rfind(|event| **event != "evaluation_completed");
+    let Some((_, predecessors)) = TRANSITIONS.iter().find(|(name, _)| *name == event) else {
         return match last {
             Some(&"retired") => Err("the model is retired".to_owned()),
             _ => Ok(()),
         };
     };
-    let wanted = after.join("` or `");
+    let expected = predecessors.join("` or `");
     match last {
-        Some(last) if after.contains(last) => Ok(()),
-        Some(last) => Err(format!("`{step}` cannot follow `{last}`, only `{wanted}`")),
-        // A model of somebody else was trained elsewhere; that it was evaluated stands for it.
-        None if step.starts_with("training_") => Ok(()),
-        None if step == "deployment_approved" && !before.is_empty() => Ok(()),
+        Some(last) if predecessors.contains(last) => Ok(()),
+        Some(last) => Err(format!(
+            "`{event}` cannot follow `{last}`: it must follow `{expected}`"
+        )),
+        // A third-party model was trained elsewhere, so an evaluation is enough for its approval.
+        None if event.starts_with("training_") => Ok(()),
+        None if event == "deployment_approved" && !before.is_empty() => Ok(()),
         None => Err(format!(
-            "`{step}` cannot be the first step: record `{}` first",
-            first(step)
+            "`{event}` cannot be the first step: record `{}` first",
+            prerequisite(event)
         )),
     }
 }
 
-/// What is missing when nothing stands before a step.
-fn first(step: &str) -> &'static str {
-    match step {
+/// Returns the event to suggest when `event` has no predecessor.
+fn prerequisite(event: &str) -> &'static str {
+    match event {
         "deployment_approved" => "evaluation_completed",
         "deployed" => "deployment_approved",
         _ => "deployed",
@@ -64,8 +73,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_model_is_deployed_only_after_somebody_approved_it() {
-        let life = [
+    fn a_model_is_deployed_only_after_approval() {
+        let lifecycle = [
             "training_started",
             "training_completed",
             "evaluation_completed",
@@ -76,17 +85,21 @@ mod tests {
             "deprecated",
             "retired",
         ];
-        for (at, step) in life.iter().enumerate() {
-            assert_eq!(follows(life[..at].iter().copied(), step), Ok(()), "{step}");
+        for (at, event) in lifecycle.iter().enumerate() {
+            assert_eq!(
+                check_model_event(lifecycle[..at].iter().copied(), event),
+                Ok(()),
+                "{event}"
+            );
         }
-        assert!(follows(life, "evaluation_completed").is_err());
-        assert!(follows(life, "deployed").is_err());
-        assert!(follows([], "deployed").is_err());
-        assert!(follows([], "deployment_approved").is_err());
+        assert!(check_model_event(lifecycle, "evaluation_completed").is_err());
+        assert!(check_model_event(lifecycle, "deployed").is_err());
+        assert!(check_model_event([], "deployed").is_err());
+        assert!(check_model_event([], "deployment_approved").is_err());
         assert_eq!(
-            follows(["evaluation_completed"], "deployment_approved"),
+            check_model_event(["evaluation_completed"], "deployment_approved"),
             Ok(())
         );
-        assert!(follows(["training_started"], "deployed").is_err());
+        assert!(check_model_event(["training_started"], "deployed").is_err());
     }
 }

@@ -1,70 +1,71 @@
-//! Times as people and programs write them.
+//! Parses timestamps in the formats that spreadsheets and programs commonly use.
 
 use candor_ledger::time::Micros;
 
-/// In which order days and months stand, where both are numbers.
+/// The order of day and month in a numeric date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dates {
+pub enum DateOrder {
     /// 31/12/2026
     DayFirst,
     /// 12/31/2026
     MonthFirst,
 }
 
-/// The order that a column's dates show: one of them has a day above 12. `None` where none does, and where they
-/// contradict each other.
-pub fn order_of(texts: impl Iterator<Item = impl AsRef<str>>) -> Option<Dates> {
+/// Detects the order from a column's dates, by looking for a day above 12. Returns `None` if there
+/// is none, or if the dates contradict each other.
+pub fn detect_date_order(texts: impl Iterator<Item = impl AsRef<str>>) -> Option<DateOrder> {
     let (mut day_first, mut month_first) = (false, false);
     for text in texts {
-        if let Some((first, second)) = slashed(text.as_ref()) {
+        if let Some((first, second)) = slash_separated_pair(text.as_ref()) {
             day_first |= first > 12;
             month_first |= second > 12;
         }
     }
     match (day_first, month_first) {
-        (true, false) => Some(Dates::DayFirst),
-        (false, true) => Some(Dates::MonthFirst),
+        (true, false) => Some(DateOrder::DayFirst),
+        (false, true) => Some(DateOrder::MonthFirst),
         _ => None,
     }
 }
 
-/// Reads a time; without an offset it is UTC. Known are ISO 8601 with `T` or a blank, `31.12.2026 23:59`,
-/// `12/31/2026 11:59 PM`, and seconds or milliseconds since 1970.
+/// Parses a timestamp, assuming UTC if it has no offset. Accepts ISO 8601 with `T` or a space,
+/// `31.12.2026 23:59`, `12/31/2026 11:59 PM`, and Unix time in seconds or milliseconds.
 ///
 /// # Errors
-/// What is wrong with it.
-pub fn parse(text: &str, order: Option<Dates>) -> Result<Micros, String> {
+/// Returns a message if the timestamp is invalid or its date is ambiguous.
+pub fn parse(text: &str, order: Option<DateOrder>) -> Result<Micros, String> {
     let text = text.trim();
-    let unreadable = || format!("`{text}` is no time that is known here");
-    if let Some(time) = since_1970(text) {
+    let invalid =
+        || format!("invalid timestamp `{text}`: expected RFC 3339, such as 2026-05-14T10:00:00Z");
+    if let Some(time) = parse_unix_time(text) {
         return Ok(time);
     }
     let (date, time) = match text.find(['T', 't', ' ']) {
         Some(at) => text.split_at(at),
         None => (text, ""),
     };
-    let date = iso_date(date, order)?.ok_or_else(unreadable)?;
+    let date = iso_date(date, order)?.ok_or_else(invalid)?;
     let time = time.trim_start_matches(['T', 't', ' ']).trim();
-    let (clock, offset_min) = split_offset(time).ok_or_else(unreadable)?;
-    let clock = iso_clock(clock).ok_or_else(unreadable)?;
-    let micros = Micros::parse(&format!("{date}T{clock}Z")).map_err(|_| unreadable())?;
+    let (clock, offset_min) = split_offset(time).ok_or_else(invalid)?;
+    let clock = iso_clock(clock).ok_or_else(invalid)?;
+    let micros = Micros::parse(&format!("{date}T{clock}Z")).map_err(|_| invalid())?;
     let offset = offset_min * 60_000_000;
     let utc = i64::try_from(micros.0)
         .ok()
         .and_then(|time| time.checked_sub(offset));
     let utc = utc.and_then(|time| u64::try_from(time).ok());
-    utc.map(Micros).ok_or_else(unreadable)
+    utc.map(Micros).ok_or_else(invalid)
 }
 
-/// 1767225599, 1767225599.25 or 1767225599250.
-fn since_1970(text: &str) -> Option<Micros> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+/// Parses Unix time: 1767225599, 1767225599.25 or 1767225599250.
+fn parse_unix_time(text: &str) -> Option<Micros> {
+    let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    if !digits(whole) || !digits(fraction) {
+    if !digits(integer) || !digits(fraction) {
         return None;
     }
-    let number: u64 = whole.parse().ok()?;
-    match whole.len() {
+    let number: u64 = integer.parse().ok()?;
+    match integer.len() {
         9 | 10 => {
             let fraction: String = fraction.chars().chain("000000".chars()).take(6).collect();
             let micros: u64 = fraction.parse().ok()?;
@@ -75,7 +76,7 @@ fn since_1970(text: &str) -> Option<Micros> {
     }
 }
 
-fn iso_date(text: &str, order: Option<Dates>) -> Result<Option<String>, String> {
+fn iso_date(text: &str, order: Option<DateOrder>) -> Result<Option<String>, String> {
     let parts = |separator| {
         let parts: Vec<&str> = text.split(separator).collect();
         let numbers: Option<Vec<u32>> = parts.iter().map(|part| part.parse().ok()).collect();
@@ -99,22 +100,22 @@ fn iso_date(text: &str, order: Option<Dates>) -> Result<Option<String>, String> 
         return Ok(date(first, second, third));
     }
     match order {
-        Some(Dates::DayFirst) => Ok(date(third, second, first)),
-        Some(Dates::MonthFirst) => Ok(date(third, first, second)),
+        Some(DateOrder::DayFirst) => Ok(date(third, second, first)),
+        Some(DateOrder::MonthFirst) => Ok(date(third, first, second)),
         None if first == second => Ok(date(third, first, second)),
         None => Err(format!(
-            "`{text}` can be two days: say `--dates day-first` or `--dates month-first`"
+            "ambiguous date `{text}`: pass `--dates day-first` or `--dates month-first`"
         )),
     }
 }
 
-/// `23:59`, `23:59:59,25`, `11:59 PM` as `hh:mm:ss.ffffff`.
+/// Normalizes `23:59`, `23:59:59,25` or `11:59 PM` to `hh:mm:ss.ffffff`.
 fn iso_clock(text: &str) -> Option<String> {
     if text.is_empty() {
         return Some("00:00:00.000000".to_owned());
     }
     let upper = text.to_ascii_uppercase();
-    let (clock, half) = match upper.strip_suffix("PM") {
+    let (clock, half_day_hours) = match upper.strip_suffix("PM") {
         Some(clock) => (clock.trim(), Some(12)),
         None => match upper.strip_suffix("AM") {
             Some(clock) => (clock.trim(), Some(0)),
@@ -127,14 +128,14 @@ fn iso_clock(text: &str) -> Option<String> {
     let seconds = parts.next().unwrap_or("0").replace(',', ".");
     let (second, fraction) = seconds.split_once('.').unwrap_or((&seconds, ""));
     let second: u32 = second.parse().ok()?;
-    if let Some(half) = half {
-        hour = hour % 12 + half;
+    if let Some(half_day_hours) = half_day_hours {
+        hour = hour % 12 + half_day_hours;
     }
     let fraction: String = fraction.chars().chain("000000".chars()).take(6).collect();
     Some(format!("{hour:02}:{minute:02}:{second:02}.{fraction}"))
 }
 
-/// The clock, and the minutes that it is ahead of UTC.
+/// Splits a time of day from its UTC offset, which is returned in minutes.
 fn split_offset(text: &str) -> Option<(&str, i64)> {
     if let Some(clock) = text.strip_suffix(['Z', 'z']) {
         return Some((clock.trim_end(), 0));
@@ -151,7 +152,7 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     Some((clock.trim_end(), sign * offset_min))
 }
 
-fn slashed(text: &str) -> Option<(u32, u32)> {
+fn slash_separated_pair(text: &str) -> Option<(u32, u32)> {
     let date = text.split([' ', 'T']).next()?;
     let mut parts = date.split('/');
     let pair = (
@@ -167,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_moment_is_read_however_it_is_written() {
+    fn all_supported_formats_give_the_same_time() {
         let moment = Micros::parse("2026-03-31T14:05:00.000000Z").unwrap();
         for text in [
             "2026-03-31T14:05:00Z",
@@ -180,10 +181,10 @@ mod tests {
             "1774965900",
             "1774965900000",
         ] {
-            assert_eq!(parse(text, Some(Dates::DayFirst)), Ok(moment), "{text}");
+            assert_eq!(parse(text, Some(DateOrder::DayFirst)), Ok(moment), "{text}");
         }
         assert_eq!(
-            parse("3/31/2026 14:05", Some(Dates::MonthFirst)),
+            parse("3/31/2026 14:05", Some(DateOrder::MonthFirst)),
             Ok(moment)
         );
         for text in [
@@ -199,12 +200,12 @@ mod tests {
     }
 
     #[test]
-    fn days_and_months_are_told_apart_by_the_column_or_by_a_question() {
-        let of = |texts: &[&str]| order_of(texts.iter().copied());
-        assert_eq!(of(&["01/02/2026", "31/01/2026"]), Some(Dates::DayFirst));
+    fn the_date_order_is_detected_from_the_column_or_must_be_given() {
+        let of = |texts: &[&str]| detect_date_order(texts.iter().copied());
+        assert_eq!(of(&["01/02/2026", "31/01/2026"]), Some(DateOrder::DayFirst));
         assert_eq!(
             of(&["01/02/2026", "01/31/2026 10:00"]),
-            Some(Dates::MonthFirst)
+            Some(DateOrder::MonthFirst)
         );
         assert_eq!(of(&["01/02/2026"]), None);
         assert!(parse("01/02/2026", None).unwrap_err().contains("--dates"));

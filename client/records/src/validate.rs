@@ -7,16 +7,16 @@ use jsonschema::json::JsonText;
 use jsonschema::{Registry, ValidationError, Validator};
 use serde_json::Value;
 
-use crate::{Problem, Verdict};
+use crate::{Verdict, Violation};
 
-/// Where the schemas say that they lie; nothing is ever read from there.
+/// The base URI of the schemas' ids. Nothing is ever fetched from it.
 const BASE: &str = "https://candor.invalid/records/";
 
-/// The part that the others refer to.
-const COMMON: &str = include_str!("../schemas/common-1.json");
+/// The definitions that the other schemas refer to.
+pub(crate) const COMMON: &str = include_str!("../schemas/common-1.json");
 
-/// The schemas, by the kind of record that each is for.
-const SCHEMAS: [(&str, &str); 11] = [
+/// The schemas, by record kind.
+pub(crate) const SCHEMAS: [(&str, &str); 11] = [
     ("access", include_str!("../schemas/access-1.json")),
     ("agent", include_str!("../schemas/agent-1.json")),
     (
@@ -33,67 +33,71 @@ const SCHEMAS: [(&str, &str); 11] = [
     ("tool", include_str!("../schemas/tool-1.json")),
 ];
 
-static CHECKS: LazyLock<Checks> = LazyLock::new(Checks::read);
+static VALIDATORS: LazyLock<Validators> = LazyLock::new(Validators::compile);
 
-/// Holds a record against the schema that it names.
+/// Validates a record against the schema that it names.
 pub fn check(kind: &str, schema: &str, record: &Value) -> Verdict {
     check_text(kind, schema, &record.to_string())
 }
 
-/// As [`check`], of a record's JSON text.
+/// Like [`check`], but takes the record as JSON text.
 pub fn check_text(kind: &str, schema: &str, record: &str) -> Verdict {
-    let named = schema.strip_prefix("candor.");
-    let named = named.and_then(|schema| schema.strip_suffix("/1"));
-    let Some((named, check)) = named.and_then(|kind| CHECKS.by_kind.get_key_value(kind)) else {
+    let schema_kind = schema.strip_prefix("candor.");
+    let schema_kind = schema_kind.and_then(|schema| schema.strip_suffix("/1"));
+    let Some((schema_kind, validator)) =
+        schema_kind.and_then(|kind| VALIDATORS.by_kind.get_key_value(kind))
+    else {
         return Verdict::NotChecked;
     };
-    if *named != kind {
-        let problem = format!("must be `{named}`, for its schema is `{schema}`");
-        return Verdict::Differs(vec![Problem::new("kind", problem)]);
+    if *schema_kind != kind {
+        let problem = format!("must be `{schema_kind}`, because the schema is `{schema}`");
+        return Verdict::Differs(vec![Violation::new("kind", problem)]);
     }
     let document = match JsonText::parse(record.as_bytes()) {
         Ok(document) => document,
-        Err(error) => return Verdict::Differs(vec![Problem::new("", error.to_string())]),
+        Err(error) => return Verdict::Differs(vec![Violation::new("", error.to_string())]),
     };
     let record = document.root();
-    // To find nothing is quicker than to list what was found.
-    if check.is_valid(record) {
+    // Fast path: checking validity is cheaper than collecting errors.
+    if validator.is_valid(record) {
         return Verdict::Fits;
     }
-    let mut problems: BTreeMap<String, (bool, String)> = BTreeMap::new();
-    for error in check.iter_errors(record) {
-        let (field, problem, is_general) = CHECKS.tell(&error);
-        // What a member must be says more than what every member must be.
-        if !is_general || !problems.contains_key(&field) {
-            problems.insert(field, (is_general, problem));
+    let mut violations: BTreeMap<String, (bool, String)> = BTreeMap::new();
+    for error in validator.iter_errors(record) {
+        let (field, problem, is_general) = VALIDATORS.describe(&error);
+        // Prefer a field's own constraint to the one that applies to all fields.
+        if !is_general || !violations.contains_key(&field) {
+            violations.insert(field, (is_general, problem));
         }
     }
-    if problems.is_empty() {
+    if violations.is_empty() {
         return Verdict::Fits;
     }
-    let problems = problems.into_iter();
+    let violations = violations.into_iter();
     Verdict::Differs(
-        problems
-            .map(|(field, (_, text))| Problem::new(&field, text))
+        violations
+            .map(|(field, (_, text))| Violation::new(&field, text))
             .collect(),
     )
 }
 
-struct Checks {
+struct Validators {
     by_kind: BTreeMap<&'static str, Validator<JsonText>>,
-    /// By address, to find what a failed part says about itself.
-    texts: BTreeMap<String, Value>,
+    /// The parsed schemas by URI, for looking up the description of a failed subschema.
+    documents: BTreeMap<String, Value>,
 }
 
-impl Checks {
-    fn read() -> Self {
-        let parse =
-            |text| serde_json::from_str::<Value>(text).expect("invariant: a schema is JSON");
+impl Validators {
+    fn compile() -> Self {
+        let parse = |text| {
+            serde_json::from_str::<Value>(text)
+                .expect("invariant: the embedded schemas are valid JSON")
+        };
         let common = parse(COMMON);
         let registry = Registry::new().add(format!("{BASE}common-1.json"), common.clone());
         let registry = registry.and_then(jsonschema::RegistryBuilder::prepare);
-        let registry = registry.expect("invariant: the common part is a schema");
-        let mut texts = BTreeMap::from([(format!("{BASE}common-1.json"), common)]);
+        let registry = registry.expect("invariant: the shared definitions are a valid schema");
+        let mut documents = BTreeMap::from([(format!("{BASE}common-1.json"), common)]);
         let mut by_kind = BTreeMap::new();
         for (kind, text) in SCHEMAS {
             let schema = parse(text);
@@ -102,15 +106,15 @@ impl Checks {
                 .offline();
             let check = options
                 .build(&schema)
-                .expect("invariant: each schema is one");
+                .expect("invariant: the embedded schemas are valid");
             by_kind.insert(kind, check);
-            texts.insert(format!("{BASE}{kind}-1.json"), schema);
+            documents.insert(format!("{BASE}{kind}-1.json"), schema);
         }
-        Self { by_kind, texts }
+        Self { by_kind, documents }
     }
 
-    /// The member, what is wrong with it, and whether every member must be so.
-    fn tell(&self, error: &ValidationError<'_>) -> (String, String, bool) {
+    /// Returns an error's field, its message, and whether the constraint applies to all fields.
+    fn describe(&self, error: &ValidationError<'_>) -> (String, String, bool) {
         let path = error.instance_path().to_string();
         let mut field = path.trim_start_matches('/').replace('/', ".");
         if let jsonschema::error::ValidationErrorKind::Required { property } = error.kind() {
@@ -121,22 +125,22 @@ impl Checks {
         }
         let keyword = error.absolute_keyword_location().map(ToString::to_string);
         let keyword = keyword.unwrap_or_default();
-        let (address, pointer) = keyword.split_once('#').unwrap_or((&keyword, ""));
+        let (uri, pointer) = keyword.split_once('#').unwrap_or((&keyword, ""));
         let part = pointer.rsplit_once('/').map_or("", |(part, _)| part);
-        let wanted = self
-            .texts
-            .get(address)
+        let description = self
+            .documents
+            .get(uri)
             .and_then(|schema| schema.pointer(part));
-        let wanted = wanted.and_then(|part| part.get("description")?.as_str());
-        let problem = match wanted {
-            Some(wanted) => format!("want {wanted}"),
+        let description = description.and_then(|part| part.get("description")?.as_str());
+        let problem = match description {
+            Some(description) => format!("expected {description}"),
             None => error.masked().to_string(),
         };
         (field, problem, part.ends_with("/plain"))
     }
 }
 
-impl Problem {
+impl Violation {
     fn new(field: &str, problem: String) -> Self {
         let field = if field.is_empty() { "record" } else { field };
         Self {
@@ -154,7 +158,7 @@ mod tests {
     use super::*;
     use crate::schema_of;
 
-    /// The loan decision of a published schema, as the ledger holds it.
+    /// A loan decision from a published schema, in the form that the ledger stores.
     fn loan() -> Value {
         json!({
             "model": "credit-risk", "model_version": "4.2.0", "risk": "high", "confidence": "0.91",
@@ -166,64 +170,64 @@ mod tests {
         })
     }
 
-    fn problems(kind: &str, record: &Value) -> Vec<String> {
+    fn violations(kind: &str, record: &Value) -> Vec<String> {
         match check(kind, &schema_of(kind), record) {
-            Verdict::Differs(problems) => problems.iter().map(ToString::to_string).collect(),
+            Verdict::Differs(violations) => violations.iter().map(ToString::to_string).collect(),
             other => vec![format!("{other:?}")],
         }
     }
 
     #[test]
-    fn a_record_that_differs_from_its_schema_is_told_by_its_members() {
+    fn violations_name_the_field_and_the_expected_value() {
         assert_eq!(
             check("decision", "candor.decision/1", &loan()),
             Verdict::Fits
         );
-        for (member, value, expected) in [
+        for (field, value, expected) in [
             (
                 "confidence",
                 json!("high"),
-                "`confidence`: want a number from 0 to 1",
+                "`confidence`: expected a number from 0 to 1",
             ),
             (
                 "confidence",
                 json!("1.2"),
-                "`confidence`: want a number from 0 to 1",
+                "`confidence`: expected a number from 0 to 1",
             ),
             (
                 "confidence",
                 json!(7),
-                "`confidence`: want a number from 0 to 1",
+                "`confidence`: expected a number from 0 to 1",
             ),
             (
                 "risk",
                 json!("High"),
-                "`risk`: want the risk: `low`, `medium`, `high` or `critical`",
+                "`risk`: expected one of `low`, `medium`, `high` or `critical`",
             ),
             (
                 "review_required",
                 json!("yes"),
-                "`review_required`: want `true` or `false`",
+                "`review_required`: expected `true` or `false`",
             ),
             (
                 "tokens",
                 json!({ "input": "7" }),
-                "`tokens.input`: want a whole number from 0",
+                "`tokens.input`: expected a non-negative integer",
             ),
             (
                 "note",
                 json!("called on Monday"),
-                "`note`: want words of at most 200 characters and whole numbers",
+                "`note`: expected any JSON of labels and integers (a label has at most 200",
             ),
             (
                 "person",
                 json!("anna"),
-                "`person`: want the digest of a name",
+                "`person`: expected a pseudonym (the digest of a name",
             ),
             (
                 "occurred",
                 json!("yesterday"),
-                "`occurred`: want a time in UTC",
+                "`occurred`: expected a time in UTC",
             ),
             (
                 "alternatives",
@@ -232,20 +236,20 @@ mod tests {
             ),
         ] {
             let mut record = loan();
-            record[member] = value;
-            let found = problems("decision", &record);
-            assert_eq!(found.len(), 1, "{found:?}");
-            assert!(found[0].starts_with(expected), "{found:?}");
+            record[field] = value;
+            let messages = violations("decision", &record);
+            assert_eq!(messages.len(), 1, "{messages:?}");
+            assert!(messages[0].starts_with(expected), "{messages:?}");
         }
-        assert_eq!(problems("decision", &json!({})), ["`model`: is missing"]);
+        assert_eq!(violations("decision", &json!({})), ["`model`: is missing"]);
         assert_eq!(
-            problems("review", &json!({ "action": "stop" })),
+            violations("review", &json!({ "action": "stop" })),
             ["`reviewer`: is missing"]
         );
     }
 
     #[test]
-    fn what_is_not_known_is_not_checked() {
+    fn unknown_schemas_are_not_checked() {
         for schema in [
             "candor.decision/2",
             "candor.meeting/1",
@@ -266,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn every_schema_takes_what_it_asks_for() {
+    fn every_schema_accepts_a_valid_record() {
         for (kind, record) in [
             ("access", json!({ "reader": "regulator", "what": "file-7" })),
             ("agent", json!({ "agent": "clerk", "latency_ms": 12 })),
