@@ -1,8 +1,8 @@
-//! The usual two places where a pipeline meets Candor: around the model call, and where somebody
-//! asks how an output came about.
+//! The two usual places where a pipeline uses Candor: around the model call, and when someone asks
+//! how an output was produced.
 #![expect(
     clippy::duration_suboptimal_units,
-    reason = "written as most people write it"
+    reason = "seconds are the more familiar unit"
 )]
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 type Result<T> = std::result::Result<T, candor_client::Error>;
 
 async fn inference_with_audit(client: &Client, request: &Value) -> Result<String> {
-    // Everything in the request counts: other `max_tokens`, another result
+    // Every field of the request counts: a different `max_tokens` is a different cache entry
     let body = request.to_string();
     let fields = FieldsWithParameters::of_request(&body, "2024-07-18", HARDWARE_UNDISCLOSED)?;
 
@@ -37,7 +37,7 @@ async fn compliance_report(client: &Client, fingerprint: &str) -> Result<AuditTr
     client.auditlog(fingerprint).await
 }
 
-/// Stands for the call of a real model.
+/// Stands in for a call to a real model.
 async fn call_llm(request: &Value) -> Result<String> {
     tokio::time::sleep(Duration::from_millis(100)).await;
     Ok(format!("an answer to {request}"))

@@ -1,4 +1,4 @@
-//! Files that a crash leaves whole.
+//! Crash-safe replacement of small files.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirEntry, File};
@@ -8,43 +8,44 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// How many were put in place: clients of one program may keep one file.
-static REPLACED: AtomicU64 = AtomicU64::new(0);
+/// Counter that makes temporary file names unique: several clients in one process may share a file.
+static NEXT_TEMP_ID: AtomicU64 = AtomicU64::new(0);
 
-/// Files beside which this program has looked for what others left.
-static CLEARED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+/// Files whose stale temporary files this process has already removed.
+static CLEANED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// No program writes a small file for so long: whoever began it was killed.
-const LEFT_AFTER: Duration = Duration::from_hours(1);
+/// Age at which a temporary file is stale: writing a small file never takes this long, so its
+/// writer was killed.
+const STALE_AFTER: Duration = Duration::from_hours(1);
 
-/// Puts a whole new file in the place of the old one, so that a crash leaves one of the two; after the
-/// return the new one.
+/// Replaces a file atomically: a crash leaves either the old or the new file. The new file is
+/// durable on return.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
-    let number = REPLACED.fetch_add(1, Ordering::Relaxed);
-    let mut cleared = CLEARED.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_first = cleared.insert(path.to_owned());
-    drop(cleared);
+    let number = NEXT_TEMP_ID.fetch_add(1, Ordering::Relaxed);
+    let mut cleaned = CLEANED.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_first = cleaned.insert(path.to_owned());
+    drop(cleaned);
     if is_first {
-        clear(path);
+        remove_stale_files(path);
     }
     name.push(format!(".{}-{number}.tmp", std::process::id()));
-    let fresh = path.with_file_name(name);
-    let replaced = write(&fresh, bytes).and_then(|()| fs::rename(&fresh, path));
+    let temp = path.with_file_name(name);
+    let replaced = write(&temp, bytes).and_then(|()| fs::rename(&temp, path));
     if replaced.is_err() {
-        // What fills a disk must not stay on it.
-        drop(fs::remove_file(&fresh));
+        // The disk may be full, so do not leave the partial file on it.
+        drop(fs::remove_file(&temp));
     }
     replaced?;
-    let folder = path.parent().filter(|folder| *folder != Path::new(""));
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    let dir = path.parent().filter(|dir| *dir != Path::new(""));
+    File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Removes what programs left that were killed while they replaced this file.
-fn clear(path: &Path) {
-    let folder = path.parent().filter(|folder| *folder != Path::new(""));
+/// Removes the temporary files of processes that were killed while replacing `path`.
+fn remove_stale_files(path: &Path) {
+    let dir = path.parent().filter(|dir| *dir != Path::new(""));
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let is_left = |entry: &DirEntry| {
+    let is_stale = |entry: &DirEntry| {
         let other = entry.file_name();
         let other = other.to_string_lossy();
         let number = other
@@ -57,13 +58,13 @@ fn clear(path: &Path) {
                     .skip(1)
                     .all(|b| b.is_ascii_digit() || b == b'-')
         });
-        let written = entry.metadata().and_then(|about| about.modified());
+        let written = entry.metadata().and_then(|metadata| metadata.modified());
         let age = written.ok().and_then(|written| written.elapsed().ok());
-        is_ours && age.is_some_and(|age| age > LEFT_AFTER)
+        is_ours && age.is_some_and(|age| age > STALE_AFTER)
     };
-    let entries = fs::read_dir(folder.unwrap_or(Path::new("."))).into_iter();
-    for left in entries.flatten().flatten().filter(is_left) {
-        drop(fs::remove_file(left.path()));
+    let entries = fs::read_dir(dir.unwrap_or(Path::new("."))).into_iter();
+    for stale in entries.flatten().flatten().filter(is_stale) {
+        drop(fs::remove_file(stale.path()));
     }
 }
 
@@ -79,9 +80,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_of_one_program_may_replace_one_file_at_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("checkpoint.note");
+    fn clients_in_one_process_can_replace_a_file_concurrently() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("checkpoint.note");
         std::thread::scope(|scope| {
             for client in 0..8_u8 {
                 let path = &path;
@@ -92,19 +93,19 @@ mod tests {
                 });
             }
         });
-        let held = fs::read(&path).unwrap();
-        assert!(held.len() == 100 && held.iter().all(|byte| held.first() == Some(byte)));
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
-        let taken = folder.path().join("taken");
+        let stored = fs::read(&path).unwrap();
+        assert!(stored.len() == 100 && stored.iter().all(|byte| stored.first() == Some(byte)));
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+        let taken = dir.path().join("taken");
         fs::create_dir(&taken).unwrap();
         replace(&taken, b"no file can stand here").unwrap_err();
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
     }
 
     #[test]
-    fn what_a_killed_program_left_goes_after_a_while_and_nothing_else_does() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("checkpoint.note");
+    fn only_stale_temporary_files_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("checkpoint.note");
         let names = [
             "checkpoint.note.17-0.tmp",
             "checkpoint.note.18-3.tmp",
@@ -112,17 +113,17 @@ mod tests {
             "other.17-0.tmp",
         ];
         for name in names {
-            let file = File::create(folder.path().join(name)).unwrap();
+            let file = File::create(dir.path().join(name)).unwrap();
             if !name.contains("18") {
-                let then = std::time::SystemTime::now() - 2 * LEFT_AFTER;
+                let then = std::time::SystemTime::now() - 2 * STALE_AFTER;
                 file.set_modified(then).unwrap();
             }
         }
-        replace(&folder.path().join("first"), b"another file").unwrap();
+        replace(&dir.path().join("first"), b"another file").unwrap();
         replace(&path, b"new").unwrap();
         for name in names {
-            let is_left = name.contains("note.17");
-            assert_eq!(folder.path().join(name).exists(), !is_left, "{name}");
+            let is_stale = name.contains("note.17");
+            assert_eq!(dir.path().join(name).exists(), !is_stale, "{name}");
         }
     }
 }

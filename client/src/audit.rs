@@ -1,4 +1,4 @@
-//! Reading the ledger: lifecycles, single entries, receipts, checkpoints.
+//! Client methods that read the ledger: lifecycles, single entries, receipts and checkpoints.
 
 use std::sync::Arc;
 
@@ -14,32 +14,32 @@ use candor_proto::{ErrorCode, timestamp};
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::error::{Doubt, Error};
+use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::response::recorded::Recorded;
 use crate::response::report::ComplianceReport;
 use crate::response::trail::AuditTrail;
-use crate::transport::change::Made;
+use crate::transport::change::ChangeResponse;
 use crate::transport::checkpoint::consistent;
-use crate::transport::endpoint::Line;
+use crate::transport::endpoint::NodeChannel;
 use crate::verify::change;
 use crate::verify::entry::recorded;
-use crate::verify::lifecycle::Walk;
+use crate::verify::lifecycle::LifecycleReader;
 
-/// Entries that are asked for at a time.
+/// Entries requested per page.
 const PAGE_SIZE: u32 = 500;
 
-/// Most pages of one lifecycle: half a million events, a few hundred megabytes.
+/// Maximum pages in one lifecycle: half a million events, a few hundred megabytes.
 const PAGES_MAX: usize = 1_000;
 
-/// Who signs an auditor's findings.
+/// A signer of an auditor's findings.
 pub trait AttestSigner {
     /// The raw Ed25519 public key.
     fn public_key(&self) -> [u8; 32];
 
-    /// Signs a statement, `None` when it cannot.
+    /// Signs a statement. Returns `None` if signing fails.
     fn sign(&self, statement: &str) -> Option<[u8; 64]>;
 }
 
@@ -58,28 +58,28 @@ impl AttestSigner for candor_ledger::signature::AttestKey {
 }
 
 impl Client {
-    /// The lifecycle of a fingerprint (any spelling, or a prefix of 8 hex digits or more) or of
-    /// another subject, verified entry by entry.
+    /// Reads and verifies the lifecycle of a subject, entry by entry. A fingerprint may be in any
+    /// common notation, or a prefix of at least 8 hex digits.
     ///
     /// # Errors
-    /// Also [`Error::Ambiguous`] for a prefix; see [`Error`].
+    /// [`Error::Ambiguous`] if a prefix matches several fingerprints. See [`Error`] for the rest.
     pub async fn auditlog(&self, subject: &str) -> Result<AuditTrail, Error> {
         let subject = self.subject(subject).await?;
         let deadline = self.inner.deadline(None);
-        // What the log did by itself is no tenant's.
+        // The ledger's own entries belong to no tenant.
         let tenant = match subject {
             Subject::Ledger => "",
             _ => self.tenant(),
         };
-        let mut walk = Walk::new(tenant, subject.clone());
+        let mut reader = LifecycleReader::new(tenant, subject.clone());
         let mut token = String::new();
         for _ in 0..PAGES_MAX {
-            (walk, token) = self.page(walk, token, &subject, deadline).await?;
+            (reader, token) = self.page(reader, token, &subject, deadline).await?;
             if token.is_empty() {
                 break;
             }
         }
-        let (entries, checkpoint) = walk.finish().map_err(|problem| Error::Unproven {
+        let (entries, checkpoint) = reader.finish().map_err(|problem| Error::Unproven {
             endpoint: "the pages of the lifecycle".to_owned(),
             problem,
         })?;
@@ -88,58 +88,65 @@ impl Client {
             tenant: tenant.to_owned(),
             subject,
             entries,
-            checkpoint: checkpoint.map(|under| self.with_changes(under)),
+            checkpoint: checkpoint.map(|verified| self.with_membership_changes(verified)),
         })
     }
 
-    /// The receipts of the membership changes that a checkpoint covers, oldest first. With them, an
-    /// auditor can follow an older policy to the members that signed it.
+    /// Returns the receipts of the membership changes that a checkpoint covers, oldest first. An
+    /// auditor uses them to get from an older trust policy to the members that signed the
+    /// checkpoint.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn membership_changes(
         &self,
-        under: &VerifiedCheckpoint,
+        checkpoint: &VerifiedCheckpoint,
     ) -> Result<Vec<Receipt>, Error> {
         let trust = &self.inner.trust;
-        let send = |line: Line, _| {
-            let request = line.request(wire::GetCheckpointRequest {
-                size: under.size().0,
+        let send = |channel: NodeChannel, _| {
+            let request = channel.request(wire::GetCheckpointRequest {
+                size: checkpoint.size().0,
                 min_sealed: None,
-                known_size: under.size().0,
+                known_size: checkpoint.size().0,
             });
-            async move { line.audit().get_checkpoint(request).await }
+            async move { channel.audit().get_checkpoint(request).await }
         };
-        // A node that has the checkpoint has every change below it.
-        let judge = |line: Line, _, _: wire::GetCheckpointResponse| async move {
-            trust.changes.refresh(&line, under, &trust.given).await;
-            Ok(trust.changes.under(under))
+        // A node that has the checkpoint also has every change that the checkpoint covers.
+        let verify = |channel: NodeChannel, _, _: wire::GetCheckpointResponse| async move {
+            trust
+                .changes
+                .refresh(&channel, checkpoint, &trust.configured)
+                .await;
+            Ok(trust.changes.checkpoint(checkpoint))
         };
-        self.inner.read(None, send, judge).await
+        self.inner.read(None, send, verify).await
     }
 
-    fn with_changes(&self, mut under: Arc<VerifiedCheckpoint>) -> Arc<VerifiedCheckpoint> {
-        let changes = self.inner.trust.changes.under(&under);
+    fn with_membership_changes(
+        &self,
+        mut checkpoint: Arc<VerifiedCheckpoint>,
+    ) -> Arc<VerifiedCheckpoint> {
+        let changes = self.inner.trust.changes.checkpoint(&checkpoint);
         if !changes.is_empty() {
-            Arc::make_mut(&mut under).changes = changes;
+            Arc::make_mut(&mut checkpoint).changes = changes;
         }
-        under
+        checkpoint
     }
 
-    /// As [`Client::auditlog`], told for a reader who knows neither ledgers nor hashes.
+    /// Like [`Client::auditlog`], but returns a plain-language report for non-technical readers.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Client::auditlog`].
     pub async fn compliance_report(&self, subject: &str) -> Result<ComplianceReport, Error> {
         Ok(ComplianceReport::of(self.auditlog(subject).await?))
     }
 
-    /// What a fingerprint, a prefix of one, or a subject means.
+    /// Resolves a fingerprint, a fingerprint prefix or the text form of a subject.
     ///
     /// # Errors
     /// [`Error::Ambiguous`], [`Error::Field`], [`Error::Rejected`] with `UNKNOWN_FINGERPRINT`.
     pub async fn subject(&self, text: &str) -> Result<Subject, Error> {
-        if let Some(digits) = digits_of(text) {
+        if let Some(digits) = hex_digits(text) {
             return match Fingerprint::parse(&digits) {
                 Ok(fingerprint) => Ok(Subject::Fingerprint(fingerprint)),
                 Err(_) => self.resolve(&digits).await.map(Subject::Fingerprint),
@@ -148,85 +155,87 @@ impl Client {
         let subject = Subject::parse(text).map_err(|error| FieldError {
             field: "subject",
             problem: match text.trim() {
-                "" => "is empty: want a fingerprint, 8 or more of its first digits, \
-                       `decision:<id>`, `model:<name>/<version>` or `ledger`"
+                "" => "is empty: expected a fingerprint, at least its first 8 digits, \
+                     `decision:<id>`, `model:<name>/<version>` or `ledger`"
                     .to_owned(),
-                _ => format!("is unusable: {error}"),
+                _ => format!("is invalid: {error}"),
             },
         });
         Ok(subject?)
     }
 
-    /// The one fingerprint that begins with these 8 to 64 hex digits.
+    /// Returns the only fingerprint that starts with these 8 to 64 hex digits.
     ///
     /// # Errors
-    /// [`Error::Ambiguous`] lists the candidates; [`Error::Rejected`] with `UNKNOWN_FINGERPRINT`;
-    /// [`Error::Field`] for any other text.
+    /// [`Error::Ambiguous`] with the candidates if several match, [`Error::Rejected`] with
+    /// `UNKNOWN_FINGERPRINT` if none does, and [`Error::Field`] for an invalid prefix.
     pub async fn resolve(&self, prefix: &str) -> Result<Fingerprint, Error> {
         let inner = &*self.inner;
-        let prefix = &digits_of(prefix).ok_or_else(|| FieldError {
+        let prefix = &hex_digits(prefix).ok_or_else(|| FieldError {
             field: "fingerprint",
             problem: match prefix.trim() {
-                "" => format!("is empty: {WANT_DIGITS}"),
-                other => format!("is `{}`: {WANT_DIGITS}", shown(other)),
+                "" => format!("is empty: {EXPECTED_DIGITS}"),
+                other => format!("is `{}`: {EXPECTED_DIGITS}", shown(other)),
             },
         })?;
-        let send = |line: Line, _| {
+        let send = |channel: NodeChannel, _| {
             let prefix = prefix.clone();
-            let request = line.request(wire::ResolveFingerprintRequest { prefix });
-            async move { line.audit().resolve_fingerprint(request).await }
+            let request = channel.request(wire::ResolveFingerprintRequest { prefix });
+            async move { channel.audit().resolve_fingerprint(request).await }
         };
-        let judge = |line: Line, _, reply: wire::ResolveFingerprintResponse| async move {
-            let candidates: Result<Vec<_>, _> = reply
+        let verify = |channel: NodeChannel, _, response: wire::ResolveFingerprintResponse| async move {
+            let candidates: Result<Vec<_>, _> = response
                 .candidates
                 .iter()
                 .map(|text| Fingerprint::parse(text))
                 .collect();
-            let candidates = candidates.map_err(|_| Unproven::Missing("usable candidates"))?;
-            if let Some(odd) = candidates
+            let candidates = candidates.map_err(|_| Unproven::Missing("valid candidates"))?;
+            if let Some(mismatch) = candidates
                 .iter()
-                .find(|found| !found.to_hex().starts_with(prefix))
+                .find(|candidate| !candidate.to_hex().starts_with(prefix))
             {
-                return Err(Unproven::differs("a candidate", prefix, odd).into());
+                return Err(Unproven::differs("a candidate", prefix, mismatch).into());
             }
             match candidates.as_slice() {
-                [] => Err(Doubt::Final(Error::Rejected {
+                [] => Err(VerificationError::Final(Error::Rejected {
                     code: ErrorCode::UnknownFingerprint.as_str().to_owned(),
                     message: format!("no fingerprint begins with `{prefix}`"),
                     field: Some("prefix".to_owned()),
-                    endpoint: line.uri,
+                    endpoint: channel.uri,
                 })),
-                [only] if !reply.more => Ok(*only),
-                _ => Err(Doubt::Final(Error::Ambiguous {
+                [only] if !response.more => Ok(*only),
+                _ => Err(VerificationError::Final(Error::Ambiguous {
                     prefix: prefix.to_owned(),
                     candidates,
                 })),
             }
         };
-        inner.read(None, send, judge).await
+        inner.read(None, send, verify).await
     }
 
-    /// One entry by its place, with its proof when it is sealed.
+    /// Reads an entry by sequence number. The result includes a proof if the entry is sealed.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn entry(&self, seq: Seq) -> Result<Recorded, Error> {
         let inner = &*self.inner;
-        let send = |line: Line, _| {
-            let (seq, known_size) = (seq.0, line.known_size());
-            let request = line.request(wire::GetEntryRequest { seq, known_size });
-            async move { line.audit().get_entry(request).await }
+        let send = |channel: NodeChannel, _| {
+            let (seq, known_size) = (seq.0, channel.known_size());
+            let request = channel.request(wire::GetEntryRequest { seq, known_size });
+            async move { channel.audit().get_entry(request).await }
         };
-        let judge = |line: Line, _, reply: wire::GetEntryResponse| async move {
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            let found = recorded(reply.proof.as_ref(), under.as_ref())?;
-            same("the entry's seq", seq, found.seq())?;
-            Ok(found)
+        let verify = |channel: NodeChannel, _, response: wire::GetEntryResponse| async move {
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let fetched = recorded(response.proof.as_ref(), checkpoint.as_ref())?;
+            same("the entry's seq", seq, fetched.seq())?;
+            Ok(fetched)
         };
-        inner.read(None, send, judge).await
+        inner.read(None, send, verify).await
     }
 
-    /// One entry with its proof; waits until it is sealed, or the client's timeout.
+    /// Reads an entry with its proof. Waits until the entry is sealed, up to the client's timeout.
     ///
     /// # Errors
     /// See [`Error`].
@@ -234,18 +243,19 @@ impl Client {
         self.inner.receipt(&Wanted::Seq(seq.0), None, None).await
     }
 
-    /// What became of a state-changing request of this principal, for as long as the ledger
-    /// remembers it: the answer to [`Error::OutcomeUnknown`].
+    /// Looks up the entry that one of this principal's state-changing requests created. Use it to
+    /// resolve [`Error::OutcomeUnknown`]. The ledger remembers request ids for a limited time.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with `UNKNOWN_REQUEST` when no such request is remembered; it may still
-    /// be under way.
+    /// [`Error::Rejected`] with `UNKNOWN_REQUEST` if the ledger does not know the id. The request
+    /// may still be in flight.
     pub async fn receipt_of(&self, request_id: RequestId) -> Result<Recorded, Error> {
         let wanted = Wanted::RequestId(request_id.to_string());
         self.inner.receipt(&wanted, None, None).await
     }
 
-    /// The newest checkpoint, verified; with `min_sealed`, waits for one sealed then or later.
+    /// Returns the latest checkpoint, verified. With `min_sealed`, waits for a checkpoint sealed at
+    /// or after that time.
     ///
     /// # Errors
     /// See [`Error`].
@@ -254,64 +264,69 @@ impl Client {
         min_sealed: Option<Micros>,
     ) -> Result<Arc<VerifiedCheckpoint>, Error> {
         let inner = &*self.inner;
-        let send = |line: Line, _| {
-            let request = line.request(wire::GetCheckpointRequest {
+        let send = |channel: NodeChannel, _| {
+            let request = channel.request(wire::GetCheckpointRequest {
                 size: 0,
                 min_sealed: min_sealed.map(|time| timestamp(time.0)),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             });
-            async move { line.audit().get_checkpoint(request).await }
+            async move { channel.audit().get_checkpoint(request).await }
         };
-        let judge = |line: Line, _, reply: wire::GetCheckpointResponse| async move {
-            let shown = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            let shown = shown.ok_or(Unproven::Missing("a checkpoint"))?;
-            let (size, sealed) = (shown.size(), shown.sealed());
+        let verify = |channel: NodeChannel, _, response: wire::GetCheckpointResponse| async move {
+            let latest = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let latest = latest.ok_or(Unproven::Missing("a checkpoint"))?;
+            let (size, sealed) = (latest.size(), latest.sealed());
             if min_sealed.is_some_and(|min| sealed < min) {
-                let shown = size;
-                return Err(Doubt::TooOld { shown, sealed });
+                return Err(VerificationError::TooOld {
+                    received: size,
+                    sealed,
+                });
             }
-            Ok(shown)
+            Ok(latest)
         };
-        inner.read(None, send, judge).await
+        inner.read(None, send, verify).await
     }
 
-    /// Proves that a checkpoint from the caller's own hand, such as one kept since last year, is a
-    /// prefix of the log as it is now. Returns the two, verified.
+    /// Proves that a checkpoint saved by the caller, perhaps a year ago, is a prefix of the current
+    /// log. Returns the old and the latest checkpoint, both verified.
     ///
     /// # Errors
-    /// [`Error::Unproven`] when the old note does not meet the policy or no path ties it to the
-    /// newest checkpoint; [`Error::Misbehaviour`] when the two contradict each other.
+    /// [`Error::Unproven`] if the old note does not satisfy the trust policy or no consistency
+    /// proof links it to the latest checkpoint. [`Error::Misbehaviour`] if the two contradict each
+    /// other.
     pub async fn consistency(
         &self,
         old_note: &str,
     ) -> Result<(VerifiedCheckpoint, Arc<VerifiedCheckpoint>), Error> {
         let inner = &*self.inner;
-        let accepted = inner.trust.accept_own(old_note.as_bytes());
+        let accepted = inner.trust.accept_saved(old_note.as_bytes());
         let old = accepted.map_err(|problem| Error::Unproven {
             endpoint: "the old checkpoint".to_owned(),
             problem,
         })?;
         let newest = self.checkpoint(None).await?;
         let (from, to) = (&old, &newest);
-        let send = |line: Line, _| {
-            let request = line.request(wire::GetConsistencyRequest {
+        let send = |channel: NodeChannel, _| {
+            let request = channel.request(wire::GetConsistencyRequest {
                 old_size: from.size().0.min(to.size().0),
                 new_size: to.size().0.max(from.size().0),
             });
-            async move { line.audit().get_consistency(request).await }
+            async move { channel.audit().get_consistency(request).await }
         };
-        let judge = |_, _, reply: wire::GetConsistencyResponse| async move {
-            consistent(from, to, &reply.path)
+        let verify = |_, _, response: wire::GetConsistencyResponse| async move {
+            consistent(from, to, &response.path)
         };
-        inner.read(None, send, judge).await?;
+        inner.read(None, send, verify).await?;
         Ok((old, newest))
     }
 
-    /// Records an auditor's finding about a subject under the auditor's own signature, as of the
-    /// newest checkpoint that this client has verified.
+    /// Records an auditor's finding about a subject, signed with the auditor's key. The finding
+    /// refers to the latest checkpoint that this client has verified.
     ///
     /// # Errors
-    /// [`Error::Refused`] when there is no such subject; and see [`Error`].
+    /// [`Error::Refused`] if the subject does not exist. See [`Error`] for the rest.
     pub async fn attest(
         &self,
         subject: &Subject,
@@ -319,7 +334,7 @@ impl Client {
         signer: &(impl AttestSigner + Sync),
         options: ChangeOptions,
     ) -> Result<Recorded, Error> {
-        let examined = match self.inner.memory.newest() {
+        let examined = match self.inner.checkpoints.newest() {
             Some(newest) => newest,
             None => self.checkpoint(None).await?,
         };
@@ -334,79 +349,84 @@ impl Client {
         let statement = attestation.statement(self.origin(), self.tenant(), subject);
         attestation.signature = signer.sign(&statement).ok_or_else(|| FieldError {
             field: "signature",
-            problem: "could not be made with this key".to_owned(),
+            problem: "could not be created with this key".to_owned(),
         })?;
-        let made = &attestation;
-        let send = |line: Line, id: RequestId| {
-            let request = line.request(wire::AttestRequest {
+        let attestation = &attestation;
+        let send = |channel: NodeChannel, id: RequestId| {
+            let request = channel.request(wire::AttestRequest {
                 request_id: id.to_string(),
                 subject: subject.to_string(),
                 finding: finding_to_wire(finding).into(),
-                size: made.size.0,
-                root: made.root.to_vec().into(),
-                auditor_key: made.auditor.to_vec().into(),
-                signature: made.signature.to_vec().into(),
+                size: attestation.size.0,
+                root: attestation.root.to_vec().into(),
+                auditor_key: attestation.auditor.to_vec().into(),
+                signature: attestation.signature.to_vec().into(),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             });
-            async move { line.audit().attest(request).await }
+            async move { channel.audit().attest(request).await }
         };
-        let check = |entry: &Entry| change::attested(entry, made);
+        let check = |entry: &Entry| change::attested(entry, attestation);
         let change = self
             .inner
             .change(Op::CacheVerify, subject, options, send, check);
         Ok(change.await?.0)
     }
 
-    /// Reads one page onto the walk; an answer that is not proved leaves it as it was.
+    /// Reads one more page of a lifecycle. A response that fails verification adds nothing.
     async fn page(
         &self,
-        walk: Walk,
+        reader: LifecycleReader,
         token: String,
         subject: &Subject,
         deadline: Instant,
-    ) -> Result<(Walk, String), Error> {
-        let (inner, walk, token) = (&*self.inner, &walk, &token);
-        let send = |line: Line, _| {
-            // Later pages are proved under the first one's checkpoint.
-            let line = line.knowing(walk.under());
-            let request = line.request(wire::ListLifecycleRequest {
+    ) -> Result<(LifecycleReader, String), Error> {
+        let (inner, reader, token) = (&*self.inner, &reader, &token);
+        let send = |channel: NodeChannel, _| {
+            // Later pages are verified against the first page's checkpoint.
+            let channel = channel.announcing(reader.checkpoint());
+            let request = channel.request(wire::ListLifecycleRequest {
                 subject: subject.to_string(),
                 page_size: PAGE_SIZE,
                 page_token: token.clone(),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             });
-            async move { line.audit().list_lifecycle(request).await }
+            async move { channel.audit().list_lifecycle(request).await }
         };
-        let judge = |line: Line, _, reply: wire::ListLifecycleResponse| async move {
-            let line = line.knowing(walk.under());
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            if let Some(under) = &under {
+        let verify = |channel: NodeChannel, _, response: wire::ListLifecycleResponse| async move {
+            let channel = channel.announcing(reader.checkpoint());
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            if let Some(checkpoint) = &checkpoint {
                 let trust = &inner.trust;
-                trust.changes.refresh(&line, under, &trust.given).await;
+                trust
+                    .changes
+                    .refresh(&channel, checkpoint, &trust.configured)
+                    .await;
             }
-            let walk = walk.clone().page(&reply, under)?;
-            Ok((walk, reply.next_page_token))
+            let reader = reader.clone().page(&response, checkpoint)?;
+            Ok((reader, response.next_page_token))
         };
-        inner.read(Some(deadline), send, judge).await
+        inner.read(Some(deadline), send, verify).await
     }
 }
 
-impl From<wire::AttestResponse> for Made {
-    fn from(reply: wire::AttestResponse) -> Self {
+impl From<wire::AttestResponse> for ChangeResponse {
+    fn from(response: wire::AttestResponse) -> Self {
         Self {
-            recorded: reply.recorded,
-            checkpoint: reply.checkpoint,
-            refused: reply.refused,
+            recorded: response.recorded,
+            checkpoint: response.checkpoint,
+            refused: response.refused,
         }
     }
 }
 
-const WANT_DIGITS: &str = "want its 64 hex digits, or 8 or more of the first";
+const EXPECTED_DIGITS: &str = "expected 64 hex digits, or at least the first 8";
 
-/// The 8 to 64 hex digits of a fingerprint as people copy it: in any case, with or without what
-/// stands in front of them, and with the dots of a shortened one.
-fn digits_of(text: &str) -> Option<String> {
+/// Extracts the 8 to 64 hex digits from a pasted fingerprint. Ignores case, a leading tag and a
+/// trailing ellipsis.
+fn hex_digits(text: &str) -> Option<String> {
     let text = text.trim().to_ascii_lowercase();
     let mut digits = text.trim_end_matches(['.', '…']);
     for tag in ["fingerprint:", "sha3-256:", "sha-256:", "sha256:"] {
@@ -426,25 +446,25 @@ fn finding_to_wire(finding: Verdict) -> wire::Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::digits_of;
+    use super::hex_digits;
 
     #[test]
-    fn a_fingerprint_is_read_as_people_copy_it() {
-        let whole = "0123456789abcdef".repeat(4);
+    fn pasted_fingerprints_are_normalized() {
+        let full = "0123456789abcdef".repeat(4);
         for text in [
-            whole.clone(),
-            whole.to_uppercase(),
-            format!("fingerprint:sha3-256:{whole}"),
-            format!("SHA256:{whole}"),
-            format!(" sha3-256:{whole}\n"),
+            full.clone(),
+            full.to_uppercase(),
+            format!("fingerprint:sha3-256:{full}"),
+            format!("SHA256:{full}"),
+            format!(" sha3-256:{full}\n"),
         ] {
-            assert_eq!(digits_of(&text).as_ref(), Some(&whole), "{text}");
+            assert_eq!(hex_digits(&text).as_ref(), Some(&full), "{text}");
         }
         for text in ["fc1cba77...", "fc1cba77…", "FC1CBA77", "sha3-256:fc1cba77"] {
-            assert_eq!(digits_of(text).as_deref(), Some("fc1cba77"), "{text}");
+            assert_eq!(hex_digits(text).as_deref(), Some("fc1cba77"), "{text}");
         }
-        for other in ["fc1cba7", "decision:fc1cba77", "ledger", "", &(whole + "0")] {
-            assert_eq!(digits_of(other), None, "{other}");
+        for other in ["fc1cba7", "decision:fc1cba77", "ledger", "", &(full + "0")] {
+            assert_eq!(hex_digits(other), None, "{other}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Looking results up, recording them, ending their lives.
+//! Client methods for cached results: get, set, supersede, revoke and reinstate.
 
 use std::time::Duration;
 
@@ -6,43 +6,44 @@ use candor_ledger::entry::{Entry, Model, Op, Revocation, SemanticMatch, Subject}
 use candor_ledger::fingerprint::{FieldError, Fingerprint, FingerprintFields, Pattern};
 use candor_ledger::ids::RequestId;
 use candor_proto::cache_v1 as wire;
+use candor_records::privacy::encode_name;
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::error::{Doubt, Error};
+use crate::error::{Error, VerificationError};
 use crate::proof::unproven::Unproven;
-use crate::request::fields::{Fields, name};
+use crate::request::fields::Fields;
 use crate::request::item::SetItem;
 use crate::request::options::{ChangeOptions, GetOptions, SetOptions, WaitFor, acknowledgement};
 use crate::response::output::{FromOutput, Lookup};
 use crate::response::recorded::{Attested, Recorded, Revoked};
-use crate::transport::call::Kind;
-use crate::transport::change::Made;
-use crate::transport::endpoint::Line;
+use crate::transport::call::CallKind;
+use crate::transport::change::ChangeResponse;
+use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
-use crate::transport::lookup_queue::GetOne;
-use crate::transport::write_cache::knowing;
-use crate::verify::lookup::Found;
+use crate::transport::lookup_queue::PendingGet;
+use crate::transport::write_cache::with_known_writes;
+use crate::verify::lookup::VerifiedLookup;
 use crate::verify::{change, lookup, tagged};
 
 mod batch;
 mod coalesce;
 mod convert;
 
-use coalesce::Departed;
+use coalesce::InFlightCall;
 use convert::{semantic_to_wire, set_item};
 
 impl Client {
-    /// Looks a result up and returns its value only if every check holds; `None` when there is
-    /// nothing to serve, whatever the reason.
+    /// Looks up a cached result and returns its value only if every check passes. Returns `None` on
+    /// a miss, whatever the reason.
     ///
-    /// The caller's type says what comes back: `String`, `Vec<u8>`, [`bytes::Bytes`], or [`Verified`] with
-    /// what the value rests on.
+    /// The type parameter selects the return type: `String`, `Vec<u8>`, [`bytes::Bytes`], or
+    /// [`Verified`], which adds the value's provenance.
     ///
-    /// Every call leaves an entry in the ledger, hit or miss.
+    /// Every call appends an entry to the ledger, whether it is a hit or a miss.
     ///
     /// # Errors
-    /// Anything that stands between the caller and a verified answer; see [`Error`].
+    /// Any failure to get a verified response. See [`Error`].
     pub async fn get_verified<T: FromOutput>(
         &self,
         fields: &impl Fields,
@@ -53,14 +54,16 @@ impl Client {
         }
     }
 
-    /// Records an output under its conditions, for a time to live, and waits until it is sealed.
+    /// Caches an output under the fingerprint of `fields` for `ttl`, and waits until the write is
+    /// sealed.
     ///
-    /// A deadline that comes between commit and seal is no error: then
-    /// [`Recorded::sealed`] is `None`, and [`Client::receipt`] brings the proof later.
+    /// A timeout between commit and seal is not an error: [`Recorded::sealed`] is then `None`, and
+    /// [`Client::receipt`] can fetch the proof later.
     ///
     /// # Errors
-    /// [`Error::Conflict`] when other bytes are held under the fingerprint, [`Error::Refused`] when
-    /// the state forbids it, [`Error::OutcomeUnknown`] when no node can say.
+    /// [`Error::Conflict`] if a different output is cached under the fingerprint,
+    /// [`Error::Refused`] if the result's state forbids the write, and [`Error::OutcomeUnknown`] if
+    /// no node confirmed the outcome.
     pub async fn set_attested(
         &self,
         fields: &impl Fields,
@@ -70,25 +73,28 @@ impl Client {
         self.set(fields, output, ttl, SetOptions::default()).await
     }
 
-    /// As [`Client::get_verified`], and says why there is nothing.
+    /// Like [`Client::get_verified`], but takes options and reports the reason for a miss.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Client::get_verified`].
     pub async fn get(&self, fields: &impl Fields, options: GetOptions) -> Result<Lookup, Error> {
         let semantic = fields.semantic_match()?;
-        let fields = self.concealed(fields)?;
+        let fields = self.conceal_fields(fields)?;
         if fields.pattern() == Pattern::ResultOnly {
-            let problem = "has pattern `result-only`, which does not name its input".to_owned();
+            let problem =
+                "has pattern `result-only`, which does not identify its input and cannot be \
+                 looked up"
+                    .to_owned();
             let field = "fingerprint";
             return Err(FieldError { field, problem }.into());
         }
         self.look_up(fields.fingerprint(), semantic, options).await
     }
 
-    /// As [`Client::get`], by a fingerprint that is known already.
+    /// Like [`Client::get`], but takes a precomputed fingerprint.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Client::get_verified`].
     pub async fn look_up(
         &self,
         fingerprint: Fingerprint,
@@ -97,65 +103,70 @@ impl Client {
     ) -> Result<Lookup, Error> {
         let inner = &*self.inner;
         let deadline = inner.deadline(options.timeout);
-        let one = GetOne::new(inner, fingerprint, semantic);
-        if !options.is_usual() {
-            return self.look_up_alone(&one, options, deadline).await;
+        let pending = PendingGet::new(inner, fingerprint, semantic);
+        if !options.is_default() {
+            return self.look_up_unbatched(&pending, options, deadline).await;
         }
-        let outcome = match inner.gathering.enter(&one) {
+        let outcome = match inner.lookup_queue.enter(&pending) {
             Some(outcome) => outcome,
-            None => match Departed(self.clone()).with_others(&one).await {
+            None => match InFlightCall(self.clone()).try_batch(&pending).await {
                 Ok(outcome) => outcome,
-                Err(_departed) => return self.look_up_alone(&one, options, deadline).await,
+                Err(_in_flight) => {
+                    return self.look_up_unbatched(&pending, options, deadline).await;
+                }
             },
         };
         match tokio::time::timeout_at(deadline, outcome).await {
-            Ok(Ok(Ok(found))) => Ok(found),
-            // Perhaps another node has what this one withheld; else the error is this lookup's own.
-            _ => self.look_up_alone(&one, options, deadline).await,
+            Ok(Ok(Ok(verified))) => Ok(verified),
+            // Retry outside the batch: another node may serve what this one withheld, and any error
+            // is then specific to this lookup.
+            _ => self.look_up_unbatched(&pending, options, deadline).await,
         }
     }
 
-    async fn look_up_alone(
+    async fn look_up_unbatched(
         &self,
-        one: &GetOne,
+        pending: &PendingGet,
         options: GetOptions,
         deadline: Instant,
     ) -> Result<Lookup, Error> {
         let inner = &*self.inner;
         let max_age = options.max_age.unwrap_or(inner.max_age);
-        let send = |line: Line, id: RequestId| {
+        let send = |channel: NodeChannel, id: RequestId| {
             let message = wire::GetRequest {
-                item: Some(one.to_wire(id)),
+                item: Some(pending.to_wire(id)),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
                 max_age_ms: millis(max_age),
             };
-            let request = knowing(line.request(message), one.held.iter());
-            async move { line.cache().get(request).await }
+            let request = with_known_writes(channel.request(message), pending.cached_write.iter());
+            async move { channel.cache().get(request).await }
         };
-        let judge = |line: Line, request_id: RequestId, reply: wire::GetResponse| async move {
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            let result = reply.result.ok_or(Unproven::Missing("a result"))?;
-            inner.learn_time(result.recorded.as_ref());
-            let asked = lookup::LookupAsked {
-                asked: inner.asked(&one.subject, request_id),
-                fingerprint: one.fingerprint,
-                semantic: one.semantic.as_ref(),
+        let verify = |channel: NodeChannel, request_id: RequestId, response: wire::GetResponse| async move {
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let result = response.result.ok_or(Unproven::Missing("a result"))?;
+            inner.observe_time(result.recorded.as_ref());
+            let context = lookup::LookupContext {
+                context: inner.request_context(&pending.subject, request_id),
+                fingerprint: pending.fingerprint,
+                semantic: pending.semantic.as_ref(),
                 max_age,
-                now: inner.around.now(),
-                held: one.held.as_ref(),
+                now: inner.env.now(),
+                cached_write: pending.cached_write.as_ref(),
                 value_hash: None,
             };
-            let found = lookup::lookup(&asked, result, under.as_ref())?;
-            taken(inner, one.fingerprint, found).map_err(Doubt::Final)
+            let verified = lookup::lookup(&context, result, checkpoint.as_ref())?;
+            finish_lookup(inner, pending.fingerprint, verified).map_err(VerificationError::Final)
         };
-        inner.read(Some(deadline), send, judge).await
+        inner.read(Some(deadline), send, verify).await
     }
 
-    /// As [`Client::set_attested`], with everything that can be said.
+    /// Like [`Client::set_attested`], but takes options.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Client::set_attested`].
     pub async fn set(
         &self,
         fields: &impl Fields,
@@ -170,30 +181,32 @@ impl Client {
         let inner = &*self.inner;
         let item = &inner.conceal_item(item)?;
         let subject = &Subject::Fingerprint(item.fields.fingerprint());
-        let send = |line: Line, id: RequestId| {
+        let send = |channel: NodeChannel, id: RequestId| {
             let message = wire::SetRequest {
                 item: Some(set_item(item, id)),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             };
-            async move { line.cache().set(line.request(message)).await }
+            async move { channel.cache().set(channel.request(message)).await }
         };
-        let judge = |line: Line, request_id: RequestId, reply: wire::SetResponse| async move {
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            let result = reply.result.ok_or(Unproven::Missing("a result"))?;
-            inner.learn_time(result.recorded.as_ref());
-            let asked = inner.asked(subject, request_id);
-            change::set(&asked, item, &result, under.as_ref())
+        let verify = |channel: NodeChannel, request_id: RequestId, response: wire::SetResponse| async move {
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let result = response.result.ok_or(Unproven::Missing("a result"))?;
+            inner.observe_time(result.recorded.as_ref());
+            let context = inner.request_context(subject, request_id);
+            change::set(&context, item, &result, checkpoint.as_ref())
         };
         let deadline = inner.deadline(options.timeout);
-        let set = inner.call(Kind::Change, deadline, send, judge).await?;
-        settled(inner, set.answer, options.wait_for, deadline).await
+        let set = inner.call(CallKind::Change, deadline, send, verify).await?;
+        with_seal(inner, set.value, options.wait_for, deadline).await
     }
 
-    /// Ends a result in favour of another's.
+    /// Supersedes a cached result with the result under another fingerprint.
     ///
     /// # Errors
-    /// [`Error::Refused`] when the state forbids it; and see [`Error`].
+    /// [`Error::Refused`] if the result's state forbids it. See [`Error`] for the rest.
     pub async fn supersede(
         &self,
         fingerprint: Fingerprint,
@@ -201,16 +214,16 @@ impl Client {
         reason: &str,
         options: ChangeOptions,
     ) -> Result<Recorded, Error> {
-        let send = |line: Line, id: RequestId| {
+        let send = |channel: NodeChannel, id: RequestId| {
             let message = wire::SupersedeRequest {
                 request_id: id.to_string(),
                 fingerprint: fingerprint.to_string(),
                 successor: successor.to_string(),
                 reason: reason.to_owned(),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             };
-            async move { line.cache().supersede(line.request(message)).await }
+            async move { channel.cache().supersede(channel.request(message)).await }
         };
         let check = |entry: &Entry| change::superseded(entry, successor, reason);
         let (op, subject) = (Op::CacheSupersede, Subject::Fingerprint(fingerprint));
@@ -218,11 +231,11 @@ impl Client {
         Ok(change.await?.0)
     }
 
-    /// Withdraws the newest result, named by its bytes: they are refused for the fingerprint until
-    /// reinstated. [`crate::AuditTrail::newest_write`] tells which they are.
+    /// Revokes the latest result, identified by its output hash. That output is refused for the
+    /// fingerprint until it is reinstated. [`crate::AuditTrail::newest_write`] provides the hash.
     ///
     /// # Errors
-    /// [`Error::Refused`] when the state forbids it; and see [`Error`].
+    /// [`Error::Refused`] if the result's state forbids it. See [`Error`] for the rest.
     pub async fn revoke(
         &self,
         fingerprint: Fingerprint,
@@ -230,16 +243,16 @@ impl Client {
         reason: &str,
         options: ChangeOptions,
     ) -> Result<Revoked, Error> {
-        let send = |line: Line, id: RequestId| {
+        let send = |channel: NodeChannel, id: RequestId| {
             let message = wire::RevokeRequest {
                 request_id: id.to_string(),
                 fingerprint: fingerprint.to_string(),
                 output_hash: tagged(&output_hash),
                 reason: reason.to_owned(),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             };
-            async move { line.cache().revoke(line.request(message)).await }
+            async move { channel.cache().revoke(channel.request(message)).await }
         };
         let op = Op::CacheRevoke;
         let check = |entry: &Entry| change::revocation(entry, op, &output_hash, reason);
@@ -248,10 +261,10 @@ impl Client {
         Ok(revoked(change.await?))
     }
 
-    /// Takes a revocation back.
+    /// Reverses a revocation.
     ///
     /// # Errors
-    /// [`Error::Refused`] when the state forbids it; and see [`Error`].
+    /// [`Error::Refused`] if the result's state forbids it. See [`Error`] for the rest.
     pub async fn reinstate(
         &self,
         fingerprint: Fingerprint,
@@ -259,16 +272,16 @@ impl Client {
         reason: &str,
         options: ChangeOptions,
     ) -> Result<Revoked, Error> {
-        let send = |line: Line, id: RequestId| {
+        let send = |channel: NodeChannel, id: RequestId| {
             let message = wire::ReinstateRequest {
                 request_id: id.to_string(),
                 fingerprint: fingerprint.to_string(),
                 output_hash: tagged(&output_hash),
                 reason: reason.to_owned(),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             };
-            async move { line.cache().reinstate(line.request(message)).await }
+            async move { channel.cache().reinstate(channel.request(message)).await }
         };
         let op = Op::CacheReinstate;
         let check = |entry: &Entry| change::revocation(entry, op, &output_hash, reason);
@@ -277,10 +290,10 @@ impl Client {
         Ok(revoked(change.await?))
     }
 
-    /// Ends all results of a model version, at once for every lookup.
+    /// Supersedes all results of a model version. This takes effect for every lookup at once.
     ///
     /// # Errors
-    /// [`Error::Refused`] when the state forbids it; and see [`Error`].
+    /// [`Error::Refused`] if the model's state forbids it. See [`Error`] for the rest.
     pub async fn supersede_model(
         &self,
         from: &Model,
@@ -288,25 +301,30 @@ impl Client {
         reason: &str,
         options: ChangeOptions,
     ) -> Result<Recorded, Error> {
-        let recorded = |model: &Model| Model {
-            name: name(&model.name),
-            version: name(&model.version),
+        let encode = |model: &Model| Model {
+            name: encode_name(&model.name),
+            version: encode_name(&model.version),
         };
-        let (from, to) = (&recorded(from), &recorded(to));
+        let (from, to) = (&encode(from), &encode(to));
         let model = |model: &Model| wire::ModelVersion {
             name: model.name.clone(),
             version: model.version.clone(),
         };
-        let send = |line: Line, id: RequestId| {
+        let send = |channel: NodeChannel, id: RequestId| {
             let message = wire::SupersedeModelRequest {
                 request_id: id.to_string(),
                 from: Some(model(from)),
                 to: Some(model(to)),
                 reason: reason.to_owned(),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             };
-            async move { line.cache().supersede_model(line.request(message)).await }
+            async move {
+                channel
+                    .cache()
+                    .supersede_model(channel.request(message))
+                    .await
+            }
         };
         let check = |entry: &Entry| change::model_superseded(entry, from, to, reason);
         let (op, subject) = (Op::ModelSupersede, Subject::Model(from.clone()));
@@ -314,29 +332,29 @@ impl Client {
         Ok(change.await?.0)
     }
 
-    /// The fingerprint under which this client looks a computation up. With a tenant key it is
-    /// another one than without.
+    /// Computes the fingerprint that this client uses for a computation. The result depends on the
+    /// tenant key, if there is one.
     ///
     /// # Errors
-    /// [`FieldError`] names the first field that has no one spelling.
+    /// [`FieldError`] names the first field that cannot be normalized.
     pub fn fingerprint(&self, fields: &impl Fields) -> Result<Fingerprint, FieldError> {
-        Ok(self.concealed(fields)?.fingerprint())
+        Ok(self.conceal_fields(fields)?.fingerprint())
     }
 
-    fn concealed(&self, fields: &impl Fields) -> Result<FingerprintFields, FieldError> {
+    fn conceal_fields(&self, fields: &impl Fields) -> Result<FingerprintFields, FieldError> {
         self.inner.conceal(fields.to_fingerprint_fields()?)
     }
 }
 
-/// Replies to changes have one shape and many types.
-macro_rules! into_made {
-    ($($reply:ident, $module:ident;)*) => {$(
-        impl From<wire::$reply> for Made {
-            fn from(reply: wire::$reply) -> Self {
+/// Converts the response types of state changes, which all have the same shape.
+macro_rules! impl_change_response {
+    ($($response:ident, $module:ident;)*) => {$(
+        impl From<wire::$response> for ChangeResponse {
+            fn from(response: wire::$response) -> Self {
                 Self {
-                    recorded: reply.recorded,
-                    checkpoint: reply.checkpoint,
-                    refused: match reply.outcome {
+                    recorded: response.recorded,
+                    checkpoint: response.checkpoint,
+                    refused: match response.outcome {
                         Some(wire::$module::Outcome::Refused(refused)) => Some(refused),
                         _ => None,
                     },
@@ -346,31 +364,33 @@ macro_rules! into_made {
     )*};
 }
 
-into_made! {
+impl_change_response! {
     ReinstateResponse, reinstate_response;
     RevokeResponse, revoke_response;
     SupersedeModelResponse, supersede_model_response;
     SupersedeResponse, supersede_response;
 }
 
-/// With the value as the caller wants it: decrypted, where a tenant key is held. The write is remembered.
-fn taken(
+/// Adds the verified write to the write cache, and decrypts the value if the client has a tenant
+/// key.
+fn finish_lookup(
     inner: &Inner,
     fingerprint: Fingerprint,
-    (mut found, write): Found,
+    (mut outcome, write): VerifiedLookup,
 ) -> Result<Lookup, Error> {
     if let Some(write) = write {
-        inner.writes.keep(fingerprint, &write);
+        inner.writes.insert(fingerprint, &write);
     }
-    if let Lookup::Hit(hit) = &mut found {
-        let (about, value) = (&mut hit.about, std::mem::take(&mut hit.value));
-        (about.media_type, hit.value) = inner.open(about.write_seq, &about.media_type, value)?;
+    if let Lookup::Hit(hit) = &mut outcome {
+        let (provenance, value) = (&mut hit.provenance, std::mem::take(&mut hit.value));
+        (provenance.media_type, hit.value) =
+            inner.open(provenance.write_seq, &provenance.media_type, value)?;
     }
-    Ok(found)
+    Ok(outcome)
 }
 
-/// With the proof of its entry, when that was asked for and comes in time.
-async fn settled(
+/// Adds the entry's proof, if the caller asked for it and the seal arrives before the deadline.
+async fn with_seal(
     inner: &Inner,
     attested: Attested,
     wait_for: Option<WaitFor>,
@@ -384,15 +404,15 @@ async fn settled(
     })
 }
 
-fn revoked((recorded, did): (Recorded, Revocation)) -> Revoked {
+fn revoked((recorded, revocation): (Recorded, Revocation)) -> Revoked {
     Revoked {
-        version: did.version,
-        output_hash: did.output_hash,
+        version: revocation.version,
+        output_hash: revocation.output_hash,
         recorded,
     }
 }
 
-/// 0 would ask for the server's default.
+/// Converts to milliseconds, at least 1, because 0 selects the server's default.
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis())
         .unwrap_or(u64::MAX)

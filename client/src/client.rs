@@ -1,4 +1,4 @@
-//! The client: what it is made from, and what its calls share.
+//! The client and its builder.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -9,40 +9,40 @@ use candor_ledger::signature::KeySet;
 use candor_proto::tls::TlsFiles;
 
 use crate::config::{Config, ConfigError, Connection};
-use crate::environment::Surroundings;
+use crate::environment::Environment;
 use crate::error::Error;
 use crate::request::privacy::TenantKey;
-use crate::transport::checkpoint_store::Memory;
+use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
 use crate::transport::inner::Inner;
-use crate::transport::lookup_queue::Gathering;
-use crate::transport::penalty::{Blamed, Blames};
-use crate::transport::request_id::IdMint;
-use crate::transport::retry::Budget;
-use crate::transport::trust::Trust;
-use crate::transport::write_cache::Writes;
+use crate::transport::lookup_queue::LookupQueue;
+use crate::transport::penalty::{EndpointPenalty, Penalties};
+use crate::transport::request_id::RequestIdGenerator;
+use crate::transport::retry::RetryBudget;
+use crate::transport::trust::TrustStore;
+use crate::transport::write_cache::WriteCache;
 
-/// How old the checkpoint that proves a hit may be when nothing else is said.
+/// Default maximum age of the checkpoint that proves a cache hit.
 pub const MAX_AGE: Duration = Duration::from_secs(10);
 
-/// How long a call may take, with all its tries, when nothing else is said.
+/// Default timeout of a call, including all retries.
 pub const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long one try may take when nothing else is said: an election and a seal fit twice.
+/// Default timeout of one attempt: twice the time of an election plus a seal.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Retries in reserve: 64 callers through an election of three seconds make about 640.
+/// Default retry budget. 64 callers make about 640 retries during a three-second election.
 const RETRIES_MAX: u32 = 1_000;
 
-/// A connection to a cluster that believes nothing it cannot check.
+/// A client for a Candor cluster that verifies every response.
 ///
-/// Cloning is cheap, and clones share connections, retry budget and the remembered checkpoint.
+/// Cloning is cheap. Clones share connections, the retry budget and the stored checkpoint.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
 }
 
-/// Makes a [`Client`]; endpoints, tenant and policy are needed.
+/// Builder for a [`Client`]. Endpoints, tenant and policy are required.
 #[derive(Clone, Default)]
 pub struct ClientBuilder {
     endpoints: Vec<String>,
@@ -57,20 +57,21 @@ pub struct ClientBuilder {
     timeout: Option<Duration>,
     attempt_timeout: Option<Duration>,
     retries_max: Option<u32>,
-    surroundings: Option<Surroundings>,
+    environment: Option<Environment>,
     tls: Option<TlsFiles>,
 }
 
 impl Client {
-    /// Settings one by one.
+    /// Returns a builder with no settings.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
 
-    /// Settings from a `client.toml`; see [`crate::find_config`] for where it may lie.
+    /// Creates a client from a `client.toml`. [`crate::find_config`] locates the file.
     ///
     /// # Errors
-    /// [`Error::Config`], or [`Error::Memory`] for an unusable checkpoint file.
+    /// [`Error::Config`] for an invalid configuration, or [`Error::Memory`] for an unusable
+    /// checkpoint file.
     pub fn from_config(path: &Path) -> Result<Self, Error> {
         let builder = ClientBuilder::from(Config::read(path)?);
         match Connection::read(path)?.tls {
@@ -79,193 +80,203 @@ impl Client {
         }
     }
 
-    /// Whose results these are.
+    /// The tenant that this client acts for.
     pub fn tenant(&self) -> &str {
         &self.inner.tenant
     }
 
-    /// The log's name.
+    /// The log's origin (its unique name).
     pub fn origin(&self) -> &str {
         &self.inner.origin
     }
 
-    /// The trust policy as it was given.
+    /// The trust policy as configured.
     pub fn policy(&self) -> &Policy {
-        &self.inner.trust.given
+        &self.inner.trust.configured
     }
 
-    /// The trust policy by which answers are checked now: the given one, followed through the changes of
-    /// members that this client has met.
-    pub fn present_policy(&self) -> Policy {
-        self.inner.trust.present()
+    /// The trust policy currently used to verify responses: the configured policy, updated by the
+    /// membership changes that this client has seen.
+    pub fn current_policy(&self) -> Policy {
+        self.inner.trust.current()
     }
 
-    /// The endpoints that gave answers without a good proof since this client was made, clones included.
+    /// Lists the endpoints whose responses failed verification since this client was built,
+    /// including the responses to its clones.
     ///
-    /// Nothing of such an answer is returned, and a call goes on with the next endpoint. So one node that is
-    /// broken, or lies, goes unnoticed as long as another is honest: raise an alarm when this is not empty.
-    pub fn blamed(&self) -> Vec<Blamed> {
-        self.inner.blames.all()
+    /// The client discards such a response and tries the next endpoint, so a faulty or dishonest
+    /// node goes unnoticed as long as another one is honest. Raise an alarm if this list is not
+    /// empty.
+    pub fn endpoint_penalties(&self) -> Vec<EndpointPenalty> {
+        self.inner.penalties.all()
     }
 
-    /// Writes the newest verified checkpoint to its file now, rather than within a second or when
-    /// the last clone is dropped.
+    /// Writes the latest verified checkpoint to the checkpoint file now. Otherwise it is written
+    /// within a second, or when the last clone is dropped.
     ///
     /// # Errors
     /// [`Error::Memory`].
     pub fn flush(&self) -> Result<(), Error> {
-        self.inner.memory.flush(self.inner.around.now())
+        self.inner.checkpoints.flush(self.inner.env.now())
     }
 }
 
 impl ClientBuilder {
-    /// Adds a node, `http://host:port` or `https://host:port`. Nodes are tried in the order they were added.
+    /// Adds a node, `http://host:port` or `https://host:port`. Nodes are tried in this order.
     #[must_use]
     pub fn endpoint(mut self, uri: impl Into<String>) -> Self {
         self.endpoints.push(uri.into());
         self
     }
 
-    /// Whose results are asked for. The nodes take it from the token; here it is what answers are
-    /// checked against.
+    /// Sets the tenant. Nodes derive the tenant from the token; the client uses this value to
+    /// verify their responses.
     #[must_use]
     pub fn tenant(mut self, tenant: impl Into<String>) -> Self {
         self.tenant = Some(tenant.into());
         self
     }
 
-    /// Sends nothing but pseudonyms and ciphertext made with this key, and reads only what was
-    /// written with it.
+    /// Sets the tenant key. The client then sends only pseudonyms and ciphertext, and reads only
+    /// values written with the same key.
     #[must_use]
     pub fn tenant_key(mut self, key: impl Into<Arc<TenantKey>>) -> Self {
         self.tenant_key = Some(key.into());
         self
     }
 
-    /// Which log, when the policy names several.
+    /// Selects the log if the trust policy names several.
     #[must_use]
     pub fn origin(mut self, origin: impl Into<String>) -> Self {
         self.origin = Some(origin.into());
         self
     }
 
-    /// The bearer token.
+    /// Sets the bearer token.
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.token = Some(token.into());
         self
     }
 
-    /// The text of the trust policy (`candor-policy v1`). It comes from someone who is trusted,
-    /// never from the cluster itself.
+    /// Sets the text of the trust policy (`candor-policy v1`). Get it from someone you trust, never
+    /// from the cluster itself.
     #[must_use]
     pub fn policy(mut self, text: impl Into<String>) -> Self {
         self.policy = Some(text.into());
         self
     }
 
-    /// Remembers the newest verified checkpoint in this file, so that a log that is rolled back
-    /// between two runs is found out. Clients of one log may share a file only one after another.
+    /// Stores the latest verified checkpoint in this file, so that a rollback of the log between
+    /// two runs is detected. Clients of one log may share a file, but not at the same time.
     #[must_use]
     pub fn checkpoint_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.checkpoint_file = Some(path.into());
         self
     }
 
-    /// Where proofs of a lying log are written; the folder of the checkpoint file when not said,
-    /// and the working directory without one.
+    /// Sets the directory for proofs of log misbehaviour. Defaults to the directory of the
+    /// checkpoint file, or else the working directory.
     #[must_use]
     pub fn misbehaviour_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.misbehaviour_dir = Some(path.into());
         self
     }
 
-    /// How old the checkpoint that proves a hit may be, by this machine's clock; 10 s when not said. Five
-    /// seconds are allowed on top for clocks that differ.
+    /// Sets the maximum age, by this machine's clock, of the checkpoint that proves a cache hit.
+    /// Defaults to 10 s. Another 5 s are allowed for clock skew.
     #[must_use]
     pub fn max_age(mut self, max_age: Duration) -> Self {
         self.max_age = Some(max_age);
         self
     }
 
-    /// How long a call may take, with all its tries; 15 s when not said.
+    /// Sets the timeout of a call, including all retries. Defaults to 15 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
     }
 
-    /// How long one try may take; 5 s when not said.
+    /// Sets the timeout of one attempt. Defaults to 5 s.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = Some(timeout);
         self
     }
 
-    /// Retries that may be made before successes have earned more; 1,000 when not said, 0 for none.
+    /// Sets the retry budget, which successful calls refill. Defaults to 1,000; 0 disables retries.
     #[must_use]
     pub fn retries_max(mut self, retries: u32) -> Self {
         self.retries_max = Some(retries);
         self
     }
 
-    /// Another clock, randomness or network; for simulators and tests.
+    /// Replaces the clock, randomness or network, for simulators and tests.
     #[must_use]
-    pub fn surroundings(mut self, surroundings: Surroundings) -> Self {
-        self.surroundings = Some(surroundings);
+    pub fn environment(mut self, environment: Environment) -> Self {
+        self.environment = Some(environment);
         self
     }
 
-    /// How `https` endpoints are checked. When not said, `$CANDOR_CA_FILE` names the authority,
-    /// `$CANDOR_CERTIFICATE_FILE` and `$CANDOR_KEY_FILE` a certificate to show.
+    /// Sets the certificates for `https` endpoints. By default, `$CANDOR_CA_FILE` names the CA
+    /// certificate, and `$CANDOR_CERTIFICATE_FILE` and `$CANDOR_KEY_FILE` the client certificate.
     #[must_use]
     pub fn tls(mut self, files: TlsFiles) -> Self {
         self.tls = Some(files);
         self
     }
 
-    /// Makes the client; nothing is connected until the first call. Call it within a Tokio runtime.
+    /// Builds the client, which connects on its first call. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// [`Error::Config`] names the setting; [`Error::Memory`] an unusable checkpoint file.
+    /// [`Error::Config`] for an invalid setting, or [`Error::Memory`] for an unusable checkpoint
+    /// file.
     pub fn build(self) -> Result<Client, Error> {
         if tokio::runtime::Handle::try_current().is_err() {
-            return Err(ConfigError::setting("runtime", "is missing: build within Tokio").into());
+            return Err(ConfigError::setting(
+                "runtime",
+                "is missing: build the client within a Tokio runtime",
+            )
+            .into());
         }
         let tenant = self.tenant.filter(|tenant| !tenant.is_empty());
         let tenant = tenant.ok_or_else(|| {
-            ConfigError::setting("tenant", "is missing: answers are checked against it")
+            ConfigError::setting("tenant", "is missing: responses are verified against it")
         })?;
         if let Some(key) = self
             .tenant_key
             .as_ref()
             .filter(|key| key.tenant() != tenant)
         {
-            let problem = format!("is the key of `{}`, not of `{tenant}`", key.tenant());
+            let problem = format!(
+                "holds the key of tenant `{}`, not of `{tenant}`",
+                key.tenant()
+            );
             return Err(ConfigError::setting("tenant_key_file", problem).into());
         }
-        let policy = policy_of(self.policy.as_deref())?;
-        let origin = origin_of(&policy, self.origin)?;
-        let around = self.surroundings.unwrap_or_else(Surroundings::real);
-        let around = match self.tls {
-            Some(files) => around.with_tls(files).map_err(ConfigError::from)?,
-            None => around,
+        let policy = parse_policy(self.policy.as_deref())?;
+        let origin = select_origin(&policy, self.origin)?;
+        let env = self.environment.unwrap_or_else(Environment::real);
+        let env = match self.tls {
+            Some(files) => env.with_tls(files).map_err(ConfigError::from)?,
+            None => env,
         };
-        let beside = self.checkpoint_file.as_deref().and_then(Path::parent);
+        let checkpoint_dir = self.checkpoint_file.as_deref().and_then(Path::parent);
         let misbehaviour_dir = self
             .misbehaviour_dir
             .as_deref()
-            .or(beside)
+            .or(checkpoint_dir)
             .unwrap_or(Path::new(""));
-        let trust = Trust::open(policy, origin.clone(), self.checkpoint_file.as_deref());
+        let trust = TrustStore::open(policy, origin.clone(), self.checkpoint_file.as_deref());
         let inner = Inner {
-            endpoints: Endpoints::new(&self.endpoints, self.token.as_deref(), around.clone())?,
-            budget: Budget::new(self.retries_max.unwrap_or(RETRIES_MAX)),
-            ids: IdMint::default(),
+            endpoints: Endpoints::new(&self.endpoints, self.token.as_deref(), env.clone())?,
+            budget: RetryBudget::new(self.retries_max.unwrap_or(RETRIES_MAX)),
+            ids: RequestIdGenerator::default(),
             misbehaviour_dir: misbehaviour_dir.to_owned(),
-            memory: Memory::open(self.checkpoint_file, &trust)?,
-            writes: Writes::default(),
-            gathering: Gathering::default(),
+            checkpoints: CheckpointStore::open(self.checkpoint_file, &trust)?,
+            writes: WriteCache::default(),
+            lookup_queue: LookupQueue::default(),
             trust,
             origin,
             tenant,
@@ -273,9 +284,9 @@ impl ClientBuilder {
             max_age: self.max_age.unwrap_or(MAX_AGE),
             timeout: self.timeout.unwrap_or(TIMEOUT),
             attempt_timeout: self.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),
-            blames: Blames::default(),
-            condemned: OnceLock::new(),
-            around,
+            penalties: Penalties::default(),
+            misbehaviour: OnceLock::new(),
+            env,
         };
         let inner = Arc::new(inner);
         Ok(Client { inner })
@@ -310,27 +321,30 @@ impl std::fmt::Debug for Client {
     }
 }
 
-fn policy_of(text: Option<&str>) -> Result<Policy, ConfigError> {
+fn parse_policy(text: Option<&str>) -> Result<Policy, ConfigError> {
     let text = text.ok_or_else(|| {
-        ConfigError::setting("policy", "is missing: without keys nothing can be checked")
+        ConfigError::setting(
+            "policy",
+            "is missing: responses cannot be verified without a trust policy",
+        )
     })?;
     Policy::parse(text)
-        .map_err(|error| ConfigError::setting("policy", format!("is unusable: {error}")))
+        .map_err(|error| ConfigError::setting("policy", format!("is invalid: {error}")))
 }
 
-/// The log meant: the one given, else the only one that the policy has keys for.
-fn origin_of(policy: &Policy, given: Option<String>) -> Result<String, ConfigError> {
+/// Selects the configured origin, or else the only origin that the policy has keys for.
+fn select_origin(policy: &Policy, given: Option<String>) -> Result<String, ConfigError> {
     let origins = || policy.keysets().iter().map(KeySet::origin);
-    let refused = |problem| Err(ConfigError::setting("origin", problem));
+    let invalid = |problem| Err(ConfigError::setting("origin", problem));
     match given {
         Some(origin) if origins().any(|known| known == origin) => Ok(origin),
-        Some(origin) => refused(format!("`{origin}` has no key set in the policy")),
+        Some(origin) => invalid(format!("`{origin}` has no key set in the policy")),
         None => {
             let first = origins().next().unwrap_or_default();
             if origins().all(|origin| origin == first) && !first.is_empty() {
                 Ok(first.to_owned())
             } else {
-                refused("is missing: the policy names several logs".to_owned())
+                invalid("is missing: the policy names several logs".to_owned())
             }
         }
     }

@@ -1,20 +1,7 @@
-//! Connection settings: `client.toml`, and where it is looked for.
+//! Connection settings: the `client.toml` file and how it is located.
 //!
-//! ```toml
-//! endpoints = ["http://127.0.0.1:7401", "http://127.0.0.1:7402"]
-//! tenant = "acme"                       # whose results; answers about another one are refused
-//! token_file = "token"                  # or token = "...", or $CANDOR_TOKEN
-//! tenant_key_file = "tenant.key"        # optional: nodes see pseudonyms and ciphertext only
-//! policy_file = "policy.txt"            # the keys that are trusted; never taken from a server
-//! checkpoint_file = "checkpoint.note"   # optional: remembers across runs
-//! misbehaviour_dir = "."                # optional: where proofs of a lying log are written
-//! origin = "log.example/audit"          # only when the policy names several
-//! ca_file = "ca.crt"                    # for `https` endpoints: the authority of their certificates
-//! certificate_file = "service.crt"      # optional, with key_file: may stand for a token
-//! key_file = "service.key"
-//! ```
-//!
-//! Paths are relative to the file's folder. Unknown keys are refused.
+//! Paths are relative to the file's directory. Unknown keys are rejected.
+//! `docs/reference/client-configuration.md` lists all keys.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,55 +16,55 @@ use zeroize::Zeroizing;
 use crate::environment;
 use crate::request::privacy::TenantKey;
 
-/// Where a client configuration lies when nothing else is said: what `candor dev` writes.
+/// The default client configuration, which `candor dev` writes.
 pub const DEV_CONFIG: &str = ".candor-dev/client.toml";
 
-/// The environment variable that names a client configuration.
+/// Path of the client configuration, used when the caller names none.
 pub const CONFIG_VARIABLE: &str = "CANDOR_CONFIG";
 
-/// The environment variable with the bearer token, for a configuration that names none.
+/// Bearer token, used when the configuration has neither `token` nor `token_file`.
 pub const TOKEN_VARIABLE: &str = "CANDOR_TOKEN";
 
-/// A client configuration that cannot be used; the caller's to mend.
+/// An invalid or unreadable client configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// A setting is missing or makes no sense.
+    /// A setting is missing or invalid.
     #[error("`{setting}` {problem}")]
     Setting {
-        /// Its name in `client.toml`.
+        /// The key in `client.toml`.
         setting: &'static str,
-        /// What is wrong, and what would do.
+        /// The reason, and the value that is expected.
         problem: String,
     },
     /// No configuration was found.
     #[error(
-        "no client configuration: give one with `--config`, name it in `${CONFIG_VARIABLE}`, or run \
-         `candor dev`, which writes `{DEV_CONFIG}`"
+        "no client configuration found: pass `--config`, set `${CONFIG_VARIABLE}`, or run \
+             `candor dev`, which writes `{DEV_CONFIG}`"
     )]
     NotFound,
     /// A file cannot be read.
     #[error("`{}` cannot be read: {problem}", path.display())]
     Unreadable {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The reason.
         problem: String,
     },
-    /// A file for TLS cannot be used.
+    /// A TLS certificate or key file is unusable.
     #[error("`{}` {problem}", path.display())]
     Certificate {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The reason.
         problem: String,
     },
-    /// The file is not TOML with the known keys.
-    #[error("`{}` is not a client configuration: {problem}", path.display())]
+    /// The file is not valid TOML, or has unknown or missing keys.
+    #[error("`{}` is not a valid client configuration: {problem}", path.display())]
     Malformed {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// What and where.
+        /// The parser's message, with the position.
         problem: String,
     },
 }
@@ -96,49 +83,72 @@ impl From<TlsError> for ConfigError {
     }
 }
 
-/// The contents of a `client.toml`, its files read.
+/// The settings in a `client.toml`, with the files that it refers to loaded.
 #[derive(Clone)]
 pub struct Config {
-    /// Nodes, each `http://host:port`; tried in this order.
+    /// Node addresses, each `http://host:port` or `https://host:port`, tried in this order.
     pub endpoints: Vec<String>,
-    /// Whose results these are.
+    /// The tenant that the client acts for.
     pub tenant: String,
-    /// With it nodes see pseudonyms and ciphertext only.
+    /// The tenant key. With it, nodes see only pseudonyms and ciphertext.
     pub tenant_key: Option<Arc<TenantKey>>,
-    /// The log, when the policy names several.
+    /// The log to use if the trust policy names several.
     pub origin: Option<String>,
     /// Bearer token.
     pub token: Option<String>,
     /// Text of the trust policy.
     pub policy: String,
-    /// Where the newest verified checkpoint is remembered.
+    /// File that stores the latest verified checkpoint.
     pub checkpoint_file: Option<PathBuf>,
-    /// Where proofs of a lying log are written.
+    /// Directory for proofs of log misbehaviour.
     pub misbehaviour_dir: Option<PathBuf>,
-    /// How old a checkpoint may be.
+    /// Maximum age of the checkpoint that proves a cache hit.
     pub max_age: Option<Duration>,
-    /// How long one call may take with all its tries.
+    /// Timeout of a call, including all retries.
     pub timeout: Option<Duration>,
 }
 
-/// The keys of the file.
-#[expect(clippy::struct_field_names, reason = "the names of the keys")]
+/// The keys of `client.toml`. The reference page is generated from these doc comments.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct ConfigFile {
+    /// Node addresses, each `http://host:port` or `https://host:port`, tried in this order. At
+    /// least one is needed. Nodes on other machines require `https`.
     endpoints: Vec<String>,
+    /// The tenant that the client acts for. Responses about any other tenant are rejected.
     tenant: String,
+    /// The log's origin. Needed only if the trust policy has keys for several logs.
     origin: Option<String>,
+    /// The bearer token. Mutually exclusive with `token_file`.
     token: Option<String>,
+    /// A file with the bearer token. Without this key and `token`, `$CANDOR_TOKEN` is used.
     token_file: Option<PathBuf>,
+    /// A file with the tenant key. With it, nodes see only pseudonyms and ciphertext of prompts and
+    /// outputs, and the pseudonyms of people are keyed. On Unix, the file must not be accessible to
+    /// other users (mode 600).
     tenant_key_file: Option<PathBuf>,
+    /// A file with the trust policy: the public keys that responses are verified against. Get it
+    /// from someone you trust, not from the cluster.
     policy_file: PathBuf,
+    /// A file that stores the latest verified checkpoint, so that a rollback of the log between two
+    /// runs is detected. After a membership change, the updated trust policy is stored next to it,
+    /// with the suffix `.policy`. Default: checkpoints are held only in memory.
     checkpoint_file: Option<PathBuf>,
+    /// The directory for proofs that the log contradicted itself. Default: the directory of
+    /// `checkpoint_file`, or else the working directory.
     misbehaviour_dir: Option<PathBuf>,
+    /// Maximum age in milliseconds of the checkpoint that proves a cache hit. Another 5 seconds are
+    /// allowed for clock skew. Default: 10000.
     max_age_ms: Option<u64>,
+    /// Timeout of a call in milliseconds, including all retries. Default: 15000.
     timeout_ms: Option<u64>,
+    /// The certificate of the CA that signed the nodes' certificates. Needed for `https` endpoints,
+    /// unless `$CANDOR_CA_FILE` is set.
     ca_file: Option<PathBuf>,
+    /// A client certificate, which can authenticate the client instead of a token. Requires
+    /// `key_file` and `ca_file`.
     certificate_file: Option<PathBuf>,
+    /// The private key of `certificate_file`.
     key_file: Option<PathBuf>,
 }
 
@@ -148,60 +158,60 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] names the file or the setting.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let file = File::read(path)?;
-        let beside = |name: &Path| beside(path, name);
+        let file = ConfigFile::read(path)?;
+        let resolve_path = |name: &Path| resolve_path(path, name);
         let token = match (file.token, file.token_file) {
             (Some(_), Some(_)) => {
                 return Err(ConfigError::setting(
                     "token",
-                    "and `token_file` exclude each other",
+                    "and `token_file` are mutually exclusive: remove one",
                 ));
             }
-            (None, None) => environment::environment(TOKEN_VARIABLE)
+            (None, None) => environment::variable(TOKEN_VARIABLE)
                 .map(|token| token.to_string_lossy().trim().to_owned()),
             (token, None) => token,
-            (None, Some(name)) => Some(text_of(&beside(&name))?.trim().to_owned()),
+            (None, Some(name)) => Some(read_text(&resolve_path(&name))?.trim().to_owned()),
         };
         Ok(Self {
             endpoints: file.endpoints,
             tenant: file.tenant,
             tenant_key: match file.tenant_key_file {
-                Some(name) => Some(Arc::new(tenant_key(&beside(&name))?)),
+                Some(name) => Some(Arc::new(tenant_key(&resolve_path(&name))?)),
                 None => None,
             },
             origin: file.origin,
             token,
-            policy: text_of(&beside(&file.policy_file))?,
-            checkpoint_file: file.checkpoint_file.as_deref().map(beside),
-            misbehaviour_dir: file.misbehaviour_dir.as_deref().map(beside),
+            policy: read_text(&resolve_path(&file.policy_file))?,
+            checkpoint_file: file.checkpoint_file.as_deref().map(resolve_path),
+            misbehaviour_dir: file.misbehaviour_dir.as_deref().map(resolve_path),
             max_age: file.max_age_ms.map(Duration::from_millis),
             timeout: file.timeout_ms.map(Duration::from_millis),
         })
     }
 }
 
-/// The part of a `client.toml` that leads to the nodes. It is of use before there is a policy.
+/// The network settings of a `client.toml`. They are usable before a trust policy exists.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Connection {
-    /// Nodes, as in [`Config`].
+    /// Node addresses, as in [`Config`].
     pub endpoints: Vec<String>,
-    /// The files for `https` endpoints; `None` when it names none.
+    /// The certificate files for `https` endpoints, if any are configured.
     pub tls: Option<TlsFiles>,
 }
 
 impl Connection {
-    /// Reads that part; of the files it names, none.
+    /// Reads the network settings without opening the files that they refer to.
     ///
     /// # Errors
-    /// As [`Config::read`].
+    /// See [`Config::read`].
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let file = File::read(path)?;
-        let found = |name: Option<PathBuf>| name.map(|name| beside(path, &name));
+        let file = ConfigFile::read(path)?;
+        let resolve = |name: Option<PathBuf>| name.map(|name| resolve_path(path, &name));
         let tls = TlsFiles::given(
-            found(file.ca_file),
-            found(file.certificate_file),
-            found(file.key_file),
+            resolve(file.ca_file),
+            resolve(file.certificate_file),
+            resolve(file.key_file),
         );
         Ok(Self {
             endpoints: file.endpoints,
@@ -210,32 +220,33 @@ impl Connection {
     }
 }
 
-impl File {
+impl ConfigFile {
     fn read(path: &Path) -> Result<Self, ConfigError> {
-        toml::from_str(&text_of(path)?).map_err(|error| {
+        toml::from_str(&read_text(path)?).map_err(|error| {
             let (path, problem) = (path.to_owned(), error.to_string());
             ConfigError::Malformed { path, problem }
         })
     }
 }
 
-fn beside(file: &Path, name: &Path) -> PathBuf {
+fn resolve_path(file: &Path, name: &Path) -> PathBuf {
     match file.parent() {
-        Some(folder) => folder.join(name),
+        Some(dir) => dir.join(name),
         None => name.to_owned(),
     }
 }
 
-/// Finds the configuration: the path given, else `$CANDOR_CONFIG`, else `./.candor-dev/client.toml`.
+/// Locates the configuration: the given path, else `$CANDOR_CONFIG`, else
+/// `./.candor-dev/client.toml`.
 ///
 /// # Errors
-/// [`ConfigError::NotFound`] when nothing is given and the last does not exist. A path that was
-/// given is not checked here.
+/// [`ConfigError::NotFound`] if neither of the first two is set and the last does not exist. A path
+/// from the first two is not checked here.
 pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     if let Some(path) = given {
         return Ok(path.to_owned());
     }
-    if let Some(path) = environment::environment(CONFIG_VARIABLE) {
+    if let Some(path) = environment::variable(CONFIG_VARIABLE) {
         return Ok(path.into());
     }
     let dev = PathBuf::from(DEV_CONFIG);
@@ -247,16 +258,16 @@ pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
 }
 
 fn tenant_key(path: &Path) -> Result<TenantKey, ConfigError> {
-    refuse_open_secret(path)?;
-    let text = Zeroizing::new(text_of(path)?);
+    check_secret_permissions(path)?;
+    let text = Zeroizing::new(read_text(path)?);
     TenantKey::parse_secret_text(&text).map_err(|error| {
-        let problem = format!("cannot be used, `{}`: {error}", path.display());
+        let problem = format!("is invalid: `{}`: {error}", path.display());
         ConfigError::setting("tenant_key_file", problem)
     })
 }
 
-/// A secret must not be readable for others on the machine.
-fn refuse_open_secret(path: &Path) -> Result<(), ConfigError> {
+/// Rejects a secret file that other users can access.
+fn check_secret_permissions(path: &Path) -> Result<(), ConfigError> {
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt as _;
@@ -268,7 +279,7 @@ fn refuse_open_secret(path: &Path) -> Result<(), ConfigError> {
         let mode = metadata.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
             return Err(unreadable(format!(
-                "its mode is {mode:o}; a secret's must be 600"
+                "its mode is {mode:o}, but a secret must have mode 600"
             )));
         }
     }
@@ -277,7 +288,7 @@ fn refuse_open_secret(path: &Path) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn text_of(path: &Path) -> Result<String, ConfigError> {
+fn read_text(path: &Path) -> Result<String, ConfigError> {
     let unreadable = |problem| ConfigError::Unreadable {
         path: path.to_owned(),
         problem,
@@ -292,63 +303,64 @@ mod tests {
     use super::*;
 
     fn read(toml: &str) -> Result<Config, ConfigError> {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("policy.txt"), "candor-policy v1\n").unwrap();
-        fs::write(folder.path().join("token"), "secret\n").unwrap();
-        let path = folder.path().join("client.toml");
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("policy.txt"), "candor-policy v1\n").unwrap();
+        fs::write(dir.path().join("token"), "secret\n").unwrap();
+        let path = dir.path().join("client.toml");
         fs::write(&path, toml).unwrap();
         Config::read(&path)
     }
 
-    const LEAST: &str = "endpoints = [\"http://127.0.0.1:7401\"]\ntenant = \"acme\"\npolicy_file = \"policy.txt\"\n";
+    const MINIMAL: &str = "endpoints = [\"http://127.0.0.1:7401\"]\ntenant = \"acme\"\npolicy_file = \"policy.txt\"\n";
 
     #[test]
     fn paths_are_relative_to_the_file_and_unknown_keys_are_refused() {
         let config = read(&format!(
-            "{LEAST}token_file = \"token\"\nmax_age_ms = 500\n"
+            "{MINIMAL}token_file = \"token\"\nmax_age_ms = 500\n"
         ))
         .unwrap();
         assert_eq!(config.token.as_deref(), Some("secret"));
         assert_eq!(config.policy, "candor-policy v1\n");
         assert_eq!(config.max_age, Some(Duration::from_millis(500)));
-        let refused = |toml: &str| read(toml).err().unwrap().to_string();
-        assert!(refused(&format!("{LEAST}tokn = \"a\"\n")).contains("tokn"));
-        assert!(refused("endpoints = []\n").contains("tenant"));
+        let error_of = |toml: &str| read(toml).err().unwrap().to_string();
+        assert!(error_of(&format!("{MINIMAL}tokn = \"a\"\n")).contains("tokn"));
+        assert!(error_of("endpoints = []\n").contains("tenant"));
         assert!(
-            refused(&format!("{LEAST}token = \"a\"\ntoken_file = \"token\"\n")).contains("token")
+            error_of(&format!("{MINIMAL}token = \"a\"\ntoken_file = \"token\"\n"))
+                .contains("token")
         );
-        assert!(refused(&format!("{LEAST}token_file = \"gone\"\n")).contains("gone"));
-        assert!(refused(&format!("{LEAST}tenant_key_file = \"token\"\n")).contains("mode"));
+        assert!(error_of(&format!("{MINIMAL}token_file = \"gone\"\n")).contains("gone"));
+        assert!(error_of(&format!("{MINIMAL}tenant_key_file = \"token\"\n")).contains("mode"));
     }
 
     #[cfg(unix)]
     #[test]
-    fn all_its_files_may_be_saved_by_any_editor() {
+    fn files_may_have_a_bom_crlf_or_trailing_whitespace() {
         use std::os::unix::fs::PermissionsExt as _;
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let key = TenantKey::generate("acme", &mut |bytes| bytes.fill(7)).unwrap();
-        let toml = format!("{LEAST}token_file = \"token\"\ntenant_key_file = \"key\"\n");
-        let read_as = |saved: fn(&str) -> Vec<u8>| {
+        let toml = format!("{MINIMAL}token_file = \"token\"\ntenant_key_file = \"key\"\n");
+        let read_as = |encode: fn(&str) -> Vec<u8>| {
             for (name, text) in [
                 ("client.toml", toml.as_str()),
                 ("policy.txt", "candor-policy v1\n"),
                 ("token", "secret\n"),
                 ("key", &key.to_secret_text()),
             ] {
-                let path = folder.path().join(name);
-                fs::write(&path, saved(text)).unwrap();
+                let path = dir.path().join(name);
+                fs::write(&path, encode(text)).unwrap();
                 fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
             }
-            Config::read(&folder.path().join("client.toml"))
+            Config::read(&dir.path().join("client.toml"))
         };
-        let ways: [fn(&str) -> Vec<u8>; 4] = [
+        let encodings: [fn(&str) -> Vec<u8>; 4] = [
             |text| format!("\u{feff}{text}").into(),
             |text| text.replace('\n', "\r\n").into(),
             |text| text.replace('\n', "  \n").into(),
             |text| text.trim_end().into(),
         ];
-        for saved in ways {
-            let config = read_as(saved).unwrap();
+        for encode in encodings {
+            let config = read_as(encode).unwrap();
             assert_eq!(config.policy, "candor-policy v1\n");
             assert_eq!(config.token.as_deref(), Some("secret"));
             assert_eq!(config.tenant_key.unwrap().id(), key.id());
@@ -359,14 +371,14 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_tenant_key_is_read_from_a_file_of_its_owner_and_belongs_to_the_tenant() {
+    fn a_tenant_key_is_read_from_a_private_file_and_validated() {
         use std::os::unix::fs::PermissionsExt as _;
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let key = TenantKey::generate("acme", &mut |bytes| bytes.fill(7)).unwrap();
-        let path = folder.path().join("tenant.key");
+        let path = dir.path().join("tenant.key");
         fs::write(&path, key.to_secret_text().as_bytes()).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        let toml = format!("{LEAST}tenant_key_file = \"{}\"\n", path.display());
+        let toml = format!("{MINIMAL}tenant_key_file = \"{}\"\n", path.display());
         assert_eq!(read(&toml).unwrap().tenant_key.unwrap().id(), key.id());
         fs::write(&path, "candor-tenant-key v1\n").unwrap();
         let error = read(&toml).err().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! Connections to nodes, in plain text and under TLS.
+//! Connections to nodes, in plain text or over TLS.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-/// A channel that connects when it is first used.
+/// Creates a plain-text channel that connects on first use.
 pub(crate) fn dial_plain(endpoint: &Endpoint) -> Channel {
     endpoint.connect_with_connector_lazy(tower::service_fn(async |uri: Uri| {
         let stream = connect(address_of(&uri)).await?;
@@ -16,14 +16,14 @@ pub(crate) fn dial_plain(endpoint: &Endpoint) -> Channel {
     }))
 }
 
-/// The same under TLS, with the files as they are when it connects.
-pub(crate) fn dial(tls: &Arc<Tls>, endpoint: &Endpoint) -> Channel {
+/// Creates a TLS channel that connects on first use. Each connection reloads the certificate files.
+pub(crate) fn dial_tls(tls: &Arc<Tls>, endpoint: &Endpoint) -> Channel {
     let tls = Arc::clone(tls);
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
         let tls = Arc::clone(&tls);
         async move {
             if let News::Refused(problem) = tls.refresh() {
-                tracing::warn!(%problem, "new certificates are refused: the former ones stay in use");
+                tracing::warn!(%problem, "rejected the new certificates; still using the previous ones");
             }
             let address = address_of(&uri);
             let stream = connect(address).await?;

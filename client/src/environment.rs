@@ -1,5 +1,5 @@
-//! The clock, the randomness and the dialling of a client: the only file that names the real ones.
-//! A simulator gives its own.
+//! The client's clock, randomness and network. Only this file uses the real ones, so that a
+//! simulator can replace them.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -12,52 +12,52 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::dial;
 
-/// Where a client's time, random bytes and connections come from.
+/// The source of a client's time, random bytes and connections.
 #[derive(Clone)]
-pub struct Surroundings {
-    wall: Arc<dyn Fn() -> Micros + Send + Sync>,
+pub struct Environment {
+    clock: Arc<dyn Fn() -> Micros + Send + Sync>,
     fill: Arc<Fill>,
     dial: Arc<dyn Fn(&Endpoint) -> Channel + Send + Sync>,
-    /// For endpoints that begin with `https`.
+    /// TLS settings for `https` endpoints.
     tls: Option<Arc<Tls>>,
 }
 
 /// Fills a buffer with random bytes.
 type Fill = dyn Fn(&mut [u8]) + Send + Sync;
 
-impl Surroundings {
-    /// The machine's own.
+impl Environment {
+    /// Uses this machine's clock, randomness and network.
     pub fn real() -> Self {
         Self {
-            wall: Arc::new(wall_clock),
+            clock: Arc::new(wall_clock),
             fill: Arc::new(|bytes| rand::fill(bytes)),
             dial: Arc::new(dial::dial_plain),
             tls: None,
         }
     }
 
-    /// Another wall clock: microseconds since the Unix epoch.
+    /// Replaces the wall clock, which returns microseconds since the Unix epoch.
     #[must_use]
-    pub fn with_wall(self, wall: impl Fn() -> Micros + Send + Sync + 'static) -> Self {
-        let wall = Arc::new(wall);
-        Self { wall, ..self }
+    pub fn with_clock(self, clock: impl Fn() -> Micros + Send + Sync + 'static) -> Self {
+        let clock = Arc::new(clock);
+        Self { clock, ..self }
     }
 
-    /// Another source of random bytes.
+    /// Replaces the source of random bytes.
     #[must_use]
     pub fn with_random(self, fill: impl Fn(&mut [u8]) + Send + Sync + 'static) -> Self {
         let fill = Arc::new(fill);
         Self { fill, ..self }
     }
 
-    /// Another way to an endpoint; it must return at once and connect when first used.
+    /// Replaces the dialer. It must return immediately and connect on first use.
     #[must_use]
     pub fn with_dial(self, dial: impl Fn(&Endpoint) -> Channel + Send + Sync + 'static) -> Self {
         let dial = Arc::new(dial);
         Self { dial, ..self }
     }
 
-    /// What `https` endpoints are checked by, and the certificate that this program shows them.
+    /// Sets the CA that verifies `https` endpoints, and the client certificate.
     ///
     /// # Errors
     /// [`TlsError`] names the file that cannot be used.
@@ -71,15 +71,15 @@ impl Surroundings {
     }
 
     pub(crate) fn now(&self) -> Micros {
-        (self.wall)()
+        (self.clock)()
     }
 
     pub(crate) fn fill(&self, bytes: &mut [u8]) {
         (self.fill)(bytes);
     }
 
-    /// A random number below `bound`, 0 when that is 0. The bias of the remainder is below 2^-32
-    /// for the delays that this is used for.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0. The modulo bias is below 2^-32
+    /// for the retry delays that use it.
     pub(crate) fn below(&self, bound: u64) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);
@@ -88,40 +88,47 @@ impl Surroundings {
 
     pub(crate) fn dial(&self, endpoint: &Endpoint) -> Channel {
         match &self.tls {
-            Some(tls) if endpoint.uri().scheme_str() == Some("https") => dial::dial(tls, endpoint),
+            Some(tls) if endpoint.uri().scheme_str() == Some("https") => {
+                dial::dial_tls(tls, endpoint)
+            }
             _ => (self.dial)(endpoint),
         }
     }
 }
 
-impl fmt::Debug for Surroundings {
+impl fmt::Debug for Environment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Surroundings")
+        f.write_str("Environment")
     }
 }
 
-/// The environment variables that stand for `ca_file`, `certificate_file` and `key_file`.
-const TLS_VARIABLES: [&str; 3] = [
-    "CANDOR_CA_FILE",
-    "CANDOR_CERTIFICATE_FILE",
-    "CANDOR_KEY_FILE",
-];
+/// Replaces `ca_file` if there is an `https` endpoint and no TLS file is configured.
+const CA_VARIABLE: &str = "CANDOR_CA_FILE";
 
-/// The files for `https` endpoints that the environment names; `None` when it names none.
+/// Replaces `certificate_file` when `CANDOR_CA_FILE` is used.
+const CERTIFICATE_VARIABLE: &str = "CANDOR_CERTIFICATE_FILE";
+
+/// Replaces `key_file` when `CANDOR_CA_FILE` is used.
+const KEY_VARIABLE: &str = "CANDOR_KEY_FILE";
+
+/// Reads the certificate paths for `https` endpoints from environment variables. Returns `None` if
+/// none is set.
 ///
 /// # Errors
-/// [`TlsError`] where one of them stands without the others that it needs.
+/// [`TlsError`] if one is set without the others that it requires.
 pub fn tls_from_environment() -> Result<Option<TlsFiles>, TlsError> {
-    let [ca, certificate, key] = TLS_VARIABLES.map(|name| environment(name).map(PathBuf::from));
+    let names = [CA_VARIABLE, CERTIFICATE_VARIABLE, KEY_VARIABLE];
+    let [ca, certificate, key] = names.map(|name| variable(name).map(PathBuf::from));
     TlsFiles::given(ca, certificate, key)
 }
 
-/// An environment variable that is set to something.
-pub(crate) fn environment(name: &str) -> Option<std::ffi::OsString> {
+/// Reads an environment variable, treating an empty value as unset.
+pub(crate) fn variable(name: &str) -> Option<std::ffi::OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// A clock before 1970 reads as 1970: every check against it then fails closed.
+/// Reads the system clock. A time before 1970 reads as 1970, so every check against it fails
+/// closed.
 fn wall_clock() -> Micros {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)

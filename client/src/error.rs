@@ -1,4 +1,4 @@
-//! What can go wrong, and who is at fault.
+//! The SDK's errors, and the party responsible for each.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,147 +13,152 @@ use crate::proof::misbehaviour::Misbehaviour;
 use crate::proof::unproven::Unproven;
 use crate::request::privacy::OpenError;
 
-/// Why a call gave no verified answer.
+/// The reason why a call returned no verified response.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A prefix names several fingerprints.
+    /// A prefix matches several fingerprints.
     #[error("`{prefix}` could be any of {} fingerprints, `{}` among them", candidates.len(), candidates.first().map(ToString::to_string).unwrap_or_default())]
     Ambiguous {
-        /// What was asked.
+        /// The requested prefix.
         prefix: String,
-        /// What it could mean, ascending; at most 16.
+        /// The matching fingerprints in ascending order, at most 16.
         candidates: Vec<Fingerprint>,
     },
-    /// The settings of the client.
+    /// The client's configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Other bytes are ACTIVE under this fingerprint: the model was not deterministic. Nothing was
-    /// overwritten, and the conflict is an entry.
+    /// A different output is ACTIVE under this fingerprint, so the model was not deterministic.
+    /// Nothing was overwritten, and the conflict is recorded as an entry.
     #[error(
-        "entry {seq}: another output is held under this fingerprint (`{held}`, offered `{offered}`)"
+        "entry {seq}: a different output is cached under this fingerprint (cached `{held}`, \
+             offered `{offered}`)"
     )]
     Conflict {
         /// The `cache.write_conflict` entry.
         seq: Seq,
-        /// `sha3-256:` of the bytes that are held.
+        /// The `sha3-256:` digest of the cached output.
         held: String,
-        /// `sha3-256:` of the bytes that were offered.
+        /// The `sha3-256:` digest of the offered output.
         offered: String,
     },
-    /// A field cannot be used as it is; nothing was sent.
+    /// A field is invalid. Nothing was sent.
     #[error(transparent)]
     Field(#[from] FieldError),
-    /// The remembered checkpoint could not be read or kept.
+    /// The checkpoint file could not be read or written.
     ///
-    /// Nothing is accepted without it: to forget it is to give up the protection against a log that
-    /// was rolled back.
-    #[error("the remembered checkpoint in `{}` is unusable: {problem}", path.display())]
+    /// The client accepts nothing without it, because it is the protection against a rollback of
+    /// the log.
+    #[error("cannot use the stored checkpoint in `{}`: {problem}", path.display())]
     Memory {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason.
         problem: String,
     },
-    /// Validly signed statements contradict each other. Nothing of this log is accepted any more.
+    /// Validly signed statements contradict each other. The client accepts nothing more from this
+    /// log.
     #[error("the log contradicts itself: {0}")]
     Misbehaviour(Arc<Misbehaviour>),
-    /// The verified value is not what the caller's type holds.
+    /// The caller asked for text, but the verified value is not UTF-8.
     #[error("the value of entry {seq} is not UTF-8 text (media type `{media_type}`)")]
     NotText {
         /// The `cache.write` entry.
         seq: Seq,
-        /// What its writer called it.
+        /// The media type that the writer declared.
         media_type: String,
     },
-    /// The value is verified, and cannot be read with this client's tenant key. Nothing of it was
-    /// returned.
-    #[error("the value of entry {seq} cannot be opened: {problem}")]
+    /// The value is verified, but this client's tenant key cannot decrypt it. Nothing was returned.
+    #[error("cannot decrypt the value of entry {seq}: {problem}")]
     NotOpened {
         /// The `cache.write` entry.
         seq: Seq,
-        /// Why.
+        /// The reason.
         problem: OpenError,
     },
-    /// The deadline came before an answer. A try may have taken effect, or may yet: ask again with
-    /// this id (`receipt` tells what became of it), never with another.
-    #[error("whether request `{request_id}` took effect is unknown: {last}")]
+    /// The deadline passed without a response. An attempt may have taken effect, or still may.
+    /// Resolve it with this id (`receipt_of` returns the outcome), never by retrying under another
+    /// id.
+    #[error("the outcome of request `{request_id}` is unknown: {last}")]
     OutcomeUnknown {
-        /// The id that all tries carried.
+        /// The id that all attempts carried.
         request_id: RequestId,
-        /// What the last try met.
+        /// The error of the last attempt.
         last: String,
     },
-    /// The state of the result forbids the operation; the refusal is an entry.
-    #[error("entry {seq}: refused because `{reason}`")]
+    /// The result's state forbids the operation. The refusal is recorded as an entry.
+    #[error("entry {seq}: refused with reason `{reason}`")]
     Refused {
         /// The `cache.refused` entry.
         seq: Seq,
-        /// Stable reason, as in the entry.
+        /// The stable reason code, as in the entry.
         reason: String,
-        /// What took the result's place, when that is the reason.
+        /// The successor, if the result or its model was superseded.
         successor: Option<String>,
     },
-    /// A node refused the request before it became an entry.
-    #[error("`{endpoint}` refused the request with `{code}`: {message}")]
+    /// A node rejected the request before it became an entry.
+    #[error("`{endpoint}` rejected the request with `{code}`: {message}")]
     Rejected {
-        /// The stable code, also one that this version does not know; the gRPC status without one.
+        /// The stable error code, even if this version does not know it, or else the gRPC status.
         code: String,
-        /// The node's sentence.
+        /// The node's error message.
         message: String,
-        /// The field at fault, when one is.
+        /// The invalid field, if any.
         field: Option<String>,
-        /// Who said so.
+        /// The node that rejected the request.
         endpoint: String,
     },
-    /// No endpoint has shown a checkpoint young enough, or as large as one already seen.
+    /// No endpoint returned a checkpoint that is recent enough and at least as large as one already
+    /// seen.
     #[error(
-        "no endpoint shows a checkpoint as new as needed: the newest seen has size {seen} ({problem})"
+        "no endpoint has a recent enough checkpoint: the latest one returned has size \
+             {seen} ({problem})"
     )]
     Stale {
-        /// The greatest size an endpoint showed; 0 when none did.
+        /// The largest size that an endpoint returned, or 0 if none did.
         seen: TreeSize,
-        /// What was lacking at the last try.
+        /// The reason why the last checkpoint was rejected.
         problem: String,
     },
-    /// No endpoint could be reached, or none could answer, within the deadline.
-    #[error("no endpoint answered: {last}")]
+    /// No endpoint was reachable, or able to serve the request, before the deadline.
+    #[error("no endpoint is available: {last}")]
     Unavailable {
-        /// What the last try met.
+        /// The error of the last attempt.
         last: String,
     },
-    /// An answer came without a good proof. Blame the endpoint; nothing of it was returned.
-    #[error("`{endpoint}` did not prove its answer: {problem}")]
+    /// A response failed verification. The endpoint is at fault, and nothing was returned.
+    #[error("the response from `{endpoint}` failed verification: {problem}")]
     Unproven {
-        /// Who answered.
+        /// The endpoint that responded.
         endpoint: String,
-        /// Which check failed.
+        /// The check that failed.
         problem: Unproven,
     },
-    /// A result is held, but its write was not sealed before the deadline.
-    #[error("the result of entry {write_seq} is not under a checkpoint yet")]
+    /// A result is cached, but its write was not sealed before the deadline.
+    #[error("the result written in entry {write_seq} is not sealed yet")]
     Withheld {
         /// The `cache.write` entry.
         write_seq: Seq,
     },
 }
 
-/// Who has to act on an error.
+/// The party that has to act on an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
-    /// The caller: the request, the token, the settings.
+    /// The caller: the request, the token or the configuration is wrong.
     Caller,
-    /// The operator of the endpoint that answered.
+    /// The operator of the endpoint that responded.
     Endpoint,
-    /// The operator of the cluster: its signed statements are false.
+    /// The operator of the cluster, whose signed statements are false.
     Log,
-    /// No one: networks, elections, deadlines.
+    /// Nobody: a network failure, an election or a timeout.
     World,
 }
 
 impl Error {
-    /// Stable code for programs, `UPPER_SNAKE_CASE`; for a refusal by a node, the node's code.
+    /// The stable, machine-readable code in `UPPER_SNAKE_CASE`. For a rejection by a node, this is
+    /// the node's code.
     pub fn code(&self) -> &str {
         match self {
             Self::Ambiguous { .. } => ErrorCode::AmbiguousPrefix.as_str(),
@@ -174,7 +179,7 @@ impl Error {
         }
     }
 
-    /// Who has to act.
+    /// The party that has to act on this error.
     pub fn fault(&self) -> Fault {
         match self {
             Self::Ambiguous { .. }
@@ -195,21 +200,21 @@ impl Error {
     }
 }
 
-/// Why one try of a request gave no answer to return.
+/// The reason why a response to one attempt is not returned to the caller.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Doubt {
-    /// The endpoint knows less than the client: no alarm, try another.
-    #[error("BEHIND: shows size {shown}, less than the remembered {known}")]
-    Behind { shown: TreeSize, known: TreeSize },
-    /// Verified, and not what was hoped for; or not worth another try.
+pub(crate) enum VerificationError {
+    /// The endpoint lags behind the client. This is harmless: try another one.
+    #[error("BEHIND: checkpoint size {received} is below the known size {known}")]
+    Behind { received: TreeSize, known: TreeSize },
+    /// A verified failure, or an error that a retry would not fix.
     #[error(transparent)]
     Final(Error),
     /// Two signed statements contradict each other.
     #[error("MISBEHAVIOUR: {0}")]
     Misbehaviour(Box<Misbehaviour>),
-    /// The checkpoint is older than asked.
-    #[error("STALE: shows size {shown}, sealed at {sealed}")]
-    TooOld { shown: TreeSize, sealed: Micros },
+    /// The checkpoint is older than the caller allows.
+    #[error("STALE: checkpoint of size {received} was sealed at {sealed}")]
+    TooOld { received: TreeSize, sealed: Micros },
     /// A check failed.
     #[error("UNPROVEN: {0}")]
     Unproven(Unproven),
@@ -218,13 +223,13 @@ pub(crate) enum Doubt {
     Withheld { write_seq: Seq },
 }
 
-impl From<Unproven> for Doubt {
+impl From<Unproven> for VerificationError {
     fn from(problem: Unproven) -> Self {
         Self::Unproven(problem)
     }
 }
 
-impl From<Error> for Doubt {
+impl From<Error> for VerificationError {
     fn from(error: Error) -> Self {
         Self::Final(error)
     }

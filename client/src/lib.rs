@@ -1,4 +1,5 @@
-//! The Candor SDK: caches results, and verifies what the servers say instead of believing it.
+//! The Candor SDK: caches inference results, records AI decisions, and verifies every response from
+//! the cluster.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), candor_client::Error> {
@@ -6,14 +7,14 @@
 //! use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 //!
 //! let client = Client::from_config("client.toml".as_ref())?;
-//! // What you send to the model. Everything in it counts: other `max_tokens`, another result.
+//! // The request body. Every field counts: a different `max_tokens` is a different cache entry.
 //! let request = r#"{"model": "gpt-4o-mini", "max_tokens": 20, "temperature": 0,
 //!     "messages": [{"role": "user", "content": "Capital of France?"}]}"#;
 //! let fields = FieldsWithParameters::of_request(request, "2024-07-18", HARDWARE_UNDISCLOSED)?;
 //! let output: String = match client.get_verified(&fields).await? {
 //!     Some(verified) => verified,
 //!     None => {
-//!         let output = "Paris".to_owned(); // the model's answer
+//!         let output = "Paris".to_owned(); // the model's response
 //!         client.set_attested(&fields, &output, Duration::from_secs(3600)).await?;
 //!         output
 //!     }
@@ -22,47 +23,51 @@
 //! # }
 //! ```
 //!
-//! # What a returned value rests on
+//! # How a value is verified
 //!
-//! Three things that no server can change: the question that was asked, the trust policy (public keys
-//! from someone you trust), and the checkpoint remembered from earlier answers. Every value is hashed.
-//! Its entry is proved to lie under a checkpoint with three signatures and the policy's quorum. That
-//! checkpoint is proved to extend the remembered one and is not older than `max_age`. The entry is
-//! compared with the question: tenant, fingerprint recomputed from its fields, version, output hash,
-//! deadline. A value that fails any check is never returned.
+//! Verification relies on three things that no server can change: the request, the trust policy
+//! (public keys from someone you trust), and the checkpoint stored from earlier responses. The
+//! client hashes every value and proves that its entry is included in a checkpoint with three
+//! signatures and the policy's quorum. That checkpoint must extend the stored one and be no older
+//! than `max_age`. The client then compares the entry with the request: tenant, fingerprint
+//! (recomputed from the entry's fields), version, output hash and expiry. A value that fails any
+//! check is never returned.
 //!
-//! Errors say who is to blame. An endpoint that knows less than the client, or does not prove its
-//! answer, is left for another ([`Error::Stale`], [`Error::Unproven`] when none is left). Only validly
-//! signed statements that contradict each other are [`Error::Misbehaviour`]: they go into a file that
-//! anyone can check, and the log is not believed any more.
+//! Errors identify the party at fault. If an endpoint lags behind the client or its response fails
+//! verification, the client tries another one, and returns [`Error::Stale`] or [`Error::Unproven`]
+//! when none is left. Only validly signed statements that contradict each other are
+//! [`Error::Misbehaviour`]. The client writes them to a file that anyone can check, and stops
+//! trusting the log.
 //!
-//! # What it does not prove
+//! # What verification does not prove
 //!
-//! That the output was right, or that the caller told the truth about its model. That a result was
-//! still ACTIVE when it was read is the answering node's statement until the read's own entry is
-//! sealed; [`GetOptions::wait_for`] waits for that.
+//! It does not prove that the output was correct, or that the caller described its model
+//! truthfully. Until the read's own entry is sealed, only the responding node asserts that a result
+//! was still ACTIVE when it was read. [`GetOptions::wait_for`] waits for that seal.
 //!
 //! # Privacy
 //!
 //! A digest of a prompt hides nothing from someone who can guess the prompt. With a [`TenantKey`]
-//! ([`ClientBuilder::tenant_key`]) nodes and ledger see pseudonyms and ciphertext only, and nothing
-//! else changes for the caller.
+//! ([`ClientBuilder::tenant_key`]), the nodes and the ledger see only pseudonyms and ciphertext.
+//! Nothing else changes for the caller.
 //!
 //! # Retries
 //!
-//! All tries of a request carry one request id. So a request that changes something takes effect once,
-//! even when leaders and connections fail. When its outcome is not known at the deadline, the caller
-//! gets [`Error::OutcomeUnknown`] with the id, and asks [`Client::receipt_of`].
+//! All attempts of a request carry the same request id, so a state change takes effect once even if
+//! leaders and connections fail. If the outcome is still unknown at the deadline, the caller gets
+//! [`Error::OutcomeUnknown`] with the id and passes it to [`Client::receipt_of`].
 //!
-//! # The way of a request through the modules
+//! # Modules
 //!
-//! `cache`, `record`, `audit`, `past` and `range` have the calls of a [`Client`]. `question` holds what is asked,
-//! `nodes` sends it and tries again, `verify` and `proof` check the reply, `answer` is what the caller
-//! gets. A module uses only those that come later in this list, and `error`, `config` and
-//! `surroundings`: `client`, `nodes`, `verify`, `answer`, `proof`, `question`.
+//! `cache`, `record`, `audit`, `point_in_time` and `range` implement the methods of [`Client`].
+//! `request` defines the inputs, `transport` sends and retries, `verify` and `proof` check the
+//! response, and `response` defines what the caller gets. Apart from `error`, `config` and
+//! `environment`, a module uses only those later in this list: `client`, `transport`, `verify`,
+//! `response`, `proof`, `request`.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod aliases;
 mod atomic_file;
 mod audit;
 mod cache;
@@ -82,44 +87,42 @@ mod source;
 mod transport;
 mod verify;
 
+#[doc(hidden)]
+pub use aliases::*;
 pub use audit::AttestSigner;
 pub use client::{ATTEMPT_TIMEOUT, Client, ClientBuilder, MAX_AGE, TIMEOUT};
 pub use config::{
     CONFIG_VARIABLE, Config, ConfigError, Connection, DEV_CONFIG, TOKEN_VARIABLE, find_config,
 };
-pub use environment::{Surroundings, tls_from_environment};
+pub use environment::{Environment, tls_from_environment};
 pub use error::{Error, Fault};
 pub use operator::Operator;
 pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};
 pub use proof::unproven::Unproven;
-pub use range::{Located, RangeItem, RangeReader};
-pub use record::deduplicate::Repeats;
-pub use record::{Found, NextPage};
+pub use range::{RangeBoundary, RangeItem, RangeReader};
+pub use record::deduplicate::Deduplicator;
+pub use record::{NextPage, SearchPage};
 pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,
 };
-pub use request::finish_reason::{finish_reason, is_cut_short};
+pub use request::finish_reason::{finish_reason, is_truncated};
 pub use request::inference::{HARDWARE_UNDISCLOSED, prompt_hash};
 pub use request::item::SetItem;
-pub use request::options::{ChangeOptions, GetOptions, Moment, SetOptions, WaitFor};
+pub use request::options::{ChangeOptions, GetOptions, Metadata, Moment, SetOptions, WaitFor};
 pub use request::parameters::{ParameterValue, Parameters};
 pub use request::privacy::{OpenError, TenantKey, TenantKeyError};
 pub use request::record::{NewContent, NewRecord, Search};
-pub use response::output::{About, FromOutput, Lookup, Missed, Verified};
+pub use response::output::{CacheMiss, FromOutput, Lookup, Provenance, Verified};
 #[cfg(feature = "page")]
 pub use response::page::PageError;
 pub use response::point_in_time::{PastLookup, PastOutcome, PastTrail, PastValue};
-/// Old names.
-pub use response::point_in_time::{
-    PastLookup as Historical, PastOutcome as Then, PastValue as HistoricalValue,
-};
 pub use response::recorded::{Attested, RecordContent, Recorded, Revoked, Sealed};
 pub use response::report::{ComplianceReport, Counts};
 pub use response::story::{Chapter, Step, Story};
 pub use response::trail::{AuditTrail, TrailEntry};
 pub use source::Source;
-pub use transport::penalty::Blamed;
+pub use transport::penalty::EndpointPenalty;
 
-/// Where certificates and keys for `https` endpoints lie.
+/// Paths of the certificates and keys for `https` endpoints.
 pub use candor_proto::tls::{OwnFiles, TlsError, TlsFiles};

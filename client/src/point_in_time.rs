@@ -1,4 +1,4 @@
-//! Asking what stood at a moment of the past: told from proved entries alone.
+//! Point-in-time lookups, derived from verified entries only.
 
 use candor_ledger::entry::{Body, Model, Subject};
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
@@ -16,41 +16,43 @@ use crate::proof::unproven::Unproven;
 use crate::request::options::{Moment, acknowledgement};
 use crate::response::point_in_time::{PastLookup, PastOutcome, PastTrail};
 use crate::response::trail::{AuditTrail, TrailEntry};
-use crate::transport::endpoint::Line;
-use crate::verify::point_in_time::{Answer, answer, outcome};
+use crate::transport::endpoint::NodeChannel;
+use crate::verify::point_in_time::{AsOfResponse, outcome, verify_response};
 
 impl Client {
-    /// What a get of this fingerprint was, or would have been, answered at a moment of the past, with
-    /// the value that was ACTIVE then if it is still kept; verified, see [`PastLookup`].
+    /// Returns what a get of this fingerprint returned, or would have returned, at a past moment.
+    /// This includes the value that was ACTIVE then, if it is still stored. [`PastLookup`]
+    /// describes what is verified.
     ///
-    /// Needs the right `audit` for the tenant, and leaves a `cache.read_as_of` entry, of which the
-    /// seal is waited for.
+    /// Requires the tenant's `audit` right. Appends a `cache.read_as_of` entry and waits for its
+    /// seal.
     ///
-    /// Cost: as [`Client::auditlog`], all events of the fingerprint.
+    /// Like [`Client::auditlog`], it reads all events of the fingerprint.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with `INVALID_FIELD` for a moment that is not past or was before the first
-    /// entry, and for a fingerprint of pattern `result-only`, which answers no lookup; with
-    /// `ENTRY_NOT_FOUND` for an entry of another tenant, whose time only an auditor of the whole
-    /// cluster is told. See [`Error`].
+    /// [`Error::Rejected`] with `INVALID_FIELD` if the moment is not in the past or precedes the
+    /// first entry, or if the fingerprint has pattern `result-only`, which is never served.
+    /// [`Error::Rejected`] with `ENTRY_NOT_FOUND` for another tenant's entry, whose time only a
+    /// cluster-wide auditor may read. See [`Error`] for the rest.
     pub async fn get_as_of(
         &self,
         fingerprint: Fingerprint,
         moment: Moment,
     ) -> Result<PastLookup, Error> {
         let deadline = self.inner.deadline(None);
-        let asked = self.ask_as_of(fingerprint, moment, deadline).await?;
-        let read = self.inner.settle(asked.own, None, deadline).await?;
+        let response = self.request_as_of(fingerprint, moment, deadline).await?;
+        let read = self.inner.settle(response.own, None, deadline).await?;
         let trail = self.auditlog(&fingerprint.to_string()).await?;
-        let (size, time) = (asked.size, asked.time);
+        let (size, time) = (response.size, response.time);
         let named_by_time = matches!(moment, Moment::At(_));
         if named_by_time {
-            size_fits(&trail, size, time).map_err(unproven)?;
+            check_size(&trail, size, time).map_err(unproven)?;
         }
         let past = self.past_trail(trail, size, time).await?;
         let state = past.past.as_ref().map(|past| &past.state);
         let state = state.ok_or_else(|| unproven(Unproven::Missing("the state at the moment")))?;
-        let mut outcome = outcome(state, &past.trail.entries, asked.said).map_err(unproven)?;
+        let mut outcome =
+            outcome(state, &past.trail.entries, response.claimed).map_err(unproven)?;
         if let PastOutcome::Value(value) = &mut outcome {
             let (seq, sealed) = (value.held.write_seq, std::mem::take(&mut value.bytes));
             (value.media_type, value.bytes) = self.inner.open(seq, &value.media_type, sealed)?;
@@ -65,52 +67,59 @@ impl Client {
         })
     }
 
-    /// Puts the question; the answer is verified as far as it shows by itself.
-    async fn ask_as_of(
+    /// Sends the request and verifies as much of the response as is possible without the lifecycle.
+    async fn request_as_of(
         &self,
         fingerprint: Fingerprint,
         moment: Moment,
         deadline: Instant,
-    ) -> Result<Answer, Error> {
+    ) -> Result<AsOfResponse, Error> {
         let inner = &*self.inner;
         let subject = &Subject::Fingerprint(fingerprint);
         let as_of = match moment {
             Moment::At(time) => AsOf::Time(timestamp(time.0)),
-            // No ledger has an entry of the greatest number, and the node says so.
+            // If this saturates, no ledger has such an entry and the node rejects the request.
             Moment::After(seq) => AsOf::Size(seq.0.saturating_add(1)),
         };
-        let send = |line: Line, id: RequestId| {
-            let request = line.request(wire::GetAsOfRequest {
+        let send = |channel: NodeChannel, id: RequestId| {
+            let request = channel.request(wire::GetAsOfRequest {
                 request_id: id.to_string(),
                 fingerprint: fingerprint.to_string(),
                 as_of: Some(as_of),
                 wait_for: acknowledgement(None),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             });
-            async move { line.cache().get_as_of(request).await }
+            async move { channel.cache().get_as_of(request).await }
         };
-        let judge = |line: Line, id: RequestId, reply: wire::GetAsOfResponse| async move {
-            inner.learn_time(reply.recorded.as_ref());
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            let under = under.ok_or(Unproven::Missing("a checkpoint"))?;
-            answer(&inner.asked(subject, id), moment, reply, &under)
+        let verify = |channel: NodeChannel, id: RequestId, response: wire::GetAsOfResponse| async move {
+            inner.observe_time(response.recorded.as_ref());
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let checkpoint = checkpoint.ok_or(Unproven::Missing("a checkpoint"))?;
+            verify_response(
+                &inner.request_context(subject, id),
+                moment,
+                response,
+                &checkpoint,
+            )
         };
-        inner.read(Some(deadline), send, judge).await
+        inner.read(Some(deadline), send, verify).await
     }
 
-    /// The lifecycle of a subject as it stood at a moment that a checkpoint covers, verified entry by
-    /// entry; and of a fingerprint, what a lookup would have been answered then.
+    /// Returns a subject's lifecycle as it was at a moment covered by a checkpoint, verified entry
+    /// by entry. For a fingerprint, it includes what a lookup would have returned then.
     ///
     /// # Errors
-    /// [`Error::Field`] when the ledger is not sealed up to that moment, or the entry named is another
-    /// tenant's and this principal may not read it: then its time is not known. See [`Error`].
+    /// [`Error::Field`] if the ledger is not sealed up to that moment, or if the moment is another
+    /// tenant's entry whose time this principal may not read. See [`Error`] for the rest.
     pub async fn auditlog_as_of(&self, subject: &str, as_of: Moment) -> Result<PastTrail, Error> {
         let trail = self.auditlog(subject).await?;
         let (size, time) = self.bounds(&trail, as_of).await?;
         self.past_trail(trail, size, time).await
     }
 
-    /// What a lifecycle was when the ledger had that size, at that time.
+    /// Truncates a lifecycle to the given ledger size and time.
     async fn past_trail(
         &self,
         mut trail: AuditTrail,
@@ -132,7 +141,7 @@ impl Client {
             None => None,
         };
         let past = match trail.subject {
-            Subject::Fingerprint(_) => Some(past_of(&trail, gave_way.as_ref(), size, time)?),
+            Subject::Fingerprint(_) => Some(derive_state(&trail, gave_way.as_ref(), size, time)?),
             _ => None,
         };
         Ok(PastTrail {
@@ -145,25 +154,27 @@ impl Client {
         })
     }
 
-    /// Below which size and not after which time a moment's events lie.
+    /// Returns the ledger size and the time that bound the events up to a moment.
     async fn bounds(&self, trail: &AuditTrail, as_of: Moment) -> Result<(TreeSize, Micros), Error> {
-        let under = trail.checkpoint.as_deref();
-        let covered = under.map_or(TreeSize(0), VerifiedCheckpoint::size);
-        let sealed = under.map_or(Micros(0), VerifiedCheckpoint::sealed);
+        let checkpoint = trail.checkpoint.as_deref();
+        let covered = checkpoint.map_or(TreeSize(0), VerifiedCheckpoint::size);
+        let sealed = checkpoint.map_or(Micros(0), VerifiedCheckpoint::sealed);
         match as_of {
-            // Entries of the seal's own time could follow the seal.
+            // Entries with the same timestamp as the seal could still follow it.
             Moment::At(time) if time < sealed => Ok((covered, time)),
-            Moment::At(_) => Err(not_yet(&format!("the ledger is sealed up to {sealed}"))),
+            Moment::At(_) => Err(invalid_moment(&format!(
+                "the ledger is only sealed up to {sealed}"
+            ))),
             Moment::After(seq) if covered.covers(seq) => {
-                let own = trail.entries.iter().find(|event| event.entry.seq == seq);
-                let time = match own {
+                let own_event = trail.entries.iter().find(|event| event.entry.seq == seq);
+                let time = match own_event {
                     Some(event) => event.entry.time,
                     None => self.time_of(seq).await?,
                 };
                 Ok((seq.size_including().unwrap_or(covered), time))
             }
-            Moment::After(_) => Err(not_yet(&format!(
-                "the ledger is sealed up to size {covered}"
+            Moment::After(_) => Err(invalid_moment(&format!(
+                "the ledger is only sealed up to size {covered}"
             ))),
         }
     }
@@ -171,15 +182,17 @@ impl Client {
     async fn time_of(&self, seq: Seq) -> Result<Micros, Error> {
         match self.receipt(seq).await {
             Ok(recorded) => Ok(recorded.entry.time),
-            Err(error) if is_code(&error, ErrorCode::EntryNotFound) => Err(not_yet(&format!(
-                "entry {seq} is another tenant's, and only an auditor of the whole cluster is told \
-                 its time; name a time, or an entry of your own"
-            ))),
+            Err(error) if is_code(&error, ErrorCode::EntryNotFound) => {
+                Err(invalid_moment(&format!(
+                    "entry {seq} belongs to another tenant, and only a cluster-wide auditor may \
+                     read its time; specify a time or one of your own entries"
+                )))
+            }
             Err(error) => Err(error),
         }
     }
 
-    /// The entry by which a model gave way by then.
+    /// Finds the entry that had superseded a model by that moment, if any.
     async fn gave_way(
         &self,
         model: &Model,
@@ -197,8 +210,8 @@ impl Client {
     }
 }
 
-/// What the events of a fingerprint tell about it, by the rules of the ledger.
-fn past_of(
+/// Derives a fingerprint's state from its events, using the ledger rules.
+fn derive_state(
     trail: &AuditTrail,
     gave_way: Option<&TrailEntry>,
     size: TreeSize,
@@ -209,17 +222,17 @@ fn past_of(
     let gave_way = gave_way.map(|event| &event.entry);
     rules::past(size, time, &events, gave_way).map_err(|problem| Error::Unproven {
         endpoint: "the lifecycle".to_owned(),
-        problem: Unproven::differs("the past", "one that the rules allow", problem),
+        problem: Unproven::differs("the past", "a history that the rules allow", problem),
     })
 }
 
-/// Every event shown lies on the side of the size on which its time puts it.
-fn size_fits(trail: &AuditTrail, size: TreeSize, time: Micros) -> Result<(), Unproven> {
+/// Checks that `size` and `time` divide the events at the same point.
+fn check_size(trail: &AuditTrail, size: TreeSize, time: Micros) -> Result<(), Unproven> {
     for event in &trail.entries {
         let (seq, at) = (event.entry.seq, event.entry.time);
         if size.covers(seq) != (at <= time) {
-            let got = format!("{size}, with entry {seq} of {at}");
-            let want = "one that fits the events";
+            let got = format!("{size}, with entry {seq} at {at}");
+            let want = "a size consistent with the events";
             return Err(Unproven::differs("the size at that time", want, got));
         }
     }
@@ -227,16 +240,16 @@ fn size_fits(trail: &AuditTrail, size: TreeSize, time: Micros) -> Result<(), Unp
 }
 
 fn unproven(problem: Unproven) -> Error {
-    let endpoint = "the answer about the past".to_owned();
+    let endpoint = "the point-in-time lookup".to_owned();
     Error::Unproven { endpoint, problem }
 }
 
 fn is_code(error: &Error, code: ErrorCode) -> bool {
-    matches!(error, Error::Rejected { code: found, .. } if found == code.as_str())
+    matches!(error, Error::Rejected { code: actual, .. } if actual == code.as_str())
 }
 
-fn not_yet(problem: &str) -> Error {
+fn invalid_moment(problem: &str) -> Error {
     let field = "as_of";
-    let problem = format!("cannot be answered: {problem}");
+    let problem = format!("cannot be resolved: {problem}");
     FieldError { field, problem }.into()
 }

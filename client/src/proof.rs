@@ -1,4 +1,4 @@
-//! What can be proved of a log with its public keys alone, no matter who shows it.
+//! Proofs about a log that need only its public keys, whoever supplies the data.
 
 pub(crate) mod checkpoint;
 pub(crate) mod entry;

@@ -1,4 +1,4 @@
-//! Ranges of the whole ledger, page by page, each proved when it arrives.
+//! Reads ranges of the ledger page by page, verifying each page on arrival.
 
 use std::sync::Arc;
 
@@ -12,18 +12,18 @@ use candor_proto::audit_v1::get_receipt_request::Entry as Wanted;
 use candor_proto::audit_v1::range_item::Item;
 
 use crate::client::Client;
-use crate::error::{Doubt, Error};
+use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::entry::hashes;
 use crate::proof::unproven::Unproven;
 use crate::response::recorded::Recorded;
-use crate::transport::endpoint::Line;
+use crate::transport::endpoint::NodeChannel;
 
-/// Positions that are looked at for the time of one entry: there is a seal among so many, unless the
-/// groups are large.
-const PROBE: u32 = 32;
+/// Positions read at a time when probing for an entry's time. This many usually include a seal,
+/// unless commit groups are large.
+const PROBE_SIZE: u32 = 32;
 
-/// One position of a range.
+/// One position in a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeItem {
     /// The entry's bytes, without LF.
@@ -32,85 +32,84 @@ pub enum RangeItem {
     Hidden(NodeHash),
 }
 
-/// A range that is being read. What it returned is proved to be what the checkpoint commits to at
-/// these positions; what the entries say of each other is not checked here.
+/// A reader over a range of entries. It proves that each item is what the checkpoint commits to at
+/// that position. It does not check the entries against each other.
 #[derive(Debug)]
 pub struct RangeReader<'a> {
     client: &'a Client,
-    under: Arc<VerifiedCheckpoint>,
+    checkpoint: Arc<VerifiedCheckpoint>,
     first: Seq,
     end: TreeSize,
     /// The tree before `first`, once a page has proved it.
     before: Option<Frontier>,
-    /// The tree up to where the reader is.
-    now: Option<Frontier>,
+    /// The tree up to the reader's position.
+    current: Option<Frontier>,
     path: Vec<NodeHash>,
 }
 
-/// Where a moment lies among the entries that this principal may read.
+/// The entries on either side of a point in time, among those that this principal may read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Located {
-    /// The last one before it.
+pub struct RangeBoundary {
+    /// The last entry before that time.
     pub before: Option<Seq>,
-    /// The first one from it on.
+    /// The first entry at or after that time.
     pub from: Option<Seq>,
 }
 
 impl Client {
-    /// Reads the entries from `from` to `to`, itself included, under a checkpoint that this client has
-    /// verified. It takes the right `audit`, which shows the tenant's own entries and the log's and of
-    /// the others the leaf hashes; or `audit-all`, which shows all.
+    /// Reads the entries `from..=to` of a checkpoint that this client has verified. With the
+    /// `audit` right, it returns the tenant's and the log's own entries, and leaf hashes for the
+    /// rest. With `audit-all`, it returns all entries.
     ///
     /// # Errors
-    /// [`Error::Field`] when the checkpoint does not cover the range.
+    /// [`Error::Field`] if the checkpoint does not cover the range.
     pub fn range(
         &self,
         from: Seq,
         to: Seq,
-        under: Arc<VerifiedCheckpoint>,
+        checkpoint: Arc<VerifiedCheckpoint>,
     ) -> Result<RangeReader<'_>, Error> {
         let end = to
             .size_including()
-            .filter(|_| from <= to && under.size().covers(to));
+            .filter(|_| from <= to && checkpoint.size().covers(to));
         let Some(end) = end else {
             let field = "range";
-            let size = under.size();
-            let problem =
-                format!("from {from} to {to} is not within the {size} entries that are sealed");
+            let size = checkpoint.size();
+            let problem = format!("from {from} to {to} is not within the {size} sealed entries");
             return Err(candor_ledger::fingerprint::FieldError { field, problem }.into());
         };
         Ok(RangeReader {
             client: self,
-            under,
+            checkpoint,
             first: from,
             end,
             before: None,
-            now: None,
+            current: None,
             path: Vec::new(),
         })
     }
 
-    /// Finds by halving the entries around the first one of which `is_late` is true; time never goes
-    /// back from entry to entry. Entries that are hidden from this principal have no time here.
+    /// Finds by binary search the entries around the first one for which `is_late` is true. Entry
+    /// times never decrease. Entries hidden from this principal are skipped.
     ///
     /// # Errors
-    /// As [`RangeReader::page`].
+    /// See [`RangeReader::page`].
     pub async fn locate(
         &self,
-        under: &Arc<VerifiedCheckpoint>,
+        checkpoint: &Arc<VerifiedCheckpoint>,
         is_late: impl Fn(Micros) -> bool + Send,
-    ) -> Result<Located, Error> {
-        let (mut low, mut high) = (0, under.size().0);
-        let mut located = Located::default();
+    ) -> Result<RangeBoundary, Error> {
+        let (mut low, mut high) = (0, checkpoint.size().0);
+        let mut located = RangeBoundary::default();
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.first_shown(middle, high, under).await? {
+            match self.first_visible(middle, high, checkpoint).await? {
                 Some((seq, time)) if !is_late(time) => {
                     located.before = Some(seq);
                     low = seq.0 + 1;
                 }
-                found => {
-                    located.from = found.map(|(seq, _)| seq).or(located.from);
+                late => {
+                    located.from = late.map(|(seq, _)| seq).or(located.from);
                     high = middle;
                 }
             }
@@ -118,28 +117,28 @@ impl Client {
         Ok(located)
     }
 
-    /// One entry with its proof under this very checkpoint.
+    /// Reads an entry with its proof against exactly this checkpoint.
     ///
     /// # Errors
-    /// [`Error::Unproven`] when the log does not keep it any more; see [`Error`].
+    /// [`Error::Unproven`] if the log no longer stores the checkpoint. See [`Error`] for the rest.
     pub async fn receipt_under(
         &self,
         seq: Seq,
-        under: &Arc<VerifiedCheckpoint>,
+        checkpoint: &Arc<VerifiedCheckpoint>,
     ) -> Result<Recorded, Error> {
         let wanted = Wanted::Seq(seq.0);
-        self.inner.receipt(&wanted, Some(under), None).await
+        self.inner.receipt(&wanted, Some(checkpoint), None).await
     }
 
-    /// The first entry in `start..end` that this principal may read, and its time.
-    async fn first_shown(
+    /// Returns the first entry in `start..end` that this principal may read, and its time.
+    async fn first_visible(
         &self,
         start: u64,
         end: u64,
-        under: &Arc<VerifiedCheckpoint>,
+        checkpoint: &Arc<VerifiedCheckpoint>,
     ) -> Result<Option<(Seq, Micros)>, Error> {
-        let mut range = self.range(Seq(start), Seq(end - 1), Arc::clone(under))?;
-        while let Some(page) = range.page_of(PROBE).await? {
+        let mut range = self.range(Seq(start), Seq(end - 1), Arc::clone(checkpoint))?;
+        while let Some(page) = range.page_of(PROBE_SIZE).await? {
             for item in page {
                 if let RangeItem::Entry(line) = item {
                     let entry = Entry::parse(&line).map_err(|problem| Error::Unproven {
@@ -158,49 +157,53 @@ impl Client {
 }
 
 impl RangeReader<'_> {
-    /// The next page, proved; `None` after the last one.
+    /// Reads and verifies the next page. Returns `None` after the last one.
     ///
     /// # Errors
-    /// [`Error::Unproven`] when no endpoint proves its page; [`Error::Rejected`] with
-    /// `PERMISSION_DENIED` without the right; and see [`Error`].
+    /// [`Error::Unproven`] if no endpoint returns a valid page, or [`Error::Rejected`] with
+    /// `PERMISSION_DENIED` if the principal lacks the right. See [`Error`] for the rest.
     pub async fn page(&mut self) -> Result<Option<Vec<RangeItem>>, Error> {
         self.page_of(0).await
     }
 
-    /// The tree before the range: the roots of its complete subtrees, the largest first. Known after
-    /// the first page.
+    /// The tree before the range: the roots of its complete subtrees, largest first. Available
+    /// after the first page.
     pub fn frontier(&self) -> &[NodeHash] {
         self.before.as_ref().map_or(&[], Frontier::nodes)
     }
 
-    /// The consistency path from the end of the range to the checkpoint. Known after the last page.
+    /// The consistency proof from the end of the range to the checkpoint. Available after the last
+    /// page.
     pub fn path(&self) -> &[NodeHash] {
         &self.path
     }
 
     async fn page_of(&mut self, page_size: u32) -> Result<Option<Vec<RangeItem>>, Error> {
-        let start = self.now.as_ref().map_or(self.first.0, |now| now.size().0);
+        let start = self
+            .current
+            .as_ref()
+            .map_or(self.first.0, |current| current.size().0);
         if start == self.end.0 {
             return Ok(None);
         }
         let inner = &*self.client.inner;
-        let (end, under, now) = (self.end, &self.under, &self.now);
+        let (end, checkpoint, current) = (self.end, &self.checkpoint, &self.current);
         let message = wire::ListRangeRequest {
             start,
             end: end.0,
-            size: under.size().0,
+            size: checkpoint.size().0,
             page_size,
         };
-        let send = |line: Line, _| {
-            let request = line.request(message);
-            async move { line.audit().list_range(request).await }
+        let send = |channel: NodeChannel, _| {
+            let request = channel.request(message);
+            async move { channel.audit().list_range(request).await }
         };
-        let judge = |_, _, reply: wire::ListRangeResponse| async move {
-            Page::prove(&reply, (start, end), now.as_ref(), under)
+        let verify = |_, _, response: wire::ListRangeResponse| async move {
+            Page::prove(&response, (start, end), current.as_ref(), checkpoint)
         };
-        let page = inner.read(None, send, judge).await?;
+        let page = inner.read(None, send, verify).await?;
         self.before.get_or_insert(page.before);
-        self.now = Some(page.after);
+        self.current = Some(page.after);
         self.path = page.path;
         Ok(Some(page.items))
     }
@@ -214,21 +217,22 @@ struct Page {
 }
 
 impl Page {
-    /// Frontier and items give a root, and the path ties it to the one that was signed.
+    /// Computes a root from the frontier and the items, and verifies that it is consistent with the
+    /// signed root.
     fn prove(
-        reply: &wire::ListRangeResponse,
+        response: &wire::ListRangeResponse,
         (start, end): (u64, TreeSize),
-        now: Option<&Frontier>,
-        under: &VerifiedCheckpoint,
-    ) -> Result<Self, Doubt> {
-        let before = match now {
-            Some(now) => now.clone(),
-            None => Frontier::from_nodes(TreeSize(start), hashes(&reply.frontier)?)
+        current: Option<&Frontier>,
+        checkpoint: &VerifiedCheckpoint,
+    ) -> Result<Self, VerificationError> {
+        let before = match current {
+            Some(current) => current.clone(),
+            None => Frontier::from_nodes(TreeSize(start), hashes(&response.frontier)?)
                 .map_err(|error| Unproven::differs("the frontier", "that of the start", error))?,
         };
         let mut after = before.clone();
-        let mut items = Vec::with_capacity(reply.items.len());
-        for item in &reply.items {
+        let mut items = Vec::with_capacity(response.items.len());
+        for item in &response.items {
             let (item, leaf) = read_item(item)?;
             if after.size() == end {
                 return Err(Unproven::differs("the page's end", end, "beyond it").into());
@@ -239,11 +243,15 @@ impl Page {
         if items.is_empty() {
             return Err(Unproven::Missing("a position").into());
         }
-        let path = hashes(&reply.path)?;
-        let (known, shown) = (under.size(), after.size());
-        let signed = &under.checkpoint().root;
-        verify_consistency(shown, &after.root(), known, signed, &path)
-            .map_err(|_| Unproven::Consistency { known, shown })?;
+        let path = hashes(&response.path)?;
+        let (known, received) = (checkpoint.size(), after.size());
+        let signed = &checkpoint.checkpoint().root;
+        verify_consistency(received, &after.root(), known, signed, &path).map_err(|_| {
+            Unproven::Consistency {
+                known,
+                shown: received,
+            }
+        })?;
         Ok(Self {
             items,
             before,
@@ -253,7 +261,7 @@ impl Page {
     }
 }
 
-fn read_item(item: &wire::RangeItem) -> Result<(RangeItem, NodeHash), Doubt> {
+fn read_item(item: &wire::RangeItem) -> Result<(RangeItem, NodeHash), VerificationError> {
     match &item.item {
         Some(Item::Entry(line)) => Ok((RangeItem::Entry(line.clone()), leaf_hash(line))),
         Some(Item::LeafHash(hash)) => {

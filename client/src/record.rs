@@ -1,4 +1,4 @@
-//! Records of decisions: adding and finding them, reading their contents, erasing.
+//! Client methods for records: add, search, read contents and erase.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,14 @@ use candor_ledger::entry::{Body, Content, Entry, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_proto::record_v1 as wire;
+use candor_records::privacy;
 use zeroize::Zeroizing;
 
 use crate::client::Client;
-use crate::error::{Doubt, Error};
+use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
-use crate::record::schema::Lives;
+use crate::record::schema::ModelLifecycles;
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::request::privacy::TenantKey;
 use crate::request::record::{KEY_ROLE, NewContent, NewRecord, Search};
@@ -24,9 +25,9 @@ use crate::response::recorded::{RecordContent, Recorded};
 use crate::response::story::Story;
 use crate::response::trail::AuditTrail;
 use crate::transport::batch::{ItemOutcome, Round, complete, done};
-use crate::transport::call::Kind;
-use crate::transport::change::Made;
-use crate::transport::endpoint::Line;
+use crate::transport::call::CallKind;
+use crate::transport::change::ChangeResponse;
+use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::verify::entry::{proved, recorded};
 use crate::verify::own_entry::own_entry;
@@ -35,53 +36,56 @@ use crate::verify::{operation, tagged};
 pub(crate) mod deduplicate;
 mod schema;
 
-/// Most records of one call; more are sent in several.
+/// Maximum records per call. Larger batches are split.
 const ITEMS_MAX: usize = 256;
 
-/// Bytes after which a call is closed.
+/// Size in bytes at which a batch is split.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// What a record takes beside its contents, roughly.
+/// Approximate size of a record without its contents.
 const RECORD_BYTES: usize = 2 * 1024;
 
-/// The media type of a record's own key.
+/// The media type of a record's content key.
 const KEY_MEDIA_TYPE: &str = "application/vnd.candor.record-key";
 
-/// Entries of one page.
+/// Entries requested per page.
 const PAGE_SIZE: u32 = 500;
 
-/// A page of what was found, newest first.
+/// A page of search results, newest first.
 #[derive(Clone, Debug)]
-pub struct Found {
-    /// The entries, each verified.
+pub struct SearchPage {
+    /// The verified entries.
     pub entries: Vec<Recorded>,
-    /// The checkpoint that they were proved under. That a node has left none out is its own word.
+    /// The checkpoint that they were verified against. The client cannot verify that the node
+    /// omitted no entry.
     pub checkpoint: Option<Arc<VerifiedCheckpoint>>,
-    /// Continues after this page, see [`Client::find_more`]; `None` after the last.
+    /// The cursor for [`Client::find_more`], or `None` after the last page.
     pub next: Option<NextPage>,
 }
 
-/// Where a search goes on.
+/// The cursor for the next page of a search.
 #[derive(Clone, Debug)]
 pub struct NextPage {
     search: Search,
     token: String,
-    /// The first page's checkpoint. All pages are proved under it, whatever the client has seen since.
-    under: Option<Arc<VerifiedCheckpoint>>,
+    /// The first page's checkpoint. All pages are verified against it, even if the client has since
+    /// seen a newer one.
+    checkpoint: Option<Arc<VerifiedCheckpoint>>,
 }
 
-/// A record as it is sent.
-struct AddOne {
+/// A record that is validated, encrypted and ready to send.
+struct PreparedRecord {
     record: NewRecord,
     text: String,
     len: usize,
 }
 
 impl Client {
-    /// Adds one record, and waits until it is sealed.
+    /// Adds one record and waits until it is sealed.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with `INVALID_FIELD` for what the ledger cannot hold; and see [`Error`].
+    /// [`Error::Rejected`] with `INVALID_FIELD` if the ledger cannot store the record. See
+    /// [`Error`] for the rest.
     pub async fn add_record(
         &self,
         record: NewRecord,
@@ -94,84 +98,79 @@ impl Client {
         outcomes.pop().ok_or_else(missing)?
     }
 
-    /// Adds several records; outcomes in their order. A record that does not follow its schema is not sent, and the
-    /// others are. An entry that is not sealed when the time ends is returned without its proof.
+    /// Adds several records and returns their outcomes in the same order. A record that violates
+    /// its schema is not sent, but the others are. An entry that is not sealed before the timeout
+    /// is returned without its proof.
     pub async fn add_records(
         &self,
         records: Vec<NewRecord>,
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
-        let mut lives = Lives::default();
-        let (mut refused, mut good) = (Vec::new(), Vec::new());
+        let mut lifecycles = ModelLifecycles::default();
+        let (mut errors, mut valid) = (Vec::new(), Vec::new());
         for record in records {
-            let prepared = match lives.admit(self, &record).await {
-                Ok(()) => self.prepared(record).map_err(Error::from),
+            let prepared = match lifecycles.admit(self, &record).await {
+                Ok(()) => self.prepare(record).map_err(Error::from),
                 Err(error) => Err(error),
             };
             match prepared {
                 Ok(record) => {
-                    good.push(record);
-                    refused.push(None);
+                    valid.push(record);
+                    errors.push(None);
                 }
-                Err(error) => refused.push(Some(error)),
+                Err(error) => errors.push(Some(error)),
             }
         }
         let (mut outcomes, mut chunk, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for record in good {
+        for record in valid {
             let len = record.len;
             if !chunk.is_empty() && (chunk.len() == ITEMS_MAX || bytes + len > BYTES_MAX) {
-                outcomes.extend(self.add_some(&chunk, options).await);
+                outcomes.extend(self.add_chunk(&chunk, options).await);
                 (chunk, bytes) = (Vec::new(), 0);
             }
             bytes += len;
             chunk.push(record);
         }
-        outcomes.extend(self.add_some(&chunk, options).await);
+        outcomes.extend(self.add_chunk(&chunk, options).await);
         let mut outcomes = outcomes.into_iter();
-        let refused = refused.into_iter();
-        refused
-            .filter_map(|refused| refused.map_or_else(|| outcomes.next(), |error| Some(Err(error))))
+        errors
+            .into_iter()
+            .filter_map(|error| error.map_or_else(|| outcomes.next(), |error| Some(Err(error))))
             .collect()
     }
 
-    /// The name under which a person stands in the ledger.
+    /// Returns the pseudonym that identifies a person in the ledger.
     pub fn pseudonym(&self, person: &str) -> String {
-        self.inner.person(person)
+        privacy::pseudonym(person, |digest| self.inner.apply_tenant_key(digest))
     }
 
-    /// What a record will say in the ledger: its person as a pseudonym, and so the digest of what it came from, which
-    /// would let names be guessed.
-    pub fn recorded_as(&self, record: &NewRecord) -> Object {
-        let mut record = record.record.clone();
-        for member in ["person", "source_id"] {
-            if let Some(name) = record.get(member).and_then(Value::as_str) {
-                let pseudonym = self.inner.person(name);
-                record.insert(member.to_owned(), pseudonym.into());
-            }
-        }
-        record
+    /// Returns a record's fields as the ledger will store them. `person` becomes a pseudonym, and
+    /// so does `source_id`, because a plain digest of the source would allow guessing names.
+    pub fn ledger_fields(&self, record: &NewRecord) -> Object {
+        privacy::pseudonymize(&record.record, |digest| self.inner.apply_tenant_key(digest))
     }
 
-    /// Encrypts the contents with a key of the record's own, which lies beside them.
-    fn prepared(&self, mut record: NewRecord) -> Result<AddOne, FieldError> {
+    /// Encrypts the contents with a new per-record key, which is stored as one more content. Then
+    /// applies pseudonyms and validates the record.
+    fn prepare(&self, mut record: NewRecord) -> Result<PreparedRecord, FieldError> {
         let inner = &*self.inner;
         if !record.contents.is_empty() {
-            let refused = |field, problem: String| FieldError { field, problem };
+            let invalid = |field, problem: String| FieldError { field, problem };
             let bytes: usize = record
                 .contents
                 .iter()
                 .map(|content| content.value.len())
                 .sum();
             if bytes > BYTES_MAX {
-                let problem = format!("have {bytes} bytes together, and {BYTES_MAX} are allowed");
-                return Err(refused("contents", problem));
+                let problem = format!("total {bytes} bytes, more than the limit of {BYTES_MAX}");
+                return Err(invalid("contents", problem));
             }
-            let key = TenantKey::generate(&inner.tenant, &mut |bytes| inner.around.fill(bytes));
-            let key = key.map_err(|problem| refused("tenant", problem.to_string()))?;
+            let key = TenantKey::generate(&inner.tenant, &mut |bytes| inner.env.fill(bytes));
+            let key = key.map_err(|error| invalid("tenant", error.to_string()))?;
             for content in &mut record.contents {
                 if content.role == KEY_ROLE {
-                    let problem = format!("cannot have the role `{KEY_ROLE}`");
-                    return Err(refused("contents", problem));
+                    let problem = format!("cannot use the reserved role `{KEY_ROLE}`");
+                    return Err(invalid("contents", problem));
                 }
                 (content.media_type, content.value) =
                     key.seal(&content.media_type, &content.value)?;
@@ -190,48 +189,53 @@ impl Client {
                 value,
             });
         }
-        record.record = self.recorded_as(&record);
+        record.record = self.ledger_fields(&record);
         let text = Value::Object(record.record.clone()).to_text();
         #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;
         let contents = record.contents.iter().map(|content| content.value.len());
-        Ok(AddOne {
+        Ok(PreparedRecord {
             len: RECORD_BYTES + text.len() + contents.sum::<usize>(),
             record,
             text,
         })
     }
 
-    async fn add_some(
+    async fn add_chunk(
         &self,
-        records: &[AddOne],
+        records: &[PreparedRecord],
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
         let inner = &*self.inner;
-        let send = |line: Line, round: Round| {
-            let of_item = |(at, id): &(usize, RequestId)| Some(records.get(*at)?.to_wire(*id));
+        let send = |channel: NodeChannel, round: Round| {
+            let of_item =
+                |(index, id): &(usize, RequestId)| Some(records.get(*index)?.to_wire(*id));
             let message = wire::BatchAddRequest {
                 items: round.iter().filter_map(of_item).collect(),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             };
-            async move { line.records().batch_add(line.request(message)).await }
+            async move { channel.records().batch_add(channel.request(message)).await }
         };
-        let judge = |line: Line, round: Round, reply: wire::BatchAddResponse| async move {
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            complete(&round, reply.results.len())?;
+        let verify = |channel: NodeChannel, round: Round, response: wire::BatchAddResponse| async move {
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            complete(&round, response.results.len())?;
             let mut outcomes = Vec::new();
-            for ((at, request_id), result) in round.into_iter().zip(reply.results) {
-                let Some(one) = records.get(at) else { continue };
+            for ((index, request_id), result) in round.into_iter().zip(response.results) {
+                let Some(pending) = records.get(index) else {
+                    continue;
+                };
                 if let Some(error) = result.error {
                     outcomes.push(ItemOutcome::NotAdmitted(error));
                     continue;
                 }
-                inner.learn_time(result.recorded.as_ref());
-                let asked = inner.asked(&one.record.subject, request_id);
-                let own = own_entry(&asked, result.recorded.as_ref(), under.as_ref());
+                inner.observe_time(result.recorded.as_ref());
+                let context = inner.request_context(&pending.record.subject, request_id);
+                let own = own_entry(&context, result.recorded.as_ref(), checkpoint.as_ref());
                 let own = own.and_then(|own| {
-                    one.check(&own.entry)?;
+                    pending.check(&own.entry)?;
                     Ok(own)
                 });
                 outcomes.push(done(own)?);
@@ -239,7 +243,7 @@ impl Client {
             Ok(outcomes)
         };
         let deadline = inner.deadline(options.timeout);
-        let outcomes = inner.batch(Kind::Change, deadline, records.len(), send, judge);
+        let outcomes = inner.batch(CallKind::Change, deadline, records.len(), send, verify);
         let mut settled = Vec::new();
         for outcome in outcomes.await {
             settled.push(match outcome {
@@ -250,32 +254,32 @@ impl Client {
         settled
     }
 
-    /// The newest entries that have all the names of a search.
+    /// Returns the newest entries that match all criteria of a search.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn find_records(&self, search: &Search) -> Result<Found, Error> {
+    pub async fn find_records(&self, search: &Search) -> Result<SearchPage, Error> {
         let (mut search, token) = (search.clone(), String::new());
-        search.person = search.person.map(|person| self.inner.person(&person));
+        search.person = search.person.map(|person| self.pseudonym(&person));
         self.find_more(&NextPage {
             search,
             token,
-            under: None,
+            checkpoint: None,
         })
         .await
     }
 
-    /// The page after one that was found.
+    /// Returns the next page of a search.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn find_more(&self, page: &NextPage) -> Result<Found, Error> {
+    pub async fn find_more(&self, page: &NextPage) -> Result<SearchPage, Error> {
         let inner = &*self.inner;
         let NextPage { search, token, .. } = page;
-        let send = |line: Line, _| {
-            let line = line.knowing(page.under.as_ref());
+        let send = |channel: NodeChannel, _| {
+            let channel = channel.announcing(page.checkpoint.as_ref());
             let name = |name: &Option<String>| name.clone().unwrap_or_default();
-            let request = line.request(wire::FindRequest {
+            let request = channel.request(wire::FindRequest {
                 decision: name(&search.decision),
                 trace_id: name(&search.trace_id),
                 person: name(&search.person),
@@ -285,46 +289,49 @@ impl Client {
                 kind: name(&search.kind),
                 page_size: PAGE_SIZE,
                 page_token: token.clone(),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             });
-            async move { line.records().find(request).await }
+            async move { channel.records().find(request).await }
         };
-        let judge = |line: Line, _, reply: wire::FindResponse| async move {
-            let line = line.knowing(page.under.as_ref());
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
+        let verify = |channel: NodeChannel, _, response: wire::FindResponse| async move {
+            let channel = channel.announcing(page.checkpoint.as_ref());
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
             let mut entries: Vec<Recorded> = Vec::new();
-            for proof in &reply.entries {
-                let found = recorded(Some(proof), under.as_ref())?;
-                same("the entry's tenant", &inner.tenant, &found.entry.tenant)?;
-                if !search.fits(&found.entry) {
-                    let (want, got) = ("what was looked for", found.seq());
+            for proof in &response.entries {
+                let item = recorded(Some(proof), checkpoint.as_ref())?;
+                same("the entry's tenant", &inner.tenant, &item.entry.tenant)?;
+                if !search.matches(&item.entry) {
+                    let (want, got) = ("an entry that matches the search", item.seq());
                     return Err(Unproven::differs("an entry", want, got).into());
                 }
-                if entries.last().is_some_and(|last| last.seq() <= found.seq()) {
-                    let (want, got) = ("an older one", found.seq());
+                if entries.last().is_some_and(|last| last.seq() <= item.seq()) {
+                    let (want, got) = ("an older entry", item.seq());
                     return Err(Unproven::differs("the next entry", want, got).into());
                 }
-                entries.push(found);
+                entries.push(item);
             }
-            let (search, token) = (search.clone(), reply.next_page_token);
-            Ok(Found {
+            let (search, token) = (search.clone(), response.next_page_token);
+            Ok(SearchPage {
                 entries,
-                checkpoint: under.clone(),
+                checkpoint: checkpoint.clone(),
                 next: (!token.is_empty()).then_some(NextPage {
                     search,
                     token,
-                    under,
+                    checkpoint,
                 }),
             })
         };
-        inner.read(None, send, judge).await
+        inner.read(None, send, verify).await
     }
 
-    /// Reads one content of a record. That it was read is in the ledger before the bytes come.
+    /// Reads and decrypts one content of a record. The read is recorded in the ledger before the
+    /// bytes are returned.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with `INVALID_FIELD` when the record has no such content, or it was
-    /// erased; [`Error::NotOpened`] when it was encrypted for somebody else.
+    /// [`Error::Rejected`] with `INVALID_FIELD` if the record has no such content or it was erased.
+    /// [`Error::NotOpened`] if it was encrypted with another tenant key.
     pub async fn read_content(&self, record: Seq, role: &str) -> Result<RecordContent, Error> {
         let content = self.read_stored(record, role).await?;
         if role == KEY_ROLE {
@@ -352,8 +359,8 @@ impl Client {
         Ok(RecordContent { media_type, value })
     }
 
-    /// Everything that was recorded about a decision. With `with_contents` its texts are read too, and that you
-    /// read them is recorded.
+    /// Builds the timeline of everything recorded about a decision. With `with_contents`, it also
+    /// reads the contents, and each read is recorded in the ledger.
     ///
     /// # Errors
     /// See [`Error`].
@@ -379,7 +386,7 @@ impl Client {
             }
             _ => Vec::new(),
         };
-        let is_result = |found: &Recorded| !matches!(found.entry.body, Body::RecordAdd(_));
+        let is_result = |item: &Recorded| !matches!(item.entry.body, Body::RecordAdd(_));
         let mut story = Story {
             models,
             results: results.into_iter().filter(is_result).collect(),
@@ -387,23 +394,23 @@ impl Client {
             trail,
         };
         if with_contents {
-            story.contents = self.contents_of(&story.trail).await?;
+            story.contents = self.read_contents(&story.trail).await?;
         }
         Ok(story)
     }
 
     async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
         let mut page = self.find_records(search).await?;
-        let mut found = std::mem::take(&mut page.entries);
+        let mut all = std::mem::take(&mut page.entries);
         while let Some(next) = page.next.take() {
             page = self.find_more(&next).await?;
-            found.append(&mut page.entries);
+            all.append(&mut page.entries);
         }
-        Ok(found)
+        Ok(all)
     }
 
-    /// Those that are still there.
-    async fn contents_of(
+    /// Reads all contents in a lifecycle that have not been erased.
+    async fn read_contents(
         &self,
         trail: &AuditTrail,
     ) -> Result<BTreeMap<(Seq, String), RecordContent>, Error> {
@@ -425,7 +432,8 @@ impl Client {
                     continue;
                 }
                 let read = match self.read_content(event.entry.seq, role).await {
-                    // Its key was erased, or is somebody else's: the rest of the story can be told.
+                    // The content key was erased or belongs to another tenant key. The rest of the
+                    // timeline is still useful.
                     Err(problem @ (Error::NotOpened { .. } | Error::Rejected { .. })) => {
                         RecordContent {
                             media_type: "text/plain; charset=utf-8".to_owned(),
@@ -440,51 +448,55 @@ impl Client {
         Ok(contents)
     }
 
-    /// As it lies beside the ledger.
+    /// Reads a content as the nodes store it, without decrypting it.
     async fn read_stored(&self, record: Seq, role: &str) -> Result<RecordContent, Error> {
         let inner = &*self.inner;
-        let send = |line: Line, id: RequestId| {
-            let request = line.request(wire::ReadContentRequest {
+        let send = |channel: NodeChannel, id: RequestId| {
+            let request = channel.request(wire::ReadContentRequest {
                 request_id: id.to_string(),
                 seq: record.0,
                 role: role.to_owned(),
                 wait_for: acknowledgement(None),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             });
-            async move { line.records().read_content(request).await }
+            async move { channel.records().read_content(request).await }
         };
-        let judge = |line: Line, request_id: RequestId, reply: wire::ReadContentResponse| async move {
-            inner.learn_time(reply.recorded.as_ref());
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            let shown = under
+        let verify = |channel: NodeChannel,
+                      request_id: RequestId,
+                      response: wire::ReadContentResponse| async move {
+            inner.observe_time(response.recorded.as_ref());
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let verified = checkpoint
                 .as_ref()
                 .ok_or(Unproven::Missing("the record's checkpoint"))?;
-            let entry = proved("the record", reply.record.as_ref(), shown)?;
+            let entry = proved("the record", response.record.as_ref(), verified)?;
             same("the record's seq", record, entry.seq)?;
             let content = content_of(&entry, role)?;
             let own = own_entry(
-                &inner.asked(&entry.subject, request_id),
-                reply.recorded.as_ref(),
-                under.as_ref(),
+                &inner.request_context(&entry.subject, request_id),
+                response.recorded.as_ref(),
+                checkpoint.as_ref(),
             )?;
             let Body::RecordRead(read) = &own.entry.body else {
                 return Err(operation("record.read", &own.entry).into());
             };
             same("the record that was read", record, read.seq)?;
             same("the role", role, &read.role)?;
-            let (named, found) = (content.digest, sha3_256(&reply.value));
-            same("the digest", tagged(&named), tagged(&read.digest))?;
-            same("the content", tagged(&named), tagged(&found))?;
-            Ok::<_, Doubt>(RecordContent {
+            let (expected, actual) = (content.digest, sha3_256(&response.value));
+            same("the digest", tagged(&expected), tagged(&read.digest))?;
+            same("the content", tagged(&expected), tagged(&actual))?;
+            Ok::<_, VerificationError>(RecordContent {
                 media_type: content.media_type.clone(),
-                value: reply.value,
+                value: response.value,
             })
         };
-        inner.read(None, send, judge).await
+        inner.read(None, send, verify).await
     }
 
-    /// Has bytes go from every node: an output or a content, named by its SHA3-256, for every subject
-    /// of the tenant that has it. Entries and proofs stay as they are.
+    /// Erases an output or a content, identified by its SHA3-256, on all nodes and for every
+    /// subject of the tenant that refers to it. Entries and proofs are unchanged.
     ///
     /// # Errors
     /// See [`Error`].
@@ -496,17 +508,17 @@ impl Client {
         approver: &str,
         options: ChangeOptions,
     ) -> Result<Recorded, Error> {
-        let send = |line: Line, id: RequestId| {
-            let request = line.request(wire::EraseRequest {
+        let send = |channel: NodeChannel, id: RequestId| {
+            let request = channel.request(wire::EraseRequest {
                 request_id: id.to_string(),
                 subject: subject.to_string(),
                 digest: tagged(&digest),
                 reason: reason.to_owned(),
                 approver: approver.to_owned(),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             });
-            async move { line.records().erase(request).await }
+            async move { channel.records().erase(request).await }
         };
         let check = |entry: &Entry| {
             let Body::Erase(erase) = &entry.body else {
@@ -524,19 +536,14 @@ impl Client {
 }
 
 impl Inner {
-    /// The pseudonym under which a person stands in the ledger. A digest is taken as one already.
-    fn person(&self, name: &str) -> String {
-        let tagged = name.contains(':').then(|| TaggedDigest::parse(name).ok());
-        let digest = tagged
-            .flatten()
-            .unwrap_or_else(|| TaggedDigest::sha3(sha3_256(name.as_bytes())));
-        let concealed = self.tenant_key.as_ref();
-        let digest = concealed.map_or(digest, |key| key.pseudonym("person", digest));
-        digest.to_string()
+    /// Turns the digest of a person's name into a keyed one, if the client has a tenant key.
+    fn apply_tenant_key(&self, digest: TaggedDigest) -> TaggedDigest {
+        let key = self.tenant_key.as_ref();
+        key.map_or(digest, |key| key.pseudonym("person", digest))
     }
 }
 
-impl AddOne {
+impl PreparedRecord {
     fn to_wire(&self, id: RequestId) -> wire::RecordItem {
         let record = &self.record;
         let contents = record.contents.iter().map(|content| wire::Content {
@@ -554,17 +561,17 @@ impl AddOne {
         }
     }
 
-    /// The entry says what was sent.
+    /// Checks that the entry matches the record that was sent.
     fn check(&self, entry: &Entry) -> Result<(), Unproven> {
-        let Body::RecordAdd(found) = &entry.body else {
+        let Body::RecordAdd(actual) = &entry.body else {
             return Err(operation("record.add", entry));
         };
         let sent = &self.record;
-        same("the kind", &sent.kind, &found.kind)?;
-        same("the schema", &sent.schema, &found.schema)?;
-        let text = Value::Object(found.record.clone()).to_text();
+        same("the kind", &sent.kind, &actual.kind)?;
+        same("the schema", &sent.schema, &actual.schema)?;
+        let text = Value::Object(actual.record.clone()).to_text();
         same("the record", &self.text, &text)?;
-        same("the contents", sent.contents.len(), found.content.len())?;
+        same("the contents", sent.contents.len(), actual.content.len())?;
         for content in &sent.contents {
             let stored = content_of(entry, &content.role)?;
             let digest = sha3_256(&content.value);
@@ -584,11 +591,11 @@ fn content_of<'e>(entry: &'e Entry, role: &str) -> Result<&'e Content, Unproven>
         .ok_or(Unproven::Missing("the content in its record"))
 }
 
-impl From<wire::EraseResponse> for Made {
-    fn from(reply: wire::EraseResponse) -> Self {
+impl From<wire::EraseResponse> for ChangeResponse {
+    fn from(response: wire::EraseResponse) -> Self {
         Self {
-            recorded: reply.recorded,
-            checkpoint: reply.checkpoint,
+            recorded: response.recorded,
+            checkpoint: response.checkpoint,
             refused: None,
         }
     }

@@ -1,4 +1,5 @@
-//! What a caller asks: the conditions of a computation in their one spelling, hidden if wanted.
+//! Request types: the fields that identify a computation, their normalization, and their optional
+//! encryption.
 
 pub(crate) mod fields;
 pub(crate) mod finish_reason;

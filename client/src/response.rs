@@ -1,4 +1,4 @@
-//! What a caller gets: values of which every check holds, and the proofs beside them.
+//! Response types: verified values with their proofs, and reports built from them.
 
 pub(crate) mod output;
 #[cfg(feature = "page")]

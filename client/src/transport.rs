@@ -1,4 +1,5 @@
-//! The way of a request to the nodes, and of an answer back that may be believed.
+//! Sends requests to the nodes, with retries and failover, and tracks the checkpoints that
+//! responses are verified against.
 
 pub(crate) mod batch;
 pub(crate) mod call;

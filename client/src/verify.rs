@@ -1,15 +1,15 @@
-//! All that is checked before an answer is believed.
+//! The checks that a response must pass.
 //!
-//! A server's reply is a claim. Here it is held against three things that the server has no hand
-//! in: the question that was asked, the trust policy, and the checkpoint remembered from earlier
-//! answers. The functions are pure: time comes in as a number, and checkpoints come in verified.
+//! A response is only a claim. It is checked against three things that the server cannot influence:
+//! the request, the trust policy, and the checkpoint stored from earlier responses. The functions
+//! are pure: they take the time as an argument, and checkpoints that are already verified.
 //!
-//! - [`entry`]: an entry lies where it is said to lie.
-//! - [`own`]: the entry that a request made is the one it should have made.
-//! - [`lookup`]: a hit's value is the one recorded under the fingerprint that was asked for.
-//! - [`change`]: what a set, supersession, revocation ... says it did.
-//! - [`past`]: what stood at a moment of the past is what the events before it tell.
-//! - [`lifecycle`]: the entries about a subject follow each other without a hole.
+//! - [`entry`]: an entry is included at the claimed position.
+//! - [`own_entry`]: the entry that a request created matches the request.
+//! - [`lookup`]: a hit's value is the one recorded under the requested fingerprint.
+//! - [`change`]: a set, supersession or revocation had the claimed effect.
+//! - [`point_in_time`]: the claimed state at a past moment follows from the earlier events.
+//! - [`lifecycle`]: the entries about a subject have no gaps.
 
 pub(crate) mod change;
 pub(crate) mod entry;
@@ -24,47 +24,47 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Entry;
 use candor_ledger::time::Micros;
 
-use crate::error::Doubt;
+use crate::error::VerificationError;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::Unproven;
 
-/// How far this machine's clock may be off.
+/// The tolerated skew of this machine's clock.
 pub(crate) const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
-/// A duration in whole microseconds, saturating.
+/// Converts a duration to whole microseconds, saturating.
 pub(crate) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// A time, later by a duration, saturating.
+/// Adds a duration to a time, saturating.
 pub(crate) fn after(time: Micros, duration: Duration) -> Micros {
     Micros(time.0.saturating_add(micros(duration)))
 }
 
-/// The checkpoint was sealed at most `max_age` ago, and not in the future.
+/// Checks that the checkpoint was sealed at most `max_age` ago and not in the future.
 pub(crate) fn fresh(
     checkpoint: &VerifiedCheckpoint,
     max_age: Duration,
     now: Micros,
-) -> Result<(), Doubt> {
-    let (shown, sealed) = (checkpoint.size(), checkpoint.sealed());
+) -> Result<(), VerificationError> {
+    let (received, sealed) = (checkpoint.size(), checkpoint.sealed());
     if sealed > after(now, CLOCK_TOLERANCE) {
-        // Believed, it would look fresh for as long as it is ahead.
-        let latest = format!("at most {now} and {CLOCK_TOLERANCE:?}");
+        // If accepted, it would appear fresh for as long as it is ahead of the clock.
+        let latest = format!("at most {now} plus {CLOCK_TOLERANCE:?}");
         return Err(Unproven::differs("the time of the seal", latest, sealed).into());
     }
     if after(sealed, max_age.saturating_add(CLOCK_TOLERANCE)) < now {
-        return Err(Doubt::TooOld { shown, sealed });
+        return Err(VerificationError::TooOld { received, sealed });
     }
     Ok(())
 }
 
-/// The entry is of another operation than the outcome says.
+/// Builds the error for an entry whose operation does not match the outcome.
 pub(crate) fn operation(want: &'static str, entry: &Entry) -> Unproven {
     Unproven::differs("the operation", want, entry.op())
 }
 
-/// `sha3-256:<hex>`.
+/// Formats a digest as `sha3-256:<hex>`.
 pub(crate) fn tagged(digest: &[u8; 32]) -> String {
     TaggedDigest::sha3(*digest).to_string()
 }

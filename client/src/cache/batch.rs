@@ -1,4 +1,5 @@
-//! Many gets or sets in one call: one reply, one checkpoint, each item with its own id and outcome.
+//! Batched gets and sets. A batch shares one response and one checkpoint; each item has its own
+//! request id and outcome.
 
 use std::time::Duration;
 
@@ -8,84 +9,84 @@ use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::RequestId;
 use candor_proto::cache_v1 as wire;
 
-use super::{millis, semantic_to_wire, set_item, taken};
+use super::{finish_lookup, millis, semantic_to_wire, set_item};
 use crate::client::Client;
-use crate::error::{Doubt, Error};
+use crate::error::{Error, VerificationError};
 use crate::request::fields::Fields;
 use crate::request::item::SetItem;
 use crate::request::options::{GetOptions, WaitFor, acknowledgement};
 use crate::response::output::Lookup;
 use crate::response::recorded::Attested;
 use crate::transport::batch::{ItemOutcome, Round, complete, done};
-use crate::transport::call::Kind;
-use crate::transport::endpoint::Line;
+use crate::transport::call::CallKind;
+use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
-use crate::transport::lookup_queue::GetOne;
-use crate::transport::write_cache::knowing;
+use crate::transport::lookup_queue::PendingGet;
+use crate::transport::write_cache::with_known_writes;
 use crate::verify::{change, lookup};
 
-/// Most items of one call; more are sent in several.
+/// Maximum items per call. Larger batches are split.
 pub(super) const ITEMS_MAX: usize = 256;
 
-/// Output bytes after which a call is closed: one value of 8 MiB still fits beside the others.
+/// Output bytes at which a batch is split. A single value of 8 MiB still fits.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// One set of a batch.
-struct SetOne {
+/// One item of a set batch.
+struct PendingSet {
     item: SetItem,
     subject: Subject,
 }
 
 impl Client {
-    /// Looks several results up; outcomes in the order of the fields.
+    /// Looks up several results. Returns the outcomes in the order of `fields`.
     ///
     /// # Errors
-    /// When a field is unusable, before anything is sent. Everything else is an item's outcome.
+    /// Fails before sending anything if a field is invalid. All other errors are reported per item.
     pub async fn get_batch(
         &self,
         fields: &[&(dyn Fields + Sync)],
         options: GetOptions,
     ) -> Result<Vec<Result<Lookup, Error>>, Error> {
         let inner = &*self.inner;
-        let named = |fields: &&(dyn Fields + Sync)| {
-            let named = inner.conceal(fields.to_fingerprint_fields()?)?;
-            Ok((named, fields.semantic_match()?))
+        let prepare = |fields: &&(dyn Fields + Sync)| {
+            let prepare = inner.conceal(fields.to_fingerprint_fields()?)?;
+            Ok((prepare, fields.semantic_match()?))
         };
-        let named = fields.iter().map(named);
-        let (fields, semantic): (Vec<_>, Vec<_>) = named
+        let prepare = fields.iter().map(prepare);
+        let (fields, semantic): (Vec<_>, Vec<_>) = prepare
             .collect::<Result<Vec<_>, FieldError>>()?
             .into_iter()
             .unzip();
-        let asked = Fingerprint::of_each(&fields).into_iter().zip(semantic);
-        let items: Vec<_> = asked
-            .map(|(fingerprint, semantic)| GetOne::new(inner, fingerprint, semantic))
+        let lookups = Fingerprint::of_each(&fields).into_iter().zip(semantic);
+        let items: Vec<_> = lookups
+            .map(|(fingerprint, semantic)| PendingGet::new(inner, fingerprint, semantic))
             .collect();
         let mut outcomes = Vec::new();
         for items in items.chunks(ITEMS_MAX) {
-            outcomes.extend(self.get_some(items, options).await);
+            outcomes.extend(self.get_chunk(items, options).await);
         }
         Ok(outcomes)
     }
 
-    /// Records several outputs; outcomes in the order of the items. An entry that is not sealed when
-    /// `timeout` ends is returned without its proof.
+    /// Caches several outputs. Returns the outcomes in the order of `items`. An entry that is not
+    /// sealed within `timeout` is returned without its proof.
     ///
     /// # Errors
-    /// When a field is unusable, before anything is sent. Everything else is an item's outcome.
+    /// Fails before sending anything if a field is invalid. All other errors are reported per item.
     pub async fn set_batch(
         &self,
         items: Vec<SetItem>,
         wait_for: Option<WaitFor>,
         timeout: Option<Duration>,
     ) -> Result<Vec<Result<Attested, Error>>, Error> {
-        let one = |item: SetItem| {
+        let prepare = |item: SetItem| {
             let item = self.inner.conceal_item(item)?;
             let subject = Subject::Fingerprint(item.fields.fingerprint());
-            Ok(SetOne { item, subject })
+            Ok(PendingSet { item, subject })
         };
-        let items: Vec<SetOne> = items
+        let items: Vec<PendingSet> = items
             .into_iter()
-            .map(one)
+            .map(prepare)
             .collect::<Result<_, FieldError>>()?;
         let mut outcomes = Vec::new();
         let (mut chunk, mut bytes) = (Vec::new(), 0);
@@ -93,114 +94,124 @@ impl Client {
             let len = item.item.output.len();
             if !chunk.is_empty() && (chunk.len() == ITEMS_MAX || bytes + len > BYTES_MAX) {
                 let full = std::mem::take(&mut chunk);
-                outcomes.extend(self.set_some(&full, wait_for, timeout).await);
+                outcomes.extend(self.set_chunk(&full, wait_for, timeout).await);
                 bytes = 0;
             }
             bytes += len;
             chunk.push(item);
         }
-        outcomes.extend(self.set_some(&chunk, wait_for, timeout).await);
+        outcomes.extend(self.set_chunk(&chunk, wait_for, timeout).await);
         Ok(outcomes)
     }
 
-    pub(super) async fn get_some(
+    pub(super) async fn get_chunk(
         &self,
-        items: &[GetOne],
+        items: &[PendingGet],
         options: GetOptions,
     ) -> Vec<Result<Lookup, Error>> {
         let inner = &*self.inner;
         let max_age = options.max_age.unwrap_or(inner.max_age);
-        let send = |line: Line, round: Round| {
-            let of_item = |(at, id): &(usize, RequestId)| Some(items.get(*at)?.to_wire(*id));
+        let send = |channel: NodeChannel, round: Round| {
+            let of_item = |(index, id): &(usize, RequestId)| Some(items.get(*index)?.to_wire(*id));
             let message = wire::BatchGetRequest {
                 items: round.iter().filter_map(of_item).collect(),
                 wait_for: acknowledgement(options.wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
                 max_age_ms: millis(max_age),
             };
-            let held = round
+            let cached_write = round
                 .iter()
-                .filter_map(|(at, _)| items.get(*at)?.held.as_ref());
-            let request = knowing(line.request(message), held);
-            async move { line.cache().batch_get(request).await }
+                .filter_map(|(index, _)| items.get(*index)?.cached_write.as_ref());
+            let request = with_known_writes(channel.request(message), cached_write);
+            async move { channel.cache().batch_get(request).await }
         };
-        let judge = |line: Line, round: Round, reply: wire::BatchGetResponse| async move {
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            complete(&round, reply.results.len())?;
-            let hashes = value_hashes(&reply.results);
+        let verify = |channel: NodeChannel, round: Round, response: wire::BatchGetResponse| async move {
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            complete(&round, response.results.len())?;
+            let hashes = value_hashes(&response.results);
             let mut outcomes = Vec::with_capacity(round.len());
-            let answers = round.into_iter().zip(reply.results).zip(hashes);
-            for (((at, request_id), result), value_hash) in answers {
-                let Some(item) = items.get(at) else { continue };
+            let results = round.into_iter().zip(response.results).zip(hashes);
+            for (((index, request_id), result), value_hash) in results {
+                let Some(item) = items.get(index) else {
+                    continue;
+                };
                 if let Some(wire::get_result::Outcome::Error(error)) = result.outcome {
                     outcomes.push(ItemOutcome::NotAdmitted(error));
                     continue;
                 }
-                inner.learn_time(result.recorded.as_ref());
-                let asked = lookup::LookupAsked {
-                    asked: inner.asked(&item.subject, request_id),
+                inner.observe_time(result.recorded.as_ref());
+                let context = lookup::LookupContext {
+                    context: inner.request_context(&item.subject, request_id),
                     fingerprint: item.fingerprint,
                     semantic: item.semantic.as_ref(),
                     max_age,
-                    now: inner.around.now(),
-                    held: item.held.as_ref(),
+                    now: inner.env.now(),
+                    cached_write: item.cached_write.as_ref(),
                     value_hash: Some(value_hash),
                 };
-                let found = lookup::lookup(&asked, result, under.as_ref());
-                let found = found
-                    .and_then(|found| taken(inner, item.fingerprint, found).map_err(Doubt::Final));
-                outcomes.push(done(found)?);
+                let verified = lookup::lookup(&context, result, checkpoint.as_ref());
+                let verified = verified.and_then(|verified| {
+                    finish_lookup(inner, item.fingerprint, verified)
+                        .map_err(VerificationError::Final)
+                });
+                outcomes.push(done(verified)?);
             }
             Ok(outcomes)
         };
         let deadline = inner.deadline(options.timeout);
         inner
-            .batch(Kind::Read, deadline, items.len(), send, judge)
+            .batch(CallKind::Read, deadline, items.len(), send, verify)
             .await
     }
 
-    async fn set_some(
+    async fn set_chunk(
         &self,
-        items: &[SetOne],
+        items: &[PendingSet],
         wait_for: Option<WaitFor>,
         timeout: Option<Duration>,
     ) -> Vec<Result<Attested, Error>> {
         let inner = &*self.inner;
-        let send = |line: Line, round: Round| {
+        let send = |channel: NodeChannel, round: Round| {
             let of_item =
-                |(at, id): &(usize, RequestId)| Some(set_item(&items.get(*at)?.item, *id));
+                |(index, id): &(usize, RequestId)| Some(set_item(&items.get(*index)?.item, *id));
             let message = wire::BatchSetRequest {
                 items: round.iter().filter_map(of_item).collect(),
                 wait_for: acknowledgement(wait_for),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             };
-            async move { line.cache().batch_set(line.request(message)).await }
+            async move { channel.cache().batch_set(channel.request(message)).await }
         };
-        let judge = |line: Line, round: Round, reply: wire::BatchSetResponse| async move {
-            let under = inner.establish(&line, reply.checkpoint.as_ref()).await?;
-            complete(&round, reply.results.len())?;
+        let verify = |channel: NodeChannel, round: Round, response: wire::BatchSetResponse| async move {
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            complete(&round, response.results.len())?;
             let mut outcomes = Vec::new();
-            for ((at, request_id), result) in round.into_iter().zip(reply.results) {
-                let Some(one) = items.get(at) else { continue };
+            for ((index, request_id), result) in round.into_iter().zip(response.results) {
+                let Some(pending) = items.get(index) else {
+                    continue;
+                };
                 if let Some(wire::set_result::Outcome::Error(error)) = result.outcome {
                     outcomes.push(ItemOutcome::NotAdmitted(error));
                     continue;
                 }
-                inner.learn_time(result.recorded.as_ref());
-                let asked = inner.asked(&one.subject, request_id);
-                let set = change::set(&asked, &one.item, &result, under.as_ref());
+                inner.observe_time(result.recorded.as_ref());
+                let context = inner.request_context(&pending.subject, request_id);
+                let set = change::set(&context, &pending.item, &result, checkpoint.as_ref());
                 outcomes.push(done(set)?);
             }
             Ok(outcomes)
         };
         let deadline = inner.deadline(timeout);
         let outcomes = inner
-            .batch(Kind::Change, deadline, items.len(), send, judge)
+            .batch(CallKind::Change, deadline, items.len(), send, verify)
             .await;
         let mut settled = Vec::new();
         for outcome in outcomes {
             settled.push(match outcome {
-                Ok(attested) => super::settled(inner, attested, wait_for, deadline).await,
+                Ok(attested) => super::with_seal(inner, attested, wait_for, deadline).await,
                 Err(error) => Err(error),
             });
         }
@@ -208,7 +219,7 @@ impl Client {
     }
 }
 
-/// SHA3-256 of each answer's value; of nothing where none came.
+/// Computes the SHA3-256 of each result's value. A result without a value hashes as empty.
 fn value_hashes(results: &[wire::GetResult]) -> Vec<[u8; 32]> {
     fn value(result: &wire::GetResult) -> &[u8] {
         match &result.outcome {
@@ -220,7 +231,7 @@ fn value_hashes(results: &[wire::GetResult]) -> Vec<[u8; 32]> {
     sha3_256_each(&values)
 }
 
-impl GetOne {
+impl PendingGet {
     pub(super) fn new(
         inner: &Inner,
         fingerprint: Fingerprint,
@@ -230,7 +241,7 @@ impl GetOne {
             fingerprint,
             semantic: inner.conceal_match(semantic),
             subject: Subject::Fingerprint(fingerprint),
-            held: inner.writes.held(fingerprint),
+            cached_write: inner.writes.get(fingerprint),
         }
     }
 

@@ -1,8 +1,9 @@
-//! Lookups that are asked for at once travel together.
+//! Coalesces concurrent lookups into batches.
 //!
-//! A call of its own costs both ends several times what one more lookup in a call does. So lookups of one
-//! moment leave as one batch; and while a few calls of a client are on their way, further lookups wait for the
-//! first of them to return. There is no timer: whoever asks alone never waits.
+//! A separate call costs client and node several times as much as one more lookup in a batch.
+//! Lookups that start together are therefore sent as one batch, and while a few calls are in
+//! flight, further lookups queue until one of them returns. There is no timer, so a lone lookup
+//! never waits.
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -10,46 +11,46 @@ use tokio::sync::oneshot;
 use super::batch::ITEMS_MAX;
 use crate::client::Client;
 use crate::request::options::GetOptions;
-use crate::transport::lookup_queue::{GetOne, Outcome, Reply};
+use crate::transport::lookup_queue::{Outcome, OutcomeSender, PendingGet};
 
-/// A call on its way. When it ends, however it does, those who wait leave.
-pub(super) struct Departed(pub(super) Client);
+/// Guard for a call in flight. Dropping it, however the call ended, sends the queued lookups.
+pub(super) struct InFlightCall(pub(super) Client);
 
-impl Departed {
-    /// Takes along who asks in the same moment, as all do whom one reply has woken; or gives the call back to
-    /// a lookup that is alone.
-    pub(super) async fn with_others(self, one: &GetOne) -> Result<Outcome, Self> {
+impl InFlightCall {
+    /// Batches this lookup with others that start at the same time, such as the tasks woken by one
+    /// response. Returns the guard as the error if there are no others.
+    pub(super) async fn try_batch(self, pending: &PendingGet) -> Result<Outcome, Self> {
         tokio::task::yield_now().await;
-        let mut lookups = self.0.inner.gathering.along(ITEMS_MAX - 1);
+        let mut lookups = self.0.inner.lookup_queue.take_batch(ITEMS_MAX - 1);
         if lookups.is_empty() {
             return Err(self);
         }
-        let (reply, outcome) = oneshot::channel();
-        lookups.push((one.clone(), reply));
-        // A task of its own, for whoever asked first may leave first.
+        let (sender, outcome) = oneshot::channel();
+        lookups.push((pending.clone(), sender));
+        // Spawn a task, because the caller that started the batch may be cancelled.
         tokio::spawn(async move { self.0.look_up_all(lookups).await });
         Ok(outcome)
     }
 }
 
 impl Client {
-    async fn look_up_all(&self, lookups: Vec<(GetOne, Reply)>) {
-        let (lookups, replies): (Vec<_>, Vec<_>) = lookups.into_iter().unzip();
-        let outcomes = self.get_some(&lookups, GetOptions::default()).await;
-        for (reply, outcome) in replies.into_iter().zip(outcomes) {
-            // Whoever asked may have gone.
-            let _ = reply.send(outcome);
+    async fn look_up_all(&self, lookups: Vec<(PendingGet, OutcomeSender)>) {
+        let (lookups, senders): (Vec<_>, Vec<_>) = lookups.into_iter().unzip();
+        let outcomes = self.get_chunk(&lookups, GetOptions::default()).await;
+        for (sender, outcome) in senders.into_iter().zip(outcomes) {
+            // The caller may have been cancelled.
+            let _ = sender.send(outcome);
         }
     }
 }
 
-impl Drop for Departed {
+impl Drop for InFlightCall {
     fn drop(&mut self) {
-        while let Some(lookups) = self.0.inner.gathering.next(ITEMS_MAX) {
-            // Without a runtime nobody waits any more: their replies are dropped.
+        while let Some(lookups) = self.0.inner.lookup_queue.next(ITEMS_MAX) {
+            // Without a runtime no caller is waiting any more, so the senders are dropped.
             if let Ok(runtime) = Handle::try_current() {
-                let departed = Self(self.0.clone());
-                runtime.spawn(async move { departed.0.look_up_all(lookups).await });
+                let in_flight = Self(self.0.clone());
+                runtime.spawn(async move { in_flight.0.look_up_all(lookups).await });
                 return;
             }
         }

@@ -1,15 +1,16 @@
-//! Domain values as messages.
+//! Conversions from domain types to protobuf messages.
 
-use candor_ledger::entry::{SemanticMatch, Told};
+use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint::{ExactFields, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::RequestId;
 use candor_proto::cache_v1 as wire;
 use candor_proto::cache_v1::set_item::Fields;
 
 use crate::request::item::SetItem;
+use crate::request::options::Metadata;
 use crate::verify::tagged;
 
-/// One set under this id.
+/// Builds the message for one set with the given request id.
 pub(crate) fn set_item(item: &SetItem, id: RequestId) -> wire::SetItem {
     wire::SetItem {
         request_id: id.to_string(),
@@ -19,12 +20,12 @@ pub(crate) fn set_item(item: &SetItem, id: RequestId) -> wire::SetItem {
         output_hash: tagged(&item.output_hash),
         media_type: item.media_type(),
         ttl_ms: item.ttl_ms,
-        told: Some(told_to_wire(&item.options.told)),
+        told: Some(metadata_to_wire(&item.options.told)),
         semantic_match: item.semantic.as_ref().map(semantic_to_wire),
     }
 }
 
-/// How a semantic request came to its canonical prompt.
+/// Converts the mapping from a semantic request to its canonical prompt.
 pub(crate) fn semantic_to_wire(semantic: &SemanticMatch) -> wire::SemanticMatch {
     wire::SemanticMatch {
         original_prompt_hash: semantic.original_prompt_hash.to_string(),
@@ -76,20 +77,20 @@ fn exact_to_wire(fields: &ExactFields) -> wire::ExactFields {
     }
 }
 
-fn told_to_wire(told: &Told) -> wire::Told {
+fn metadata_to_wire(metadata: &Metadata) -> wire::Told {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     wire::Told {
-        model_checksum: told
+        model_checksum: metadata
             .model_checksum
             .map(|digest| digest.to_string())
             .unwrap_or_default(),
-        observed_model_version: text(&told.observed_model_version),
-        input_tokens: told.input_tokens,
-        output_tokens: told.output_tokens,
-        latency_ms: told.latency_ms,
-        trace_id: text(&told.trace_id),
-        decision: text(&told.decision),
-        person: told
+        observed_model_version: text(&metadata.observed_model_version),
+        input_tokens: metadata.input_tokens,
+        output_tokens: metadata.output_tokens,
+        latency_ms: metadata.latency_ms,
+        trace_id: text(&metadata.trace_id),
+        decision: text(&metadata.decision),
+        person: metadata
             .person
             .map(|digest| digest.to_string())
             .unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Checkpoints that the trust policy accepts, and what two of them may not say at once.
+//! Checkpoints verified against the trust policy, and contradictions between them.
 
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::{NodeId, TreeSize};
@@ -9,8 +9,8 @@ use candor_ledger::time::Micros;
 
 use crate::proof::unproven::Unproven;
 
-/// A checkpoint whose note met the client's trust policy: three log signatures and the policy's
-/// quorum.
+/// A checkpoint whose note satisfies the client's trust policy: three log signatures and the
+/// policy's quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedCheckpoint {
     note: Note,
@@ -19,31 +19,32 @@ pub struct VerifiedCheckpoint {
     witnessed: Vec<String>,
     unknown: Vec<String>,
     caveats: Vec<Caveat>,
-    /// The membership changes up to here, for evidence; empty if they were not asked for.
+    /// The membership changes up to this checkpoint, for evidence. Empty if they were not
+    /// requested.
     pub(crate) changes: Vec<Receipt>,
 }
 
-/// A verified checkpoint in short.
+/// The size and time of a verified checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AsOf {
-    /// Entries it covers.
+    /// Number of entries that the checkpoint covers.
     pub size: TreeSize,
-    /// When it was sealed.
+    /// Time of the seal.
     pub sealed: Micros,
 }
 
 impl VerifiedCheckpoint {
-    /// Reads and checks a note of the log named `origin`.
+    /// Parses and verifies a signed note of the log named `origin`.
     pub(crate) fn accept(bytes: &[u8], policy: &Policy, origin: &str) -> Result<Self, Unproven> {
-        let refused = |problem: String| Unproven::Policy(problem);
-        let note = Note::parse(bytes).map_err(|error| refused(error.to_string()))?;
+        let invalid = |problem: String| Unproven::Policy(problem);
+        let note = Note::parse(bytes).map_err(|error| invalid(error.to_string()))?;
         let verdict = policy.check(&note);
         let Some(checkpoint) = verdict.accepted().cloned() else {
             let reasons: Vec<_> = verdict.refusals.iter().map(ToString::to_string).collect();
             let reasons = reasons.join("; ");
             return Err(match verdict.refusals.as_slice() {
                 [Refusal::Quorum { .. }] => Unproven::Quorum(reasons),
-                _ => refused(reasons),
+                _ => invalid(reasons),
             });
         };
         if checkpoint.origin != origin {
@@ -68,27 +69,27 @@ impl VerifiedCheckpoint {
         })
     }
 
-    /// The whole note as it was signed.
+    /// The complete signed note.
     pub fn note(&self) -> &Note {
         &self.note
     }
 
-    /// What was signed.
+    /// The checkpoint in the note.
     pub fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
     }
 
-    /// Entries that it covers.
+    /// The number of entries that the checkpoint covers.
     pub fn size(&self) -> TreeSize {
         self.checkpoint.size
     }
 
-    /// When it was sealed, by the ledger's time.
+    /// The ledger time of the seal.
     pub fn sealed(&self) -> Micros {
         self.checkpoint.sealed
     }
 
-    /// Size and time.
+    /// The checkpoint's size and time.
     pub fn as_of(&self) -> AsOf {
         AsOf {
             size: self.size(),
@@ -96,28 +97,28 @@ impl VerifiedCheckpoint {
         }
     }
 
-    /// The nodes of the policy that recomputed it and cosigned.
+    /// The nodes in the trust policy that recomputed and cosigned the checkpoint.
     pub fn vouched(&self) -> &[NodeId] {
         &self.vouched
     }
 
-    /// The witnesses of the policy, by the names it gives them, that cosigned.
+    /// The witnesses that cosigned the checkpoint, by their names in the trust policy.
     pub fn witnessed(&self) -> &[String] {
         &self.witnessed
     }
 
-    /// Names on lines by keys that the policy does not know; they count for nothing.
+    /// The names on signatures by keys that are not in the trust policy. They are ignored.
     pub fn unknown(&self) -> &[String] {
         &self.unknown
     }
 
-    /// What it does not show, in words for its reader.
+    /// The limits of what the checkpoint proves, for display to the user.
     pub fn caveats(&self) -> &[Caveat] {
         &self.caveats
     }
 
-    /// Why this and another accepted checkpoint of one log cannot both be true, as far as their
-    /// texts show: one size has one text, and time does not run backwards.
+    /// Explains why this and another verified checkpoint of the same log cannot both be true. Looks
+    /// only at their texts: each size has one checkpoint, and time never goes backwards.
     pub(crate) fn contradicts(&self, other: &Self) -> Option<String> {
         let (first, second) = if self.size() <= other.size() {
             (&self.checkpoint, &other.checkpoint)

@@ -1,4 +1,4 @@
-//! One entry under one checkpoint.
+//! Verification of one entry against one checkpoint.
 
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry, EntryError, Subject};
@@ -9,34 +9,34 @@ use candor_proto::audit_v1::Proof;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
 
-/// An entry as an endpoint shows it.
+/// An entry and its inclusion path as received from an endpoint, not yet verified.
 #[derive(Clone, Debug)]
-pub(crate) struct Shown<'a> {
+pub(crate) struct EntryProof<'a> {
     pub(crate) index: Seq,
-    /// The checkpoint that the path leads to; 0 when it is not sealed.
+    /// Size of the checkpoint that the path leads to, or 0 if the entry is not sealed.
     pub(crate) size: TreeSize,
     pub(crate) line: &'a [u8],
     pub(crate) path: Vec<NodeHash>,
 }
 
-/// Why a shown entry is not taken in.
-pub(crate) enum Flaw {
-    /// The endpoint is to blame.
+/// The reason why a received entry is rejected.
+pub(crate) enum EntryProofError {
+    /// The endpoint is at fault.
     Unproven(Unproven),
-    /// The log is: it signed an entry that contradicts its place, the checkpoint or itself. This says
-    /// how.
+    /// The log is at fault: it signed an entry that contradicts its position, the checkpoint or
+    /// itself. Holds the explanation.
     Signed(String),
 }
 
-impl From<Unproven> for Flaw {
+impl From<Unproven> for EntryProofError {
     fn from(problem: Unproven) -> Self {
         Self::Unproven(problem)
     }
 }
 
-impl<'a> Shown<'a> {
+impl<'a> EntryProof<'a> {
     /// # Errors
-    /// A hash of other than 32 bytes.
+    /// Fails if a hash is not 32 bytes long.
     pub(crate) fn of(proof: &'a Proof) -> Result<Self, Unproven> {
         Ok(Self {
             index: Seq(proof.index),
@@ -46,39 +46,39 @@ impl<'a> Shown<'a> {
         })
     }
 
-    /// The endpoint claims no proof for it.
+    /// Whether the endpoint sent the entry without a proof.
     pub(crate) fn is_unsealed(&self) -> bool {
         self.size == TreeSize(0)
     }
 
-    /// Reads an entry that no checkpoint covers yet: the endpoint's word, checked for form and place.
+    /// Parses an entry that no checkpoint covers yet. Only its format and position can be checked.
     pub(crate) fn unsealed(&self) -> Result<Entry, Unproven> {
         let entry = Entry::parse(self.line).map_err(|error| self.unreadable(&error))?;
         same("the entry's seq", self.index, entry.seq)?;
         Ok(entry)
     }
 
-    /// Reads the entry and proves that it lies under the checkpoint.
-    pub(crate) fn sealed(&self, under: &VerifiedCheckpoint) -> Result<Entry, Flaw> {
-        let (index, size) = (self.index, under.size());
-        let (leaf, root) = (leaf_hash(self.line), &under.checkpoint().root);
+    /// Parses the entry and verifies its inclusion in the checkpoint.
+    pub(crate) fn sealed(&self, checkpoint: &VerifiedCheckpoint) -> Result<Entry, EntryProofError> {
+        let (index, size) = (self.index, checkpoint.size());
+        let (leaf, root) = (leaf_hash(self.line), &checkpoint.checkpoint().root);
         if self.size != size || verify_inclusion(&leaf, index, size, &self.path, root).is_err() {
             return Err(Unproven::Inclusion { index, size }.into());
         }
         let entry = match Entry::parse(self.line) {
             Ok(entry) => entry,
-            // A newer version may have written it: this one cannot tell.
+            // A newer version may have written it, so this is no proof of misbehaviour.
             Err(error @ EntryError::NotUnderstood { .. }) => {
                 return Err(self.unreadable(&error).into());
             }
             Err(error) => {
                 let explanation = format!("entry {index} is signed and malformed: {error}");
-                return Err(Flaw::Signed(explanation));
+                return Err(EntryProofError::Signed(explanation));
             }
         };
-        match contradiction(&entry, self, under) {
+        match contradiction(&entry, self, checkpoint) {
             None => Ok(entry),
-            Some(explanation) => Err(Flaw::Signed(explanation)),
+            Some(explanation) => Err(EntryProofError::Signed(explanation)),
         }
     }
 
@@ -88,7 +88,7 @@ impl<'a> Shown<'a> {
     }
 }
 
-/// Hashes from the wire.
+/// Converts hashes from their wire format.
 pub(crate) fn hashes(path: &[bytes::Bytes]) -> Result<Vec<NodeHash>, Unproven> {
     path.iter()
         .map(|hash| match <[u8; 32]>::try_from(hash.as_ref()) {
@@ -98,45 +98,49 @@ pub(crate) fn hashes(path: &[bytes::Bytes]) -> Result<Vec<NodeHash>, Unproven> {
         .collect()
 }
 
-/// What a signed entry says that its place, its checkpoint or its own fields refute.
-fn contradiction(entry: &Entry, shown: &Shown<'_>, under: &VerifiedCheckpoint) -> Option<String> {
-    let index = shown.index;
+/// Explains how a signed entry contradicts its position, its checkpoint or its own fields.
+fn contradiction(
+    entry: &Entry,
+    received: &EntryProof<'_>,
+    checkpoint: &VerifiedCheckpoint,
+) -> Option<String> {
+    let index = received.index;
     if entry.seq != index {
         return Some(format!(
-            "entry {index} is signed and says it is entry {}",
+            "entry {index} is signed but claims to be entry {}",
             entry.seq
         ));
     }
-    if entry.time > under.sealed() {
-        let (time, sealed) = (entry.time, under.sealed());
+    if entry.time > checkpoint.sealed() {
+        let (time, sealed) = (entry.time, checkpoint.sealed());
         return Some(format!(
-            "entry {index} of {time} lies under a seal of {sealed}"
+            "entry {index} has time {time}, but its checkpoint was sealed at {sealed}"
         ));
     }
     if let (Body::Write(write), Subject::Fingerprint(subject)) = (&entry.body, &entry.subject) {
         let computed = write.fields.fingerprint();
         if computed != *subject {
             return Some(format!(
-                "entry {index} is about {subject}, its fields give {computed}"
+                "entry {index} is about {subject}, but its fields hash to {computed}"
             ));
         }
     }
-    if under.size().last() == Some(index) {
-        return seal_contradiction(entry, shown, under);
+    if checkpoint.size().last() == Some(index) {
+        return seal_contradiction(entry, received, checkpoint);
     }
     None
 }
 
-/// The last entry under a checkpoint is its seal, of which the checkpoint's lines are copies.
+/// Checks that the last entry in a checkpoint is its seal, and that the checkpoint matches it.
 fn seal_contradiction(
     entry: &Entry,
-    shown: &Shown<'_>,
-    under: &VerifiedCheckpoint,
+    received: &EntryProof<'_>,
+    verified: &VerifiedCheckpoint,
 ) -> Option<String> {
-    let checkpoint = under.checkpoint();
+    let checkpoint = verified.checkpoint();
     let Body::Seal(seal) = &entry.body else {
         return Some(format!(
-            "the checkpoint of size {} ends with no seal",
+            "the checkpoint of size {} does not end with a seal",
             checkpoint.size
         ));
     };
@@ -144,13 +148,13 @@ fn seal_contradiction(
         "key set"
     } else if entry.time != checkpoint.sealed {
         "time"
-    } else if ChainHash::of(shown.line) != checkpoint.chain {
+    } else if ChainHash::of(received.line) != checkpoint.chain {
         "chain head"
     } else {
         return None;
     };
     Some(format!(
-        "the checkpoint of size {} states another {differs} than its seal",
+        "the checkpoint of size {} has a different {differs} than its seal",
         checkpoint.size
     ))
 }

@@ -1,7 +1,7 @@
-//! Proof that a log lied: signed statements that cannot all be true, in one file.
+//! Proof of log misbehaviour: a file of signed statements that cannot all be true.
 //!
-//! Anyone can check the file with the log's public keys: the notes verify under the policy, and
-//! either contradict each other, or hold an entry that contradicts them or itself.
+//! Anyone can check the file with the log's public keys. The notes verify against the trust policy,
+//! and either contradict each other or include an entry that contradicts them or itself.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::atomic_file;
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::entry::{Flaw, Shown};
+use crate::proof::entry::{EntryProof, EntryProofError};
 
-/// What `format` says in the file.
+/// The value of `format` in the file.
 const FORMAT: &str = "candor.misbehaviour.v1";
 
 /// A contradiction between validly signed statements of one log.
@@ -27,28 +27,28 @@ const FORMAT: &str = "candor.misbehaviour.v1";
 #[serde(deny_unknown_fields)]
 pub struct Misbehaviour {
     format: String,
-    /// The log.
+    /// The log's origin.
     pub origin: String,
-    /// What cannot be, in one sentence.
+    /// The contradiction, in one sentence.
     pub explanation: String,
-    /// The signed notes, whole.
+    /// The complete signed notes.
     pub notes: Vec<String>,
-    /// The entry that contradicts the one note, when that is the contradiction.
+    /// The entry that contradicts the single note, if the contradiction is of that kind.
     pub entry: Option<ContradictingEntry>,
-    /// Where the file was written.
+    /// The path of the proof file, once written.
     #[serde(skip)]
     pub file: Option<PathBuf>,
 }
 
-/// An entry that lies under a signed root and contradicts it.
+/// An entry that is included in a signed checkpoint and contradicts it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContradictingEntry {
-    /// Its place in the tree.
+    /// The entry's index in the tree.
     pub index: u64,
-    /// Its bytes.
+    /// The entry's bytes, in base64.
     pub base64: String,
-    /// Its inclusion path, base64.
+    /// The entry's inclusion path, in base64.
     pub path: Vec<String>,
 }
 
@@ -70,64 +70,65 @@ impl Misbehaviour {
 
     pub(crate) fn of_entry(
         explanation: String,
-        under: &VerifiedCheckpoint,
-        shown: &Shown<'_>,
+        checkpoint: &VerifiedCheckpoint,
+        received: &EntryProof<'_>,
     ) -> Self {
         let base64 = |bytes: &[u8]| BASE64_STANDARD.encode(bytes);
         Self {
             format: FORMAT.to_owned(),
-            origin: under.checkpoint().origin.clone(),
+            origin: checkpoint.checkpoint().origin.clone(),
             explanation,
-            notes: vec![under.note().encode()],
+            notes: vec![checkpoint.note().encode()],
             entry: Some(ContradictingEntry {
-                index: shown.index.0,
-                base64: base64(shown.line),
-                path: shown.path.iter().map(|hash| base64(&hash.0)).collect(),
+                index: received.index.0,
+                base64: base64(received.line),
+                path: received.path.iter().map(|hash| base64(&hash.0)).collect(),
             }),
             file: None,
         }
     }
 
-    /// Reads a file that a client wrote.
+    /// Reads a proof file that a client wrote.
     ///
     /// # Errors
-    /// When it is not such a file.
+    /// Fails if the file is unreadable or not a proof of misbehaviour.
     pub fn read(path: &Path) -> io::Result<Self> {
         let text = text::read(&fs::read(path)?).map_err(io::Error::other)?;
-        let found: Self = serde_json::from_str(&text)?;
-        if found.format == FORMAT {
-            Ok(found)
+        let proof: Self = serde_json::from_str(&text)?;
+        if proof.format == FORMAT {
+            Ok(proof)
         } else {
             Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("format `{}`", found.format),
+                format!("unknown format `{}`", proof.format),
             ))
         }
     }
 
-    /// Checks under a policy of your own that the statements are signed and contradict each other;
-    /// says why, `None` when nothing is shown.
+    /// Checks against your own trust policy that the statements are signed and contradict each
+    /// other. Returns the explanation, or `None` if they prove nothing.
     pub fn check(&self, policy: &Policy) -> Option<String> {
         let accept =
             |note: &String| VerifiedCheckpoint::accept(note.as_bytes(), policy, &self.origin).ok();
         let notes: Option<Vec<_>> = self.notes.iter().map(accept).collect();
         match (notes?.as_slice(), &self.entry) {
             ([first, second], None) => first.contradicts(second),
-            ([under], Some(entry)) => entry.contradicts(under),
+            ([checkpoint], Some(entry)) => entry.contradicts(checkpoint),
             _ => None,
         }
     }
 
-    /// Writes the file into a folder, under a name that the contents give: found twice, it is one
-    /// file. Durable on return: the operator it convicts may also be able to cut the power.
-    pub(crate) fn write(&mut self, folder: &Path) -> io::Result<()> {
+    /// Writes the proof into a directory. The file name is derived from the contents, so the same
+    /// proof always gives one file. The file is durable on return, because the operator that it
+    /// incriminates may be able to cut the power.
+    pub(crate) fn write(&mut self, dir: &Path) -> io::Result<()> {
         let json = serde_json::to_vec_pretty(self)?;
         let digest = hex::encode(sha3_256(&json));
         let name = format!(
             "candor-misbehaviour-{}.json",
             digest.get(..16).unwrap_or(&digest)
         );
-        let path = folder.join(name);
+        let path = dir.join(name);
         atomic_file::replace(&path, &json)?;
         self.file = Some(path);
         Ok(())
@@ -135,19 +136,19 @@ impl Misbehaviour {
 }
 
 impl ContradictingEntry {
-    fn contradicts(&self, under: &VerifiedCheckpoint) -> Option<String> {
+    fn contradicts(&self, checkpoint: &VerifiedCheckpoint) -> Option<String> {
         let decode = |text: &String| BASE64_STANDARD.decode(text).ok();
         let hash = |text| decode(text)?.try_into().ok().map(NodeHash);
         let path: Option<Vec<_>> = self.path.iter().map(hash).collect();
         let line = decode(&self.base64)?;
-        let shown = Shown {
+        let received = EntryProof {
             index: Seq(self.index),
-            size: under.size(),
+            size: checkpoint.size(),
             line: &line,
             path: path?,
         };
-        match shown.sealed(under) {
-            Err(Flaw::Signed(explanation)) => Some(explanation),
+        match received.sealed(checkpoint) {
+            Err(EntryProofError::Signed(explanation)) => Some(explanation),
             _ => None,
         }
     }

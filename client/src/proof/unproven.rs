@@ -1,68 +1,74 @@
-//! Why an answer is not believed.
+//! The checks that a response can fail.
 
 use candor_ledger::ids::{Seq, TreeSize};
 
-/// Which check an answer failed.
+/// The check that a response failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unproven {
-    /// A checkpoint is not proved to extend the one remembered, or the other way round.
-    #[error("no proof ties the checkpoint of size {shown} to the remembered one of size {known}")]
+    /// No consistency proof links the received checkpoint to the known one.
+    #[error(
+        "no consistency proof links the checkpoint of size {shown} to the known one of size \
+         {known}"
+    )]
     Consistency {
-        /// Remembered.
+        /// Size of the known checkpoint.
         known: TreeSize,
-        /// Shown.
+        /// Size of the received checkpoint.
         shown: TreeSize,
     },
-    /// An answer is not the one to the question.
-    #[error("{what} is `{got}`, want `{want}`")]
+    /// The response does not match the request.
+    #[error("{what} is `{got}`, expected `{want}`")]
     Differs {
-        /// Of what.
+        /// The item that differs.
         what: &'static str,
-        /// What the question demands.
+        /// The expected value.
         want: String,
-        /// What the answer says.
+        /// The value in the response.
         got: String,
     },
-    /// The bytes are not an entry.
-    #[error("entry {index} cannot be read: {problem}")]
+    /// The bytes are not a valid entry.
+    #[error("entry {index} cannot be parsed: {problem}")]
     Entry {
-        /// Where it is said to stand.
+        /// The entry's claimed position.
         index: Seq,
-        /// Why not.
+        /// The reason.
         problem: String,
     },
-    /// The path does not lead to the root.
-    #[error("entry {index} is not proved to lie under the checkpoint of size {size}")]
+    /// The inclusion path does not lead to the checkpoint's root.
+    #[error("invalid inclusion proof for entry {index} in the checkpoint of size {size}")]
     Inclusion {
-        /// Where it is said to stand.
+        /// The entry's claimed position.
         index: Seq,
-        /// Under which checkpoint.
+        /// The checkpoint's size.
         size: TreeSize,
     },
-    /// Something that belongs in the answer is not there.
-    #[error("the answer lacks {0}")]
+    /// A required part of the response is missing.
+    #[error("the response lacks {0}")]
     Missing(&'static str),
-    /// The note does not meet the trust policy.
+    /// The note does not satisfy the trust policy.
     #[error("the checkpoint does not meet the trust policy: {0}")]
     Policy(String),
-    /// The log signed the note, but too few of the members that the trust policy names.
+    /// The log signed the note, but too few of the members in the trust policy cosigned it.
     #[error(
-        "the checkpoint does not meet the trust policy: {0}; if members changed, get the present policy \
-         from someone you trust (`candor cluster policy`)"
+        "the checkpoint does not meet the trust policy: {0}; if the membership changed, get \
+             the current policy from someone you trust (`candor cluster policy`)"
     )]
     Quorum(String),
 }
 
 impl Unproven {
-    #[expect(clippy::needless_pass_by_value, reason = "takes what callers have")]
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "accepts both values and references"
+    )]
     pub(crate) fn differs(what: &'static str, want: impl ToString, got: impl ToString) -> Self {
         let (want, got) = (want.to_string(), got.to_string());
         Self::Differs { what, want, got }
     }
 }
 
-/// Both sides say one thing.
+/// Checks that a value in the response equals the expected one.
 pub(crate) fn same<T: ToString + PartialEq<U>, U: ToString>(
     what: &'static str,
     want: T,

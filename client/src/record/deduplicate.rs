@@ -1,4 +1,4 @@
-//! Records that are in the ledger already, for whoever may have sent them before.
+//! Detects records that are already in the ledger, for callers that may send them twice.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -13,22 +13,23 @@ use crate::error::Error;
 use crate::request::options::{GetOptions, WaitFor};
 use crate::request::record::{NewRecord, Search};
 
-/// Records that are remembered; after that, the ledger is asked again.
+/// Maximum cached digests. Beyond this, the cache is cleared and the ledger is queried again.
 const KNOWN_MAX: usize = 500_000;
 
-/// Tells records that are new from those that were recorded before.
+/// A filter that separates new records from duplicates.
 ///
-/// Two records are the same when they agree in subject, kind, schema and members. Contents are encrypted, so they are
-/// not compared: where they make a difference, a member has to say so, such as a digest under `source_id`.
-pub struct Repeats {
+/// Two records are duplicates if they have the same subject, kind, schema and fields. Contents are
+/// encrypted and therefore not compared. If they matter, add a field that reflects them, such as a
+/// digest in `source_id`.
+pub struct Deduplicator {
     client: Client,
-    /// Digests of all that is said about a subject in records of a kind.
+    /// Digests of the known records, by subject and kind.
     known: HashMap<(Subject, String), HashSet<[u8; 32]>>,
     len: usize,
 }
 
-impl Repeats {
-    /// Knows nothing yet.
+impl Deduplicator {
+    /// Creates a deduplicator with an empty cache.
     pub fn new(client: Client) -> Self {
         Self {
             client,
@@ -37,62 +38,64 @@ impl Repeats {
         }
     }
 
-    /// Says of each record whether it is a repeat: of one in the ledger, or of one that this was asked about before.
-    /// Whatever could not be recorded after all has to be forgotten with [`Repeats::forget`].
+    /// Returns, for each record, whether it duplicates one in the ledger or one passed to this
+    /// method before. If a new record then fails to be added, call [`Deduplicator::clear`].
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn find(&mut self, records: &[NewRecord]) -> Result<Vec<bool>, Error> {
+    pub async fn find_duplicates(&mut self, records: &[NewRecord]) -> Result<Vec<bool>, Error> {
         if self.len > KNOWN_MAX {
-            self.forget();
+            self.clear();
         }
         if self.known.is_empty() {
-            self.client.catch_up().await?;
+            self.client.read_barrier().await?;
         }
-        let about = records.iter();
-        let about = about.map(|record| (record.subject.clone(), record.kind.clone()));
-        let unknown: BTreeSet<_> = about
-            .filter(|about| !self.known.contains_key(about))
-            .collect();
+        let key = records.iter();
+        let key = key.map(|record| (record.subject.clone(), record.kind.clone()));
+        let unknown: BTreeSet<_> = key.filter(|key| !self.known.contains_key(key)).collect();
         let searches = unknown
             .iter()
-            .map(|(subject, kind)| self.client.said(subject, kind));
-        let found = try_join_all(searches).await?;
-        for (about, said) in unknown.into_iter().zip(found) {
-            self.len += said.len() + 1;
-            self.known.insert(about, said);
+            .map(|(subject, kind)| self.client.known_digests(subject, kind));
+        let fetched = try_join_all(searches).await?;
+        for (key, known_digests) in unknown.into_iter().zip(fetched) {
+            self.len += known_digests.len() + 1;
+            self.known.insert(key, known_digests);
         }
-        let repeats = records.iter().map(|record| {
-            let digest = digest(&record.schema, self.client.recorded_as(record));
-            let about = (record.subject.clone(), record.kind.clone());
-            let is_new = self.known.entry(about).or_default().insert(digest);
+        let duplicates = records.iter().map(|record| {
+            let digest = digest(&record.schema, self.client.ledger_fields(record));
+            let key = (record.subject.clone(), record.kind.clone());
+            let is_new = self.known.entry(key).or_default().insert(digest);
             self.len += usize::from(is_new);
             !is_new
         });
-        Ok(repeats.collect())
+        Ok(duplicates.collect())
     }
 
-    /// Forgets everything: the next question goes to the ledger.
-    pub fn forget(&mut self) {
+    /// Clears the cache, so that the next check queries the ledger.
+    pub fn clear(&mut self) {
         self.known.clear();
         self.len = 0;
     }
 }
 
 impl Client {
-    /// Has what anybody recorded before this call be found by every later search of this client: nodes that do not
-    /// know it yet are left for others. It leaves an entry, and waits until that is sealed.
-    async fn catch_up(&self) -> Result<(), Error> {
+    /// Read barrier: makes everything recorded before this call visible to this client's later
+    /// searches, which then skip lagging nodes. Appends an entry and waits until it is sealed.
+    async fn read_barrier(&self) -> Result<(), Error> {
         let options = GetOptions {
             wait_for: Some(WaitFor::Sealed),
             ..GetOptions::default()
         };
-        let nothing = Fingerprint(sha3_256(b"candor.catch-up"));
-        self.look_up(nothing, None, options).await.map(drop)
+        let sentinel = Fingerprint(sha3_256(b"candor.catch-up"));
+        self.look_up(sentinel, None, options).await.map(drop)
     }
 
-    /// Digests of what records of one kind say about a subject.
-    async fn said(&self, subject: &Subject, kind: &str) -> Result<HashSet<[u8; 32]>, Error> {
+    /// Returns the digests of a subject's records of one kind.
+    async fn known_digests(
+        &self,
+        subject: &Subject,
+        kind: &str,
+    ) -> Result<HashSet<[u8; 32]>, Error> {
         let mut search = Search {
             kind: Some(kind.to_owned()),
             ..Search::default()
@@ -105,19 +108,19 @@ impl Client {
             }
             _ => return Ok(HashSet::new()),
         }
-        let (mut page, mut said) = (self.find_records(&search).await?, HashSet::new());
+        let (mut page, mut known_digests) = (self.find_records(&search).await?, HashSet::new());
         loop {
-            for found in page.entries {
-                match found.entry.body {
-                    Body::RecordAdd(record) if found.entry.subject == *subject => {
-                        said.insert(digest(&record.schema, record.record));
+            for fetched in page.entries {
+                match fetched.entry.body {
+                    Body::RecordAdd(record) if fetched.entry.subject == *subject => {
+                        known_digests.insert(digest(&record.schema, record.record));
                     }
                     _ => {}
                 }
             }
             match &page.next {
                 Some(next) => page = self.find_more(next).await?,
-                None => return Ok(said),
+                None => return Ok(known_digests),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Holding records against their schemas before they are sent.
+//! Validates records before they are sent.
 
 use std::collections::BTreeMap;
 
@@ -10,45 +10,49 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::request::record::{NewRecord, Search};
 
-/// The kind of record that tells the life of a model.
+/// The record kind for model lifecycle events.
 const MODEL: &str = "model";
 
-/// Whether a record follows the schema that it names; one that is not known here is not checked.
+/// Validates a record against the schema that it names. Unknown schemas are not checked.
 ///
 /// # Errors
-/// Names the members at fault.
+/// [`FieldError`] lists the invalid fields.
 #[cfg(feature = "schemas")]
 pub(crate) fn check(record: &NewRecord, text: &str) -> Result<(), FieldError> {
     use candor_records::Verdict;
 
-    let said = serde_json::from_str(text).map_err(|problem| refused(problem.to_string()))?;
-    match candor_records::check(&record.kind, &record.schema, &said) {
+    let fields = serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;
+    match candor_records::check(&record.kind, &record.schema, &fields) {
         Verdict::Fits | Verdict::NotChecked => Ok(()),
         Verdict::Differs(problems) => {
             let problems: Vec<_> = problems.iter().map(ToString::to_string).collect();
             let (schema, problems) = (&record.schema, problems.join("; "));
-            Err(refused(format!("does not follow `{schema}`: {problems}")))
+            Err(invalid(format!(
+                "does not match schema `{schema}`: {problems}"
+            )))
         }
     }
 }
 
-/// What has happened to the models that the records of one call tell of.
+/// The lifecycle events of each model that the records of one call refer to.
 #[derive(Default)]
-pub(crate) struct Lives(BTreeMap<Subject, Vec<String>>);
+pub(crate) struct ModelLifecycles(BTreeMap<Subject, Vec<String>>);
 
-impl Lives {
-    /// Takes a record that is to be sent.
+impl ModelLifecycles {
+    /// Checks that a model event may follow the earlier ones, and adds it. Other records pass
+    /// unchecked.
     ///
     /// # Errors
-    /// For a step that cannot follow those before it, and when those cannot be read.
+    /// Fails if the event is out of order or the earlier events cannot be read.
     pub(crate) async fn admit(&mut self, client: &Client, record: &NewRecord) -> Result<(), Error> {
         let is_known = record.schema == candor_records::schema_of(MODEL);
-        let (true, Some(step)) = (is_known, step_of(&record.record)) else {
+        let (true, Some(event)) = (is_known, event_of(&record.record)) else {
             return Ok(());
         };
         let Subject::Model(model) = &record.subject else {
-            let problem = "of kind `model` is about `model:<name>/<version>`, not a decision";
-            return Err(refused(problem.to_owned()).into());
+            let problem =
+                "of kind `model` must have the subject `model:<name>/<version>`, not a decision";
+            return Err(invalid(problem.to_owned()).into());
         };
         if !self.0.contains_key(&record.subject) {
             let search = Search {
@@ -57,28 +61,29 @@ impl Lives {
                 kind: Some(MODEL.to_owned()),
                 ..Search::default()
             };
-            let steps = steps_found(client, &record.subject, &search).await?;
-            self.0.insert(record.subject.clone(), steps);
+            let events = read_events(client, &record.subject, &search).await?;
+            self.0.insert(record.subject.clone(), events);
         }
-        let steps = self.0.entry(record.subject.clone()).or_default();
-        candor_records::follows(steps.iter().map(String::as_str), &step).map_err(refused)?;
-        steps.push(step);
+        let events = self.0.entry(record.subject.clone()).or_default();
+        candor_records::check_model_event(events.iter().map(String::as_str), &event)
+            .map_err(invalid)?;
+        events.push(event);
         Ok(())
     }
 }
 
-/// Oldest first.
-async fn steps_found(
+/// Reads a model's lifecycle events from the ledger, oldest first.
+async fn read_events(
     client: &Client,
     subject: &Subject,
     search: &Search,
 ) -> Result<Vec<String>, Error> {
-    let (mut page, mut steps) = (client.find_records(search).await?, Vec::new());
+    let (mut page, mut events) = (client.find_records(search).await?, Vec::new());
     loop {
-        for found in page.entries {
-            match found.entry.body {
-                Body::RecordAdd(record) if found.entry.subject == *subject => {
-                    steps.extend(step_of(&record.record));
+        for item in page.entries {
+            match item.entry.body {
+                Body::RecordAdd(record) if item.entry.subject == *subject => {
+                    events.extend(event_of(&record.record));
                 }
                 _ => {}
             }
@@ -88,18 +93,18 @@ async fn steps_found(
             None => break,
         }
     }
-    steps.reverse();
-    Ok(steps)
+    events.reverse();
+    Ok(events)
 }
 
-fn step_of(record: &Object) -> Option<String> {
+fn event_of(record: &Object) -> Option<String> {
     record
         .get("event")
         .and_then(Value::as_str)
         .map(str::to_owned)
 }
 
-fn refused(problem: String) -> FieldError {
+fn invalid(problem: String) -> FieldError {
     let field = "record";
     FieldError { field, problem }
 }

@@ -1,90 +1,92 @@
-//! What a caller says about a computation; from it comes the fingerprint.
+//! The fields that identify a computation and determine its fingerprint.
 //!
-//! Texts may be written as programs print them: `0.70`, `1e-05` and `0.0` are decimals, 64 bare hex
-//! digits are a SHA3-256 digest. The SDK rewrites them into the one spelling that is hashed, and
-//! refuses what has none. It never takes a binary float and never rounds.
+//! Values may be in any common notation: `0.70`, `1e-05` and `0.0` are decimals, and 64 bare hex
+//! digits are a SHA3-256 digest. The SDK normalizes them before hashing and rejects values that
+//! have no canonical form. It never accepts a binary float and never rounds.
 
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint as ledger;
 use candor_ledger::fingerprint::{ExactFields, FieldError};
+use candor_records::privacy::encode_name;
 
 use crate::request::parameters::Parameters;
 
-/// The conditions of a computation whose whole prompt names it (pattern `exact`).
+/// The fields of a computation that is identified by its complete prompt (pattern `exact`).
 ///
-/// Everything else that can change the output (seed, token limit, stop words, tools, context ...)
-/// goes into [`FingerprintFields::with_parameters`].
+/// Everything else that can change the output (seed, token limit, stop words, tools, context and so
+/// on) goes into [`FingerprintFields::with_parameters`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FingerprintFields {
-    /// The model as its provider calls it, or its path. What is no printable ASCII, and spaces, are
-    /// recorded as in a URL, here and in the other names: `my model` as `my%20model`.
+    /// The provider's name for the model, or its path. Here and in the other names, spaces and
+    /// anything but printable ASCII are percent-encoded: `my model` becomes `my%20model`.
     pub model_name: String,
-    /// Its exact version or checkpoint.
+    /// The model's exact version or checkpoint.
     pub model_version: String,
-    /// Digest of the whole prompt as sent: `sha3-256:`, `sha-256:` or `hmac-sha3-256:` and 64 hex
-    /// digits; bare hex is read as SHA3-256.
+    /// Digest of the complete prompt as sent: `sha3-256:`, `sha-256:` or `hmac-sha3-256:` followed
+    /// by 64 hex digits. Bare hex is read as SHA3-256.
     pub prompt_hash: String,
-    /// Decimal text; empty when left to the provider, which differs from every number.
+    /// A decimal as text. Empty for the provider's default, which differs from every number.
     pub temperature: String,
-    /// As `temperature`.
+    /// Same format as `temperature`.
     pub top_p: String,
-    /// As `prompt_hash`; empty when there is no system prompt, which differs from an empty one.
+    /// Same format as `prompt_hash`. Empty if there is no system prompt, which differs from an
+    /// empty system prompt.
     pub system_prompt_hash: String,
-    /// What the model runs on, such as `a100-80gb`.
+    /// The hardware that the model runs on, such as `a100-80gb`.
     pub hardware_class: String,
 }
 
-/// The seven fields and the parameters beside them.
+/// The seven fingerprint fields plus additional parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldsWithParameters {
-    /// The seven.
+    /// The seven fields.
     pub fields: FingerprintFields,
     /// Everything else that can change the output.
     pub parameters: Parameters,
 }
 
-/// The conditions of a computation found by a prompt that is similar to a canonical one (pattern
+/// The fields of a computation that is matched by similarity to a canonical prompt (pattern
 /// `semantic`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SemanticFields {
-    /// The conditions, `prompt_hash` being that of the canonical prompt.
+    /// The fields, with the canonical prompt's digest as `prompt_hash`.
     pub canonical: FieldsWithParameters,
-    /// Digest of the prompt that was really asked; recorded with every get and set.
+    /// Digest of the actual prompt. It is recorded with every get and set.
     pub original_prompt_hash: String,
-    /// How similar the two are by the caller's measure, decimal text.
+    /// The similarity of the two prompts by the caller's measure, as decimal text.
     pub similarity: String,
 }
 
-/// The conditions of a computation whose input must not be named at all (pattern `result-only`).
+/// The fields of a computation whose input must not be identified at all (pattern `result-only`).
 ///
-/// Such a result is a record for audit: its fingerprint does not name the input, so it never
-/// answers a lookup.
+/// Such a result exists only for audits. Its fingerprint does not identify the input, so a lookup
+/// never returns it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResultOnlyFields {
     /// The model's exact version or checkpoint.
     pub model_version: String,
-    /// What was computed, such as `fraud-score`.
+    /// The kind of computation, such as `fraud-score`.
     pub computation_type: String,
-    /// As [`FieldsWithParameters::parameters`].
+    /// See [`FieldsWithParameters::parameters`].
     pub parameters: Parameters,
-    /// As [`FingerprintFields::hardware_class`].
+    /// See [`FingerprintFields::hardware_class`].
     pub hardware_class: String,
 }
 
-/// Anything that names a computation.
+/// A description of a computation from which a fingerprint can be derived.
 pub trait Fields {
-    /// The fields in their one spelling, of which the fingerprint is taken.
+    /// Returns the normalized fields that are hashed into the fingerprint.
     ///
     /// # Errors
-    /// [`FieldError`] names the first field that has no such spelling.
+    /// [`FieldError`] names the first field that cannot be normalized.
     fn to_fingerprint_fields(&self) -> Result<ledger::FingerprintFields, FieldError>;
 
-    /// How a semantic request came to its canonical prompt; `None` for the other patterns.
+    /// Returns how a semantic request maps to its canonical prompt, or `None` for other patterns.
     ///
     /// # Errors
-    /// As above.
+    /// [`FieldError`] names the first field that cannot be normalized.
     fn semantic_match(&self) -> Result<Option<SemanticMatch>, FieldError> {
         Ok(None)
     }
@@ -101,13 +103,13 @@ impl FingerprintFields {
 
     fn exact(&self, parameters: &Parameters) -> Result<ExactFields, FieldError> {
         ExactFields {
-            model_name: name(&self.model_name),
-            model_version: name(&self.model_version),
+            model_name: encode_name(&self.model_name),
+            model_version: encode_name(&self.model_version),
             prompt_hash: self.prompt_hash.clone(),
             temperature: self.temperature.clone(),
             top_p: self.top_p.clone(),
             system_prompt_hash: self.system_prompt_hash.clone(),
-            hardware_class: name(&self.hardware_class),
+            hardware_class: encode_name(&self.hardware_class),
             parameters: parameters.to_text(),
         }
         .normalise()
@@ -115,7 +117,7 @@ impl FingerprintFields {
 }
 
 impl FieldsWithParameters {
-    /// Marks the prompt hash as that of a canonical prompt that stands for the one asked.
+    /// Marks the prompt hash as that of a canonical prompt, which replaces the actual one.
     pub fn semantic(
         self,
         original_prompt_hash: impl Into<String>,
@@ -150,13 +152,12 @@ impl Fields for SemanticFields {
     }
 
     fn semantic_match(&self) -> Result<Option<SemanticMatch>, FieldError> {
-        let refused = |field, problem: String| FieldError { field, problem };
+        let invalid = |field, problem: String| FieldError { field, problem };
         Ok(Some(SemanticMatch {
-            original_prompt_hash: TaggedDigest::parse(&self.original_prompt_hash).map_err(
-                |error| refused("original_prompt_hash", format!("is unusable: {error}")),
-            )?,
+            original_prompt_hash: TaggedDigest::parse(&self.original_prompt_hash)
+                .map_err(|error| invalid("original_prompt_hash", format!("is invalid: {error}")))?,
             similarity: Decimal::normalise(&self.similarity)
-                .map_err(|error| refused("similarity", format!("is unusable: {error}")))?,
+                .map_err(|error| invalid("similarity", format!("is invalid: {error}")))?,
         }))
     }
 }
@@ -164,16 +165,16 @@ impl Fields for SemanticFields {
 impl Fields for ResultOnlyFields {
     fn to_fingerprint_fields(&self) -> Result<ledger::FingerprintFields, FieldError> {
         let fields = ledger::ResultOnlyFields {
-            model_version: name(&self.model_version),
-            computation_type: name(&self.computation_type),
+            model_version: encode_name(&self.model_version),
+            computation_type: encode_name(&self.computation_type),
             parameters: self.parameters.to_text(),
-            hardware_class: name(&self.hardware_class),
+            hardware_class: encode_name(&self.hardware_class),
         };
         Ok(ledger::FingerprintFields::ResultOnly(fields.normalise()?))
     }
 }
 
-/// Fields read back from a ledger are fields too.
+/// Allows fields read from the ledger to be used in a request.
 impl Fields for ledger::FingerprintFields {
     fn to_fingerprint_fields(&self) -> Result<ledger::FingerprintFields, FieldError> {
         self.clone().normalise()
@@ -190,26 +191,12 @@ impl<T: Fields + ?Sized> Fields for &T {
     }
 }
 
-/// A name as it stands in the ledger, which has printable ASCII without spaces only. A name with
-/// anything else is written as in a URL: `my model` is `my%20model`.
-pub(crate) fn name(text: &str) -> String {
-    if text.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return text.to_owned();
-    }
-    let write = |byte: u8| match byte {
-        b'%' => "%25".to_owned(),
-        _ if byte.is_ascii_graphic() => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(write).collect()
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
 
-    fn seven() -> FingerprintFields {
+    fn sample() -> FingerprintFields {
         FingerprintFields {
             model_name: "gpt-4-0613".to_owned(),
             model_version: "checkpoint-20260501".to_owned(),
@@ -230,8 +217,8 @@ mod tests {
     }
 
     #[test]
-    fn spellings_of_one_computation_have_one_fingerprint_and_others_another() {
-        let first = fingerprint(&seven());
+    fn equivalent_notations_have_the_same_fingerprint() {
+        let first = fingerprint(&sample());
         for (temperature, top_p, prompt) in [
             ("0.70", "1", "sha3-256:"),
             ("7e-1", "1.00", ""),
@@ -243,33 +230,33 @@ mod tests {
                 prompt_hash,
                 temperature,
                 top_p,
-                ..seven()
+                ..sample()
             };
             assert_eq!(fingerprint(&other), first);
         }
         assert_eq!(
-            fingerprint(&seven().with_parameters(Parameters::new())),
+            fingerprint(&sample().with_parameters(Parameters::new())),
             first
         );
-        let seeded = seven().with_parameters(Parameters::new().with("seed", 7));
+        let seeded = sample().with_parameters(Parameters::new().with("seed", 7));
         assert_ne!(fingerprint(&seeded), first);
-        let semantic = seven()
+        let semantic = sample()
             .with_parameters(Parameters::new())
             .semantic("cd".repeat(32), "0.930");
         assert_ne!(fingerprint(&semantic), first);
-        let found = semantic.semantic_match().unwrap().unwrap();
+        let matched = semantic.semantic_match().unwrap().unwrap();
         let original = format!("sha3-256:{}", "cd".repeat(32));
-        assert_eq!(found.original_prompt_hash.to_string(), original);
-        assert_eq!(found.similarity.as_str(), "0.93");
+        assert_eq!(matched.original_prompt_hash.to_string(), original);
+        assert_eq!(matched.similarity.as_str(), "0.93");
     }
 
     #[test]
-    fn names_have_spaces_and_any_script_and_old_ones_stay() {
+    fn names_are_percent_encoded_only_if_they_are_not_printable_ascii() {
         let recorded = |model_name: &str| {
             let model_name = model_name.to_owned();
             let fields = FingerprintFields {
                 model_name,
-                ..seven()
+                ..sample()
             };
             match fields.to_fingerprint_fields().unwrap() {
                 ledger::FingerprintFields::Exact(fields) => fields.model_name,
@@ -288,40 +275,40 @@ mod tests {
     }
 
     #[test]
-    fn a_field_without_a_spelling_is_named() {
-        let fault = |fields: &dyn Fields| {
-            let fault = fields.to_fingerprint_fields().map(|_| ());
-            fault
+    fn errors_name_the_invalid_field() {
+        let invalid_field = |fields: &dyn Fields| {
+            let invalid_field = fields.to_fingerprint_fields().map(|_| ());
+            invalid_field
                 .and_then(|()| fields.semantic_match().map(|_| ()))
                 .unwrap_err()
                 .field
         };
         let nan = FingerprintFields {
             temperature: f32::NAN.to_string(),
-            ..seven()
+            ..sample()
         };
-        assert_eq!(fault(&nan), "temperature");
+        assert_eq!(invalid_field(&nan), "temperature");
         let short = FingerprintFields {
             prompt_hash: "ab".to_owned(),
-            ..seven()
+            ..sample()
         };
-        assert_eq!(fault(&short), "prompt_hash");
-        let plain = || seven().with_parameters(Parameters::new());
+        assert_eq!(invalid_field(&short), "prompt_hash");
+        let plain = || sample().with_parameters(Parameters::new());
         assert_eq!(
-            fault(&plain().semantic("what?", "1")),
+            invalid_field(&plain().semantic("what?", "1")),
             "original_prompt_hash"
         );
         assert_eq!(
-            fault(&plain().semantic("ab".repeat(32), "high")),
+            invalid_field(&plain().semantic("ab".repeat(32), "high")),
             "similarity"
         );
         let long = "x".repeat(16_384);
-        let huge = seven().with_parameters(Parameters::new().with("stop", long));
-        assert_eq!(fault(&huge), "parameters");
+        let huge = sample().with_parameters(Parameters::new().with("stop", long));
+        assert_eq!(invalid_field(&huge), "parameters");
         let nameless = ResultOnlyFields {
             model_version: "1".to_owned(),
             ..Default::default()
         };
-        assert_eq!(fault(&nameless), "computation_type");
+        assert_eq!(invalid_field(&nameless), "computation_type");
     }
 }

@@ -1,43 +1,48 @@
-//! Why a model stopped. An answer that was cut short is something else than a whole one.
+//! The reason why a model stopped, which distinguishes a truncated output from a complete one.
 //!
-//! It is recorded as a parameter of the media type, `text/plain; charset=utf-8; finish-reason=length`:
-//! every reader of the ledger knows media types, and with a tenant key they are encrypted.
+//! It is recorded as a media type parameter, `text/plain; charset=utf-8; finish-reason=length`,
+//! because every reader of the ledger understands media types and a tenant key encrypts them.
 
 use candor_ledger::fingerprint::FieldError;
 use serde::Deserialize;
 
 const PARAMETER: &str = "finish-reason=";
 
-/// What providers call an end that a limit on tokens forced.
-const CUT_SHORT: [&str; 4] = [
+/// The finish reasons that providers use when a token limit is reached.
+const TRUNCATED: [&str; 4] = [
     "length",
     "max_output_tokens",
     "max_tokens",
     "model_context_window_exceeded",
 ];
 
-/// Why the model stopped, in its provider's word such as `stop` or `length`: as the writer told
-/// ([`SetOptions::finished`](crate::SetOptions::finished)), else as the output says, if that is the
-/// whole response of a provider. `None` when neither says it.
+/// Returns why the model stopped, in the provider's terms, such as `stop` or `length`. Uses the
+/// reason that the writer set
+/// ([`SetOptions::with_finish_reason`](crate::SetOptions::with_finish_reason)), or else the one in
+/// the output if that is a provider's complete response. Returns `None` if neither has one.
 pub fn finish_reason(media_type: &str, output: &[u8]) -> Option<String> {
-    let told = media_type.split(';').skip(1);
-    let told = told.map(str::trim).find_map(|p| p.strip_prefix(PARAMETER));
-    told.map(ToOwned::to_owned).or_else(|| of_response(output))
+    let declared = media_type.split(';').skip(1);
+    let declared = declared
+        .map(str::trim)
+        .find_map(|p| p.strip_prefix(PARAMETER));
+    declared
+        .map(ToOwned::to_owned)
+        .or_else(|| of_response(output))
 }
 
-/// Whether this finish reason says that a limit on tokens cut the answer short.
-pub fn is_cut_short(finish_reason: &str) -> bool {
-    CUT_SHORT.contains(&finish_reason)
+/// Whether a finish reason means that a token limit truncated the output.
+pub fn is_truncated(finish_reason: &str) -> bool {
+    TRUNCATED.contains(&finish_reason)
 }
 
-/// The parameter, to stand after a media type.
+/// Formats the parameter to append to a media type.
 pub(super) fn parameter(reason: &str) -> Result<String, FieldError> {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if reason.is_empty() || !reason.bytes().all(is_word) {
         return Err(FieldError {
             field: "finish_reason",
             problem: format!(
-                "is `{}`: want the provider's word, such as `stop` or `length`",
+                "is `{}`: expected a single word, such as `stop` or `length`",
                 reason.escape_debug()
             ),
         });
@@ -45,7 +50,8 @@ pub(super) fn parameter(reason: &str) -> Result<String, FieldError> {
     Ok(format!("; {PARAMETER}{reason}"))
 }
 
-/// What the responses of `OpenAI` and Anthropic have in common is their own name in `object` or `type`.
+/// The relevant parts of an `OpenAI` or Anthropic response. Both identify their format in `object`
+/// or `type`.
 #[derive(Deserialize)]
 struct Response {
     object: Option<String>,
@@ -76,7 +82,9 @@ fn of_response(output: &[u8]) -> Option<String> {
     match (response.object.as_deref(), response.kind.as_deref()) {
         (Some("chat.completion" | "text_completion"), _) => of_choices(response.choices),
         (Some("response"), _) => {
-            let incomplete = response.incomplete_details.and_then(|why| why.reason);
+            let incomplete = response
+                .incomplete_details
+                .and_then(|details| details.reason);
             incomplete.or(response.status)
         }
         (_, Some("message")) => response.stop_reason,
@@ -84,14 +92,14 @@ fn of_response(output: &[u8]) -> Option<String> {
     }
 }
 
-/// Of several answers, one that was cut short says more than those that were not.
+/// Picks one finish reason from several choices, preferring a truncation.
 fn of_choices(choices: Vec<Choice>) -> Option<String> {
     let mut reasons: Vec<String> = choices
         .into_iter()
         .filter_map(|choice| choice.finish_reason)
         .collect();
-    let cut = reasons.iter().position(|reason| is_cut_short(reason));
-    (!reasons.is_empty()).then(|| reasons.swap_remove(cut.unwrap_or(0)))
+    let truncated = reasons.iter().position(|reason| is_truncated(reason));
+    (!reasons.is_empty()).then(|| reasons.swap_remove(truncated.unwrap_or(0)))
 }
 
 #[cfg(test)]
@@ -99,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_says_why_its_model_stopped_and_other_json_does_not() {
+    fn the_finish_reason_is_read_only_from_provider_responses() {
         for (output, reason) in [
             (
                 r#"{"object":"chat.completion","choices":[{"finish_reason":"stop","message":{}}]}"#,
@@ -126,8 +134,8 @@ mod tests {
             ("Paris", None),
             ("{", None),
         ] {
-            let found = finish_reason("application/json", output.as_bytes());
-            assert_eq!(found.as_deref(), reason, "{output}");
+            let actual = finish_reason("application/json", output.as_bytes());
+            assert_eq!(actual.as_deref(), reason, "{output}");
         }
     }
 }

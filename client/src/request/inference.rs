@@ -1,20 +1,20 @@
-//! The conditions of a computation, taken from the whole request that goes to the model.
+//! Derives fingerprint fields from the complete request body sent to a model.
 
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::fingerprint::FieldError;
 
 use crate::request::fields::{FieldsWithParameters, FingerprintFields};
-use crate::request::json::{Json, Members};
+use crate::request::json::{Json, JsonObject};
 use crate::request::parameters::{ParameterValue, Parameters};
 
-/// The `hardware_class` of a model whose provider does not say what it runs on. Always write this
-/// word: another one is another fingerprint.
+/// The `hardware_class` to use when the provider does not disclose its hardware. Always use this
+/// constant: any other word gives a different fingerprint.
 pub const HARDWARE_UNDISCLOSED: &str = "undisclosed";
 
-/// Members that change how an answer is sent, billed or filed, and not what it says. Everything else
-/// counts, known or not: a list of what counts would miss the next setting.
-const WITHOUT_EFFECT: [&str; 8] = [
+/// Request fields that affect how a response is delivered, billed or logged, but not its content.
+/// All other fields count, known or not, because an allowlist would miss future settings.
+const IGNORED_FIELDS: [&str; 8] = [
     "metadata",
     "prompt_cache_key",
     "prompt_cache_options",
@@ -25,57 +25,59 @@ const WITHOUT_EFFECT: [&str; 8] = [
     "user",
 ];
 
-/// What is asked, by the names that the APIs have for it.
-const PROMPT: [&str; 4] = ["input", "messages", "prompt", "suffix"];
+/// The fields that hold the prompt in the supported APIs.
+const PROMPT_FIELDS: [&str; 4] = ["input", "messages", "prompt", "suffix"];
 
-/// Longer texts go in as digests. Those have more bytes than this, so no text passes for one.
+/// Longer strings are replaced by their digest. A digest is longer than this, so no string can be
+/// mistaken for one.
 const TEXT_LEN_MAX: usize = 64;
 
-/// The digest of a prompt as fingerprints have it: `sha3-256:` and 64 hex digits.
+/// Hashes a prompt into the format used in fingerprints: `sha3-256:` and 64 hex digits.
 pub fn prompt_hash(prompt: impl AsRef<[u8]>) -> String {
     TaggedDigest::sha3(sha3_256(prompt.as_ref())).to_string()
 }
 
 impl FieldsWithParameters {
-    /// Takes the conditions from the JSON body of a request to a model, in the form of `OpenAI`'s chat
-    /// completions, completions and responses, or of Anthropic's messages.
+    /// Derives the fields from the JSON body of a model request. Supports `OpenAI` chat
+    /// completions, completions and responses, and Anthropic messages.
     ///
-    /// Requests that differ in anything that can change the answer have different fingerprints. The
-    /// order of members does not count, `2048` and `2048.0` are one number, and left out are only
-    /// `stream`, `stream_options`, `user`, `safety_identifier`, `metadata`, `prompt_cache_*`, and
-    /// the marks `cache_control`.
+    /// Requests that differ in anything that can change the response get different fingerprints.
+    /// Key order is irrelevant, and `2048` equals `2048.0`. The only ignored fields are `stream`,
+    /// `stream_options`, `user`, `safety_identifier`, `metadata`, `prompt_cache_*` and the
+    /// `cache_control` markers.
     ///
-    /// What the body does not say, you say: the exact version, and the hardware or
-    /// [`HARDWARE_UNDISCLOSED`]. Add to `parameters` what else differs, such as the provider. A
-    /// request that refers to a state elsewhere (`conversation`, files, searches) can get another
-    /// answer tomorrow: give its result a short time to live.
+    /// The caller supplies what the body lacks: the exact model version, and the hardware or
+    /// [`HARDWARE_UNDISCLOSED`]. Add anything else that varies, such as the provider, to
+    /// `parameters`. A request that refers to external state (`conversation`, files, searches) can
+    /// get a different response later, so give its result a short time to live.
     ///
     /// # Errors
-    /// [`FieldError`] for what is no JSON object, has a member twice, or names no model or prompt.
+    /// [`FieldError`] if the body is not a JSON object, has a duplicate key, or lacks a model or
+    /// prompt.
     pub fn of_request(
         body: impl AsRef<[u8]>,
         model_version: impl Into<String>,
         hardware_class: impl Into<String>,
     ) -> Result<Self, FieldError> {
-        let refused = |problem: String| FieldError {
+        let invalid = |problem: String| FieldError {
             field: "request",
             problem,
         };
         let body = serde_json::from_slice(body.as_ref())
-            .map_err(|error| refused(format!("is not usable JSON: {error}")))?;
+            .map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
         let Json::Object(mut members) = body else {
-            return Err(refused("is not a JSON object".to_owned()));
+            return Err(invalid("is not a JSON object".to_owned()));
         };
-        members.retain(|name, _| !WITHOUT_EFFECT.contains(&name.as_str()));
-        remove_marks(&mut members);
+        members.retain(|name, _| !IGNORED_FIELDS.contains(&name.as_str()));
+        remove_cache_markers(&mut members);
         let Some(Json::Text(model_name)) = members.remove("model") else {
-            return Err(refused("names no `model`".to_owned()));
+            return Err(invalid("has no `model`".to_owned()));
         };
         let system = system_prompt(&mut members);
-        let prompt = take(&mut members, &PROMPT);
+        let prompt = take(&mut members, &PROMPT_FIELDS);
         if prompt.is_empty() {
-            let problem = "has no prompt: want `messages`, `input` or `prompt`";
-            return Err(refused(problem.to_owned()));
+            let problem = "has no prompt: expected `messages`, `input` or `prompt`";
+            return Err(invalid(problem.to_owned()));
         }
         let fields = FingerprintFields {
             model_name,
@@ -93,31 +95,31 @@ impl FieldsWithParameters {
     }
 }
 
-/// Removes Anthropic's marks for its prompt cache. They stand on the request, a message, a tool and a
-/// block of content. Deeper down, a tool's schema or input may have a member of that name, which counts.
-fn remove_marks(members: &mut Members) {
+/// Removes Anthropic's prompt cache markers from the request, messages, tools and content blocks. A
+/// field of the same name deeper down, in a tool's schema or input, is significant and stays.
+fn remove_cache_markers(members: &mut JsonObject) {
     members.remove("cache_control");
     for name in ["input", "messages", "system", "tools"] {
         if let Some(Json::List(items)) = members.get_mut(name) {
-            remove_marks_of(items);
+            remove_nested_markers(items);
         }
     }
 }
 
-fn remove_marks_of(items: &mut [Json]) {
+fn remove_nested_markers(items: &mut [Json]) {
     for item in items {
         let Json::Object(item) = item else { continue };
         item.remove("cache_control");
         if let Some(Json::List(blocks)) = item.get_mut("content") {
-            remove_marks_of(blocks);
+            remove_nested_markers(blocks);
         }
     }
 }
 
-/// What the model was told before the question. Messages of this kind stay in the prompt as well, for
-/// their place among the others counts.
-fn system_prompt(members: &mut Members) -> Option<Json> {
-    let is_told = |item: &&Json| match item {
+/// Extracts the system prompt. System messages also stay in the prompt, because their position
+/// matters.
+fn system_prompt(members: &mut JsonObject) -> Option<Json> {
+    let is_system = |item: &&Json| match item {
         Json::Object(item) => match item.get("role") {
             Some(Json::Text(role)) => role == "system" || role == "developer",
             _ => false,
@@ -129,21 +131,22 @@ fn system_prompt(members: &mut Members) -> Option<Json> {
         let Some(Json::List(items)) = members.get(name) else {
             continue;
         };
-        let told: Vec<Json> = items.iter().filter(is_told).cloned().collect();
-        if !told.is_empty() {
-            system.insert(name.to_owned(), Json::List(told));
+        let messages: Vec<Json> = items.iter().filter(is_system).cloned().collect();
+        if !messages.is_empty() {
+            system.insert(name.to_owned(), Json::List(messages));
         }
     }
     (!system.is_empty()).then_some(Json::Object(system))
 }
 
-fn take(members: &mut Members, names: &[&str]) -> Members {
-    let found = names.iter().filter_map(|name| members.remove_entry(*name));
-    found.collect()
+fn take(members: &mut JsonObject, names: &[&str]) -> JsonObject {
+    let removed = names.iter().filter_map(|name| members.remove_entry(*name));
+    removed.collect()
 }
 
-/// A number that has a field of its own. What does not fit there stays among the parameters.
-fn decimal(members: &mut Members, name: &str) -> String {
+/// Extracts a number that has its own fingerprint field. A value that does not fit there remains a
+/// parameter.
+fn decimal(members: &mut JsonObject, name: &str) -> String {
     let decimal = match members.get(name) {
         Some(Json::Number(text)) => Decimal::normalise(text).ok(),
         _ => None,
@@ -157,12 +160,12 @@ fn decimal(members: &mut Members, name: &str) -> String {
 
 fn parameter(value: Json) -> ParameterValue {
     match value {
-        Json::Bool(truth) => truth.into(),
+        Json::Bool(flag) => flag.into(),
         Json::Number(text) => match text.parse::<i64>() {
             Ok(number) => number.into(),
             Err(_) => text.into(),
         },
-        // Fractions are texts, so a text that looks like a number is none.
+        // Fractions are stored as strings, so a string that looks like a number must be hashed.
         Json::Text(text) if text.len() <= TEXT_LEN_MAX && text.parse::<f64>().is_err() => {
             text.into()
         }
@@ -170,10 +173,7 @@ fn parameter(value: Json) -> ParameterValue {
     }
 }
 
-#[expect(
-    clippy::needless_pass_by_value,
-    reason = "reads better where it is used"
-)]
+#[expect(clippy::needless_pass_by_value, reason = "simplifies the call sites")]
 fn digest(value: Json) -> String {
     prompt_hash(value.to_text())
 }

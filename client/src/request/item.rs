@@ -1,4 +1,4 @@
-//! One output to record, under its conditions.
+//! An output to cache, with its fingerprint fields.
 
 use std::time::Duration;
 
@@ -6,12 +6,13 @@ use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint::{FieldError, FingerprintFields};
+use candor_records::privacy::encode_name;
 
-use crate::request::fields::{Fields, name};
+use crate::request::fields::Fields;
 use crate::request::options::SetOptions;
 use crate::request::privacy::TenantKey;
 
-/// One output to record.
+/// An output to cache.
 #[derive(Clone, Debug)]
 pub struct SetItem {
     pub(crate) fields: FingerprintFields,
@@ -23,10 +24,10 @@ pub struct SetItem {
 }
 
 impl SetItem {
-    /// An output under its conditions.
+    /// Creates an item from fingerprint fields, an output and a time to live.
     ///
     /// # Errors
-    /// [`FieldError`] names the field: also `ttl_ms`, which is at least a millisecond.
+    /// [`FieldError`] names the invalid field, or `ttl_ms` if `ttl` is below one millisecond.
     pub fn new(
         fields: &(impl Fields + ?Sized),
         output: impl AsRef<[u8]>,
@@ -41,26 +42,27 @@ impl SetItem {
             output: Bytes::copy_from_slice(output),
             ttl_ms: ttl_ms.ok_or_else(|| FieldError {
                 field: "ttl_ms",
-                problem: format!("of {ttl:?} is too short: want at least 1 ms"),
+                problem: format!("of {ttl:?} is too short: the minimum is 1 ms"),
             })?,
             options: SetOptions::default(),
         })
     }
 
-    /// Media type and what is told; how to wait is the batch's to say.
+    /// Sets the media type and metadata. The batch decides `wait_for` and the timeout.
     #[must_use]
     pub fn with_options(self, options: SetOptions) -> Self {
         Self { options, ..self }
     }
 
-    /// The version that the provider named is compared with that of the fields.
-    pub(crate) fn with_names(mut self) -> Self {
+    /// Encodes the observed model version like the version in the fields, because nodes compare the
+    /// two.
+    pub(crate) fn with_encoded_version(mut self) -> Self {
         let version = &mut self.options.told.observed_model_version;
-        *version = version.as_deref().map(name);
+        *version = version.as_deref().map(encode_name);
         self
     }
 
-    /// The same as nodes may see it: pseudonyms and ciphertext.
+    /// Replaces digests with pseudonyms and encrypts the output.
     pub(crate) fn concealed(self, key: &TenantKey) -> Result<Self, FieldError> {
         let (media_type, output) = key.seal(&self.media_type(), &self.output)?;
         Ok(Self {
@@ -71,7 +73,7 @@ impl SetItem {
             ttl_ms: self.ttl_ms,
             options: SetOptions {
                 media_type: Some(media_type),
-                told: key.conceal_told(self.options.told),
+                told: key.conceal_metadata(self.options.told),
                 ..self.options
             },
         })
@@ -79,13 +81,13 @@ impl SetItem {
 
     pub(crate) fn media_type(&self) -> String {
         match self.options.media_type.as_deref() {
-            Some(whole) if !whole.starts_with(';') => whole.to_owned(),
+            Some(complete) if !complete.starts_with(';') => complete.to_owned(),
             parameters => {
-                let found = match std::str::from_utf8(&self.output) {
+                let detected = match std::str::from_utf8(&self.output) {
                     Ok(_) => "text/plain; charset=utf-8",
                     Err(_) => "application/octet-stream",
                 };
-                format!("{found}{}", parameters.unwrap_or_default())
+                format!("{detected}{}", parameters.unwrap_or_default())
             }
         }
     }

@@ -1,7 +1,8 @@
-//! JSON as programs send it to a model, with one text for each meaning.
+//! Canonical form of the JSON that programs send to a model.
 //!
-//! The ledger's own JSON has no fractions and few levels; a request has both. Its text is JCS (RFC
-//! 8785), but that numbers have no exponent, integers keep 64 bits, and members ascend by code point.
+//! The ledger's own JSON has no fractions and limited depth, but a request needs both. The
+//! canonical text is JCS (RFC 8785), except that numbers have no exponent, integers keep 64 bits,
+//! and keys are sorted by code point.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +10,7 @@ use std::fmt;
 use candor_ledger::canonical::Value;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// A value; `2048` and `2048.0` are one number.
+/// A JSON value. `2048` and `2048.0` are the same number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Json {
     Null,
@@ -18,18 +19,18 @@ pub(crate) enum Json {
     Number(String),
     Text(String),
     List(Vec<Json>),
-    Object(Members),
+    Object(JsonObject),
 }
 
-pub(crate) type Members = BTreeMap<String, Json>;
+pub(crate) type JsonObject = BTreeMap<String, Json>;
 
 impl Json {
-    /// The one text of this value.
+    /// Returns the canonical text of this value.
     pub(crate) fn to_text(&self) -> String {
         let list = |items: Vec<String>| items.join(",");
         match self {
             Self::Null => "null".to_owned(),
-            Self::Bool(truth) => truth.to_string(),
+            Self::Bool(flag) => flag.to_string(),
             Self::Number(text) => text.clone(),
             Self::Text(text) => quoted(text),
             Self::List(items) => format!("[{}]", list(items.iter().map(Self::to_text).collect())),
@@ -67,8 +68,8 @@ impl<'de> Visitor<'de> for Reader {
         Ok(Json::Null)
     }
 
-    fn visit_bool<E: Error>(self, truth: bool) -> Result<Json, E> {
-        Ok(Json::Bool(truth))
+    fn visit_bool<E: Error>(self, flag: bool) -> Result<Json, E> {
+        Ok(Json::Bool(flag))
     }
 
     fn visit_i64<E: Error>(self, number: i64) -> Result<Json, E> {
@@ -80,12 +81,12 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<Json, E> {
-        /// 2^63. From here on integers come rounded, and two seeds would be one.
+        /// 2^63. Larger integers arrive rounded, so two different seeds could compare equal.
         const ROUNDED: f64 = 9_223_372_036_854_775_808.0;
         if number.abs() >= ROUNDED {
             return Err(E::custom("a number needs more than 64 bits"));
         }
-        // Makes a plain zero of a negative one.
+        // Adding zero turns -0 into 0.
         Ok(Json::Number((number + 0.0).to_string()))
     }
 
@@ -102,12 +103,12 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Json, A::Error> {
-        let mut members = Members::new();
+        let mut members = JsonObject::new();
         while let Some((name, value)) = from.next_entry::<String, Json>()? {
-            // Servers differ in which of the two they take.
+            // Servers differ in which duplicate they use.
             if members.contains_key(&name) {
                 let name = name.escape_debug();
-                return Err(A::Error::custom(format!("`{name}` stands there twice")));
+                return Err(A::Error::custom(format!("duplicate key `{name}`")));
             }
             members.insert(name, value);
         }

@@ -1,8 +1,9 @@
-//! What may be said beside a question: how to wait, how long, as of when.
+//! Per-call options: the acknowledgement to wait for, timeouts and points in time.
 
 use std::time::Duration;
 
-use candor_ledger::entry::Told;
+/// Optional metadata about an output, such as token counts, latency and trace id.
+pub use candor_ledger::entry::Told as Metadata;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
@@ -10,30 +11,30 @@ use candor_proto::audit_v1::Acknowledgement;
 
 use crate::request::finish_reason;
 
-/// Until when a reply waits.
+/// The stage that an entry must reach before the node responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitFor {
-    /// On the disks of a quorum.
+    /// The entry is on the disks of a quorum.
     Committed,
-    /// Under a checkpoint with all signatures; the reply brings the proof.
+    /// The entry is in a fully signed checkpoint. The response includes the proof.
     Sealed,
 }
 
-/// How to get.
+/// Options for a get.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GetOptions {
-    /// Wait for the read's own entry; `Committed` when not said. `Sealed` has the cluster's majority
-    /// vouch that the result was ACTIVE when it was read.
+    /// The stage to await for the read's own entry. Defaults to `Committed`. With `Sealed`, a
+    /// majority of the cluster confirms that the result was ACTIVE when it was read.
     pub wait_for: Option<WaitFor>,
-    /// How old the checkpoint may be; the client's setting when not said.
+    /// Maximum age of the checkpoint. Defaults to the client's setting.
     pub max_age: Option<Duration>,
-    /// How long the call may take; the client's setting when not said.
+    /// Timeout of the call. Defaults to the client's setting.
     pub timeout: Option<Duration>,
 }
 
 impl GetOptions {
-    /// Whether nothing was asked for but the client's own settings.
-    pub(crate) fn is_usual(self) -> bool {
+    /// Whether all options have their defaults.
+    pub(crate) fn is_default(self) -> bool {
         matches!(
             self,
             Self {
@@ -45,56 +46,57 @@ impl GetOptions {
     }
 }
 
-/// How to set.
+/// Options for a set.
 #[derive(Clone, Debug, Default)]
 pub struct SetOptions {
-    /// Media type; when not said, `text/plain; charset=utf-8` for UTF-8 and
-    /// `application/octet-stream` for other bytes. A text that begins with `;` adds parameters to
-    /// that one.
+    /// The output's media type. Defaults to `text/plain; charset=utf-8` for UTF-8 and to
+    /// `application/octet-stream` otherwise. A value that starts with `;` adds parameters to the
+    /// default.
     pub media_type: Option<String>,
-    /// What the caller says about how the output came about.
-    pub told: Told,
-    /// `Sealed` when not said.
+    /// Metadata about how the output was produced, as stated by the caller.
+    pub told: Metadata,
+    /// The stage to await. Defaults to `Sealed`.
     pub wait_for: Option<WaitFor>,
-    /// How long the call may take; the client's setting when not said.
+    /// Timeout of the call. Defaults to the client's setting.
     pub timeout: Option<Duration>,
 }
 
 impl SetOptions {
-    /// Records why the model stopped, in its provider's word such as `stop` or `length`, as a
-    /// parameter of the media type. Whoever gets the result can ask for it, see
+    /// Records why the model stopped, in the provider's terms such as `stop` or `length`, as a
+    /// media type parameter. Readers get it from
     /// [`Verified::finish_reason`](crate::Verified::finish_reason).
     ///
-    /// An output that is the whole response of a provider says it by itself.
+    /// This is unnecessary if the output is a provider's complete response, which includes the
+    /// reason.
     ///
     /// # Errors
-    /// [`FieldError`] for what is not one word.
-    pub fn finished(mut self, reason: &str) -> Result<Self, FieldError> {
+    /// [`FieldError`] if `reason` is not a single word.
+    pub fn with_finish_reason(mut self, reason: &str) -> Result<Self, FieldError> {
         let parameter = finish_reason::parameter(reason)?;
         self.media_type.get_or_insert_default().push_str(&parameter);
         Ok(self)
     }
 }
 
-/// How to change the state of a result.
+/// Options for a state change.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ChangeOptions {
-    /// `Sealed` when not said.
+    /// The stage to await. Defaults to `Sealed`.
     pub wait_for: Option<WaitFor>,
-    /// How long the call may take; the client's setting when not said.
+    /// Timeout of the call. Defaults to the client's setting.
     pub timeout: Option<Duration>,
 }
 
-/// A moment in the life of the ledger.
+/// A point in the ledger's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// Directly after this entry, at its time.
+    /// Immediately after this entry, at the entry's time.
     After(Seq),
-    /// At this time: after the last entry that is not later.
+    /// At this time, after all entries that are not later.
     At(Micros),
 }
 
-/// As the nodes are told.
+/// Converts to the protobuf value.
 pub(crate) fn acknowledgement(wait_for: Option<WaitFor>) -> i32 {
     let acknowledgement = match wait_for {
         None => Acknowledgement::Unspecified,

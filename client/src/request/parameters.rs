@@ -1,4 +1,4 @@
-//! Everything beside the seven fields that can change an output.
+//! Parameters: everything other than the seven fingerprint fields that can change an output.
 
 use candor_ledger::canonical::{self, INT_MAX, Object, Value};
 use candor_ledger::decimal::{Decimal, DecimalError};
@@ -8,35 +8,35 @@ use candor_ledger::fingerprint::FieldError;
 /// Named settings: strings, integers and booleans. Their canonical JSON is the eighth field of a
 /// fingerprint.
 ///
-/// Put in everything that can change the output: seed, token limit, stop words, tools, response format,
-/// retrieved context, policy version. A list or object goes in as a digest of its bytes, a fraction
-/// as a decimal; a binary float has no place, for which digits it prints depends on the language.
+/// Include everything that can change the output: seed, token limit, stop words, tools, response
+/// format, retrieved context, policy version. Pass a list or object as a digest of its bytes, and a
+/// fraction as a decimal. Binary floats are not accepted, because languages print them differently.
 ///
-/// Range: 16 KiB of canonical JSON; checked when the fingerprint is taken.
+/// The limit is 16 KiB of canonical JSON, checked when the fingerprint is computed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parameters(Object);
 
-/// A value that a parameter may have.
+/// The value of a parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParameterValue(Value);
 
 impl Parameters {
-    /// No parameters.
+    /// Creates an empty set of parameters.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a setting, in the place of an earlier one of that name.
+    /// Adds a parameter, replacing any with the same name.
     #[must_use]
     pub fn with(mut self, name: impl Into<String>, value: impl Into<ParameterValue>) -> Self {
         self.0.insert(name.into(), value.into().0);
         self
     }
 
-    /// Adds a fraction by its text, `0.95` or `1e-05`, in its one spelling.
+    /// Adds a decimal given as text, such as `0.95` or `1e-05`, in normalized form.
     ///
     /// # Errors
-    /// A text that is not a decimal number, or needs more than 18 digits.
+    /// Fails if the text is not a decimal number or needs more than 18 digits.
     pub fn with_decimal(self, name: impl Into<String>, text: &str) -> Result<Self, DecimalError> {
         let decimal = Decimal::normalise(text)?;
         Ok(self.with(name, decimal.to_string()))
@@ -44,54 +44,55 @@ impl Parameters {
 
     /// Adds the SHA3-256 digest of anything that is not a string, integer or boolean.
     ///
-    /// The caller fixes the bytes: the same tools must come in the same order and spelling.
+    /// The caller must keep the bytes stable: the same tools need the same order and formatting.
     #[must_use]
     pub fn with_digest_of(self, name: impl Into<String>, bytes: &[u8]) -> Self {
         self.with(name, TaggedDigest::sha3(sha3_256(bytes)).to_string())
     }
 
-    /// Reads a JSON object of strings, integers and booleans.
+    /// Parses a JSON object of strings, integers and booleans.
     ///
     /// # Errors
-    /// Names what stands in the way: a duplicate key, a fraction, a list, an object, null, an
-    /// integer beyond 2^53 - 1.
+    /// [`FieldError`] for a duplicate key, a fraction, a list, an object, null, or an integer
+    /// beyond 2^53 - 1.
     pub fn parse(json: &str) -> Result<Self, FieldError> {
-        let refused = |problem| FieldError {
+        let invalid = |problem| FieldError {
             field: "parameters",
             problem,
         };
         let value = canonical::parse(json.as_bytes())
-            .map_err(|error| refused(format!("is not usable JSON: {error}")))?;
+            .map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
         let object = value
             .as_object()
-            .ok_or_else(|| refused("is not an object".to_owned()))?;
-        let placeable =
+            .ok_or_else(|| invalid("is not an object".to_owned()))?;
+        let is_scalar =
             |value: &Value| matches!(value, Value::Str(_) | Value::Int(_) | Value::Bool(_));
-        match object.iter().find(|(_, value)| !placeable(value)) {
+        match object.iter().find(|(_, value)| !is_scalar(value)) {
             None => Ok(Self(object.clone())),
-            Some((key, value)) => Err(refused(format!(
-                "holds {} under `{}`: give a digest of it, or a decimal as text",
+            Some((key, value)) => Err(invalid(format!(
+                "has {} in `{}`: pass its digest, or a decimal as a string",
                 value.kind(),
                 key.escape_debug()
             ))),
         }
     }
 
-    /// How many there are.
+    /// The number of parameters.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no parameters.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The same with other texts: `other` says which, by name and text, or that it stays.
-    pub(crate) fn map_texts(&self, other: impl Fn(&str, &str) -> Option<String>) -> Self {
+    /// Maps the string values. `replace` gets each name and value, and returns `None` to keep the
+    /// value.
+    pub(crate) fn map_strings(&self, replace: impl Fn(&str, &str) -> Option<String>) -> Self {
         let map = |(name, value): (&str, &Value)| {
             let text = match value {
-                Value::Str(text) => other(name, text),
+                Value::Str(text) => replace(name, text),
                 _ => None,
             };
             (
@@ -102,7 +103,7 @@ impl Parameters {
         Self(self.0.iter().map(map).collect())
     }
 
-    /// The canonical JSON, `{}` when there is nothing.
+    /// Returns the canonical JSON, which is `{}` without parameters.
     pub fn to_text(&self) -> String {
         Value::Object(self.0.clone()).to_text()
     }
@@ -120,7 +121,8 @@ impl From<String> for ParameterValue {
     }
 }
 
-/// Beyond 2^53 - 1, which JSON readers round, as decimal text: seeds have 64 bits.
+/// Values beyond 2^53 - 1, such as 64-bit seeds, become decimal strings, because JSON parsers would
+/// round them.
 impl From<i64> for ParameterValue {
     fn from(number: i64) -> Self {
         if (-INT_MAX..=INT_MAX).contains(&number) {
@@ -131,7 +133,7 @@ impl From<i64> for ParameterValue {
     }
 }
 
-/// As an `i64`.
+/// Converts like an `i64`.
 impl From<u64> for ParameterValue {
     fn from(number: u64) -> Self {
         i64::try_from(number).map_or_else(|_| number.to_string().into(), Self::from)
@@ -151,8 +153,8 @@ impl From<u32> for ParameterValue {
 }
 
 impl From<bool> for ParameterValue {
-    fn from(truth: bool) -> Self {
-        Self(Value::from(truth))
+    fn from(flag: bool) -> Self {
+        Self(Value::from(flag))
     }
 }
 
@@ -162,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_have_one_text_and_refuse_what_has_none() {
+    fn parameters_are_canonical_and_reject_unsupported_values() {
         let built = Parameters::new()
             .with("seed", 7)
             .with("json", true)
@@ -174,7 +176,7 @@ mod tests {
         assert_eq!(Parameters::parse(text).unwrap(), built);
         let tools = Parameters::new().with_digest_of("tools", b"[]").to_text();
         assert!(tools.starts_with(r#"{"tools":"sha3-256:"#));
-        for refused in [
+        for invalid in [
             r#"{"seed":1,"seed":2}"#,
             r#"{"min_p":0.05}"#,
             r#"{"tools":[]}"#,
@@ -185,9 +187,9 @@ mod tests {
             "",
         ] {
             assert_eq!(
-                Parameters::parse(refused).unwrap_err().field,
+                Parameters::parse(invalid).unwrap_err().field,
                 "parameters",
-                "{refused}"
+                "{invalid}"
             );
         }
         assert!(Parameters::new().with_decimal("min_p", "NaN").is_err());

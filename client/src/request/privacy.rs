@@ -1,24 +1,26 @@
-//! The privacy option: what leaves this process can be neither read nor guessed without the
-//! tenant's key. Bytes in `client/PRIVACY.md`.
+//! Tenant keys: data that leaves this process can be neither read nor guessed without the key.
+//! `client/PRIVACY.md` specifies the format.
 //!
-//! A bare digest of a prompt hides nothing from someone who can guess the prompt. With a
-//! [`TenantKey`], every digest of an input becomes `hmac-sha3-256:` and every value AES-SIV
-//! ciphertext, before a request is made of them. Both are deterministic, so equal inputs still have
-//! one fingerprint and equal outputs still compare equal: conflicts, renewals and comparisons work
-//! as without a key, for holders and for those who only see the ledger.
+//! A plain digest of a prompt hides nothing from someone who can guess the prompt. With a
+//! [`TenantKey`], every input digest becomes an `hmac-sha3-256:` pseudonym and every value becomes
+//! AES-SIV ciphertext before the request is built. Both are deterministic, so equal inputs still
+//! have the same fingerprint and equal outputs still compare equal. Conflicts, renewals and
+//! comparisons work as they do without a key, both for key holders and for those who see only the
+//! ledger.
 
 use aes_siv::KeyInit as _;
 use aes_siv::siv::Aes256Siv;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest};
-use candor_ledger::entry::{SemanticMatch, Told};
+use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint::{ExactFields, FieldError, FingerprintFields, ResultOnlyFields};
 use hkdf::SimpleHkdf;
 use hmac::{Mac as _, SimpleHmac};
 use sha3::Sha3_256;
 use zeroize::Zeroizing;
 
+use crate::request::options::Metadata;
 use crate::request::parameters::Parameters;
 
 /// First line of a key file.
@@ -30,14 +32,14 @@ const DERIVATION: &str = "candor.tenant-key.v1/";
 /// Associated data of every ciphertext.
 const VALUE: &[u8] = b"candor.value.v1";
 
-/// What the ledger knows of the media type of a value that is ciphertext; the key's id follows.
+/// The media type that the ledger records for an encrypted value. The key id is appended.
 const MEDIA_TYPE: &str = "application/vnd.candor.aes-siv; key=";
 
-/// A tenant's secret, from which its pseudonyms and ciphertexts are made.
+/// A tenant's secret, from which its pseudonyms and ciphertexts are derived.
 ///
-/// Lose it and no value can be read again; change it and every fingerprint is another one, so the
-/// cache starts cold. Anyone who holds it can test guesses about prompts: it belongs to the programs
-/// that ask models, never to the nodes.
+/// If the key is lost, no value can be read again. If it changes, every fingerprint changes and the
+/// cache starts cold. Anyone who has it can test guesses about prompts, so give it only to the
+/// programs that call models, never to the nodes.
 pub struct TenantKey {
     tenant: String,
     secret: Zeroizing<[u8; 32]>,
@@ -46,40 +48,41 @@ pub struct TenantKey {
     id: [u8; 4],
 }
 
-/// A key file that cannot be used. Says what is wrong, never what stands there.
+/// An invalid tenant key file. The message never includes the secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TenantKeyError {
-    /// The lines are others than a key file's.
+    /// The file does not have the format of a key file.
     #[error(
-        "it is not a tenant key: want `{HEADER}`, `tenant <name>`, `secret <base64 of 32 bytes>`"
+        "not a tenant key: expected the lines `{HEADER}`, `tenant <name>` and `secret \
+             <base64 of 32 bytes>`"
     )]
     Malformed,
-    /// A tenant cannot have this name.
-    #[error("`{0}` cannot name a tenant: want printable ASCII without spaces")]
+    /// The tenant name is invalid.
+    #[error("invalid tenant name `{0}`: expected printable ASCII without spaces")]
     Tenant(String),
 }
 
-/// Why a value could not be opened.
+/// The reason why a value could not be decrypted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// It is ciphertext under another key.
-    #[error("it is sealed under key `{found}`, this is key `{held}`")]
+    /// The value is encrypted with another key.
+    #[error("it is encrypted with key `{found}`, but this client has key `{held}`")]
     OtherKey {
-        /// Id of the key that it names.
+        /// Id of the key that the value names.
         found: String,
         /// Id of this key.
         held: String,
     },
-    /// It is not ciphertext: someone without the key wrote it.
-    #[error("it is not sealed: its media type is `{0}`")]
+    /// The value is not encrypted: it was written without the key.
+    #[error("it is not encrypted: its media type is `{0}`")]
     NotSealed(String),
-    /// It was not made with this key.
-    #[error("its ciphertext was not made with this key")]
+    /// The ciphertext failed authentication.
+    #[error("its ciphertext was not created with this key")]
     Forged,
 }
 
 impl TenantKey {
-    /// A new key for a tenant; `fill` gives random bytes.
+    /// Generates a key for a tenant. `fill` supplies random bytes.
     ///
     /// # Errors
     /// [`TenantKeyError::Tenant`].
@@ -89,10 +92,10 @@ impl TenantKey {
         Self::of(tenant, secret)
     }
 
-    /// Reads a key file.
+    /// Parses a key file.
     ///
     /// # Errors
-    /// [`TenantKeyError`] for any other text than [`Self::to_secret_text`] writes.
+    /// [`TenantKeyError`] unless the text is exactly what [`Self::to_secret_text`] writes.
     pub fn parse_secret_text(text: &str) -> Result<Self, TenantKeyError> {
         let read = || {
             let rest = text.strip_prefix(HEADER)?.strip_prefix("\ntenant ")?;
@@ -111,9 +114,9 @@ impl TenantKey {
         }
     }
 
-    /// The text of a key file: three lines.
+    /// Returns the three lines of the key file.
     pub fn to_secret_text(&self) -> Zeroizing<String> {
-        // Room for everything from the start: growing would leave copies behind.
+        // Allocate once: growing the string would leave copies of the secret in memory.
         let capacity = HEADER.len() + self.tenant.len() + 64;
         let mut text = Zeroizing::new(String::with_capacity(capacity));
         for part in [HEADER, "\ntenant ", &self.tenant, "\nsecret "] {
@@ -124,17 +127,18 @@ impl TenantKey {
         text
     }
 
-    /// Whose key this is; another tenant's client refuses it.
+    /// The tenant that owns this key. A client of another tenant rejects it.
     pub fn tenant(&self) -> &str {
         &self.tenant
     }
 
-    /// Names the key in media types: 8 hex digits, which tell nothing about it.
+    /// The key id used in media types: 8 hex digits that reveal nothing about the key.
     pub fn id(&self) -> String {
         hex::encode(self.id)
     }
 
-    /// The pseudonym of a digest that stands in a certain field. A pseudonym stays what it is.
+    /// Computes the pseudonym of a digest in the given field. An existing pseudonym is returned
+    /// unchanged.
     pub fn pseudonym(&self, field: &str, digest: TaggedDigest) -> TaggedDigest {
         if digest.algorithm == DigestAlgorithm::HmacSha3_256 {
             return digest;
@@ -150,11 +154,11 @@ impl TenantKey {
         }
     }
 
-    /// Fields with a pseudonym in the place of each digest: prompt, system prompt, and parameters
-    /// that are digests, bare or tagged. Other texts of the parameters stay as they are.
+    /// Replaces each digest in the fields with a pseudonym: the prompt, the system prompt, and
+    /// parameters that are bare or tagged digests. Other parameters are unchanged.
     ///
     /// # Errors
-    /// [`FieldError`] for fields that have no one spelling.
+    /// [`FieldError`] if the fields cannot be normalized.
     pub fn conceal(&self, fields: FingerprintFields) -> Result<FingerprintFields, FieldError> {
         Ok(match fields.normalise()? {
             FingerprintFields::Exact(fields) => FingerprintFields::Exact(self.exact(fields)?),
@@ -168,11 +172,11 @@ impl TenantKey {
         })
     }
 
-    /// Encrypts an output, and says what is recorded as its media type. The output's own media type
-    /// goes into the ciphertext. Anyone with the key can so tell whether a recorded
-    /// `output_hash` is that of a certain output.
+    /// Encrypts an output together with its media type. Returns the media type to record and the
+    /// ciphertext. Anyone with the key can use this to check whether a recorded `output_hash`
+    /// belongs to a given output.
     ///
-    /// The ciphertext is longer by 17 bytes and the length of the media type.
+    /// The ciphertext is longer than the output by 17 bytes plus the length of the media type.
     ///
     /// # Errors
     /// [`FieldError`] for a media type of more than 200 bytes.
@@ -182,7 +186,7 @@ impl TenantKey {
             .filter(|len| usize::from(*len) <= candor_ledger::entry::MEDIA_TYPE_LEN_MAX);
         let len = len.ok_or_else(|| FieldError {
             field: "media_type",
-            problem: format!("has `{}` bytes", media_type.len()),
+            problem: format!("is too long: `{}` bytes", media_type.len()),
         })?;
         let framed = Zeroizing::new([&[len], media_type.as_bytes(), output].concat());
         let sealed = self
@@ -192,10 +196,10 @@ impl TenantKey {
         Ok((format!("{MEDIA_TYPE}{}", self.id()), sealed.into()))
     }
 
-    /// Decrypts what [`Self::seal`] made: the output's media type and the output.
+    /// Reverses [`Self::seal`], returning the output's media type and the output.
     ///
     /// # Errors
-    /// [`OpenError`] tells a foreign key from a forgery and from what was never sealed.
+    /// [`OpenError`] distinguishes another key, a forgery and an unencrypted value.
     pub fn open(&self, media_type: &str, value: &[u8]) -> Result<(String, Bytes), OpenError> {
         let Some(found) = media_type.strip_prefix(MEDIA_TYPE) else {
             return Err(OpenError::NotSealed(media_type.to_owned()));
@@ -220,16 +224,19 @@ impl TenantKey {
 
     pub(crate) fn conceal_match(&self, semantic: SemanticMatch) -> SemanticMatch {
         SemanticMatch {
-            // The canonical prompt's role, so that a prompt that is its own canon shows as such.
+            // Use the canonical prompt's field name, so that identical prompts get identical
+            // pseudonyms.
             original_prompt_hash: self.pseudonym("prompt_hash", semantic.original_prompt_hash),
             ..semantic
         }
     }
 
-    pub(crate) fn conceal_told(&self, told: Told) -> Told {
-        Told {
-            person: told.person.map(|person| self.pseudonym("person", person)),
-            ..told
+    pub(crate) fn conceal_metadata(&self, metadata: Metadata) -> Metadata {
+        Metadata {
+            person: metadata
+                .person
+                .map(|person| self.pseudonym("person", person)),
+            ..metadata
         }
     }
 
@@ -263,7 +270,7 @@ impl TenantKey {
         })
     }
 
-    /// An empty text stands for no digest, and stays.
+    /// Pseudonymizes a digest field. An empty string means no digest and is unchanged.
     fn field(&self, field: &str, text: &str) -> String {
         match TaggedDigest::parse(text) {
             Ok(digest) => self.pseudonym(field, digest).to_string(),
@@ -273,8 +280,8 @@ impl TenantKey {
 
     fn parameters(&self, text: &str) -> Result<String, FieldError> {
         let parameters = Parameters::parse(text)?;
-        let concealed = parameters.map_texts(|name, text| {
-            // 64 bare hex digits may be something else, which a pseudonym names as well.
+        let concealed = parameters.map_strings(|name, text| {
+            // 64 bare hex digits may not be a digest, but a pseudonym identifies them just as well.
             let digest = TaggedDigest::parse(text).ok()?;
             let pseudonym = self.pseudonym(&format!("parameters.{name}"), digest);
             Some(pseudonym.to_string())
@@ -293,7 +300,8 @@ impl std::fmt::Debug for TenantKey {
     }
 }
 
-/// HKDF-Expand (RFC 5869) with SHA3-256: the secret is uniformly random, so nothing is extracted.
+/// HKDF-Expand (RFC 5869) with SHA3-256. The secret is uniformly random, so there is no extract
+/// step.
 fn derive(secret: &[u8; 32], purpose: &str, tenant: &str, key: &mut [u8]) {
     let info = [DERIVATION, purpose, "\n", tenant].concat();
     SimpleHkdf::<Sha3_256>::from_prk(secret)
@@ -358,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_opens_under_its_own_key_and_unchanged_alone() {
+    fn a_value_decrypts_only_with_its_own_key_and_if_unmodified() {
         let vectors = vectors();
         let of = |at: usize| {
             TenantKey::parse_secret_text(vectors[at]["file"].as_str().unwrap()).unwrap()
@@ -389,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_has_one_spelling_and_no_log_line_holds_the_secret() {
+    fn key_files_are_parsed_strictly_and_messages_never_include_the_secret() {
         let key = TenantKey::generate("acme", &mut |bytes| bytes.fill(7)).unwrap();
         let text = key.to_secret_text();
         let again = TenantKey::parse_secret_text(&text).unwrap();

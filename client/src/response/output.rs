@@ -1,4 +1,4 @@
-//! Verified values, and what a caller may take them as.
+//! Verified values, and the types that they convert to.
 
 use bytes::Bytes;
 use candor_ledger::entry::{Entry, MissReason};
@@ -10,68 +10,68 @@ use crate::error::Error;
 use crate::proof::checkpoint::AsOf;
 use crate::request::finish_reason::finish_reason;
 
-/// A value that passed every check: only verification makes one.
+/// A value that passed every check. Only verification can create one.
 ///
-/// It says: by the checkpoint `as_of`, which the trust policy accepts, these bytes were recorded
-/// under exactly the fingerprint that was asked for, and their deadline has not passed. That the
-/// result was still ACTIVE when it was read is the answering node's statement, recorded as entry
-/// `read_seq`; ask to wait for the seal of the read to have that proved as well.
+/// It proves that, as of the checkpoint `as_of`, which the trust policy accepts, these bytes were
+/// recorded under exactly the requested fingerprint and have not expired. That the result was still
+/// ACTIVE when it was read is asserted by the responding node and recorded as entry `read_seq`.
+/// Wait for the read's seal to prove that too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified<V = Bytes> {
     pub(crate) value: V,
-    pub(crate) about: About,
+    pub(crate) provenance: Provenance,
 }
 
-/// What a get found.
+/// The outcome of a get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
     /// A verified value.
     Hit(Box<Verified>),
-    /// Nothing to serve.
-    Miss(Box<Missed>),
+    /// No result can be served.
+    Miss(Box<CacheMiss>),
 }
 
-/// A get that found nothing to serve.
+/// A cache miss.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Missed {
+pub struct CacheMiss {
     /// The `cache.read_miss` entry.
     pub seq: Seq,
-    /// Why.
+    /// The reason for the miss.
     pub reason: MissReason,
     /// The entry.
     pub entry: Entry,
 }
 
-/// What is known about a verified value.
+/// The origin of a verified value, and the entries that prove it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct About {
-    /// The fingerprint that was asked for, recomputed from the fields of the write's entry.
+pub struct Provenance {
+    /// The requested fingerprint, recomputed from the fields in the write entry.
     pub fingerprint: Fingerprint,
-    /// Version of the result under it, from 1.
+    /// Version of the result under this fingerprint, starting at 1.
     pub version: u64,
-    /// What its writer called it.
+    /// The media type that the writer declared.
     pub media_type: String,
     /// The `cache.write` entry.
     pub write_seq: Seq,
-    /// The actor that wrote it, as the log says.
+    /// The principal that wrote the result, according to the log.
     pub writer: String,
-    /// When it was written, by the ledger's time.
+    /// The ledger time of the write.
     pub written: Micros,
-    /// When it expires.
+    /// The time at which the result expires.
     pub expires: Micros,
-    /// The `cache.read_hit` entry of this very read.
+    /// The `cache.read_hit` entry of this read.
     pub read_seq: Seq,
-    /// The id of the request, as the read's entry has it.
+    /// The request id in the read entry.
     pub request_id: RequestId,
-    /// The read's own entry was sealed and its proof verified.
+    /// Whether the read entry was sealed and its proof verified.
     pub read_sealed: bool,
     /// The checkpoint that covers the write.
     pub as_of: AsOf,
-    /// Tokens of the prompt, as the writer told.
+    /// Prompt tokens, as reported by the writer.
     pub input_tokens: Option<u64>,
-    /// Tokens of the output, as the writer told.
+    /// Output tokens, as reported by the writer.
     pub output_tokens: Option<u64>,
-    /// Milliseconds that the inference took, as the writer told.
+    /// Inference latency in milliseconds, as reported by the writer.
     pub latency_ms: Option<u64>,
 }
 
@@ -81,35 +81,35 @@ impl<V> Verified<V> {
         &self.value
     }
 
-    /// The value alone.
+    /// Returns the value without its provenance.
     pub fn into_value(self) -> V {
         self.value
     }
 
-    /// Why the model stopped, in its provider's word such as `stop` or `length`; `None` when neither
-    /// the writer nor the value says it. [`is_cut_short`](crate::is_cut_short) knows the words for an
-    /// answer that is not whole.
+    /// Returns why the model stopped, in the provider's terms such as `stop` or `length`, or `None`
+    /// if neither the writer nor the value states it. [`is_truncated`](crate::is_truncated)
+    /// recognizes the reasons for an incomplete output.
     pub fn finish_reason(&self) -> Option<String>
     where
         V: AsRef<[u8]>,
     {
-        finish_reason(&self.about.media_type, self.value.as_ref())
+        finish_reason(&self.provenance.media_type, self.value.as_ref())
     }
 
-    /// Where it comes from and what it rests on.
-    pub fn about(&self) -> &About {
-        &self.about
+    /// The value's origin, and the entries that prove it.
+    pub fn provenance(&self) -> &Provenance {
+        &self.provenance
     }
 }
 
-/// What [`crate::Client::get_verified`] can return; chosen by the caller's type.
+/// A type that [`crate::Client::get_verified`] can return.
 ///
-/// `String` and `Verified<String>` demand UTF-8; the other forms take any bytes.
+/// `String` and `Verified<String>` require UTF-8. The other types accept any bytes.
 pub trait FromOutput: Sized {
-    /// Takes a verified value over.
+    /// Converts a verified value.
     ///
     /// # Errors
-    /// [`Error::NotText`] when text is asked for and the value is not text.
+    /// [`Error::NotText`] if the type requires text and the value is not UTF-8.
     fn from_output(verified: Verified) -> Result<Self, Error>;
 }
 
@@ -121,12 +121,12 @@ impl FromOutput for Verified {
 
 impl FromOutput for Verified<String> {
     fn from_output(verified: Verified) -> Result<Self, Error> {
-        let Verified { value, about } = verified;
+        let Verified { value, provenance } = verified;
         match String::from_utf8(value.into()) {
-            Ok(value) => Ok(Self { value, about }),
+            Ok(value) => Ok(Self { value, provenance }),
             Err(_) => Err(Error::NotText {
-                seq: about.write_seq,
-                media_type: about.media_type,
+                seq: provenance.write_seq,
+                media_type: provenance.media_type,
             }),
         }
     }

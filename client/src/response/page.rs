@@ -1,4 +1,4 @@
-//! The story of a decision as a page for people who were not there: a compliance officer, a regulator, the person
+//! Renders a decision timeline as HTML for a compliance officer, a regulator or the person
 //! concerned.
 
 use askama::Template;
@@ -10,24 +10,21 @@ use candor_ledger::shown::shown;
 
 use crate::response::story::{Chapter, Step, Story};
 
-/// Chapters that a reader looks for, with what is said where there is none.
-const LOOKED_FOR: [(&str, &str); 3] = [
-    ("What was decided", "No decision is recorded."),
-    (
-        "Who looked at it",
-        "No person is recorded to have looked at it.",
-    ),
-    ("What followed", "It is not recorded what followed."),
+/// Chapters that a reader expects, each with the notice shown if it is missing.
+const EXPECTED_CHAPTERS: [(&str, &str); 3] = [
+    ("Decision", "No decision is recorded."),
+    ("Human review", "No human review is recorded."),
+    ("Outcome", "No outcome is recorded."),
 ];
 
-/// Why a story cannot be shown as a page.
+/// The reason why a timeline cannot be rendered.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PageError {
-    /// There is no evidence to put into it.
+    /// The evidence to embed could not be built.
     #[error(transparent)]
     Evidence(#[from] EvidenceError),
-    /// It cannot be written.
+    /// The template failed to render.
     #[error(transparent)]
     Template(#[from] askama::Error),
 }
@@ -37,7 +34,7 @@ pub enum PageError {
 struct Article {
     chapters: Vec<Chapter>,
     not_evidenced: Vec<&'static str>,
-    /// Statement by statement.
+    /// The verification summary, one statement per item.
     verdict: Vec<String>,
 }
 
@@ -50,35 +47,35 @@ struct Page {
     /// Size and time of the checkpoint.
     as_of: Option<(String, String)>,
     article: String,
-    /// In base64.
+    /// The evidence file, in base64.
     evidence: String,
     file: String,
 }
 
 impl Story {
-    /// How [`Self::article`] looks, for the page around it. It is within an element of the class `story`, and takes the
-    /// colours `--line` and `--quiet`.
+    /// The CSS for [`Self::article`]. The article must be inside an element of class `story`, and
+    /// the page must define the colours `--line` and `--quiet`.
     pub const STYLE: &'static str = include_str!("../../templates/story.css");
 
-    /// The story in HTML, to be put into a page.
+    /// Renders the timeline as an HTML fragment.
     ///
     /// # Errors
     /// [`PageError::Template`].
     pub fn article(&self) -> Result<String, PageError> {
-        let chapters: Vec<Chapter> = self.chapters().into_iter().map(visible).collect();
-        let is_there = |heading: &str| chapters.iter().any(|chapter| chapter.heading == heading);
-        let missing = LOOKED_FOR
+        let chapters: Vec<Chapter> = self.chapters().into_iter().map(escape_chapter).collect();
+        let is_present = |heading: &str| chapters.iter().any(|chapter| chapter.heading == heading);
+        let missing = EXPECTED_CHAPTERS
             .into_iter()
-            .filter(|(heading, _)| !is_there(heading));
+            .filter(|(heading, _)| !is_present(heading));
         let article = Article {
-            not_evidenced: missing.map(|(_, problem)| problem).collect(),
+            not_evidenced: missing.map(|(_, notice)| notice).collect(),
             chapters,
             verdict: statements(&self.verdict()),
         };
         Ok(article.render()?)
     }
 
-    /// The story as one file, which needs nothing else and brings its own evidence.
+    /// Renders the timeline as a self-contained HTML page with its evidence embedded.
     ///
     /// # Errors
     /// [`PageError`].
@@ -87,7 +84,7 @@ impl Story {
             Subject::Decision(id) => format!("decision {id}"),
             other => other.to_string(),
         };
-        let under = self.trail.checkpoint.as_ref();
+        let checkpoint = self.trail.checkpoint.as_ref();
         let letters = name.chars().map(|char| {
             if char.is_ascii_alphanumeric() {
                 char
@@ -99,7 +96,12 @@ impl Story {
             title: shown(&name).to_string(),
             style: Self::STYLE,
             origin: self.trail.origin.clone(),
-            as_of: under.map(|under| (under.size().to_string(), under.sealed().to_string())),
+            as_of: checkpoint.map(|checkpoint| {
+                (
+                    checkpoint.size().to_string(),
+                    checkpoint.sealed().to_string(),
+                )
+            }),
             article: self.article()?,
             evidence: STANDARD.encode(self.trail.evidence(&[])?.render()),
             file: format!("{}.json", letters.take(80).collect::<String>()),
@@ -108,7 +110,7 @@ impl Story {
     }
 }
 
-/// What is proved and what is not, without the line breaks of a terminal. Its first line is a heading.
+/// Splits the verification summary into statements, dropping its heading and line wrapping.
 fn statements(verdict: &str) -> Vec<String> {
     let mut statements: Vec<String> = Vec::new();
     for line in verdict.trim().lines().skip(1) {
@@ -123,15 +125,15 @@ fn statements(verdict: &str) -> Vec<String> {
     statements
 }
 
-/// With characters made visible that would change how the text around them reads.
-fn visible(chapter: Chapter) -> Chapter {
-    let clean = |text: &str| shown(text).to_string();
+/// Escapes control characters that could change how the surrounding text is displayed.
+fn escape_chapter(chapter: Chapter) -> Chapter {
+    let escape = |text: &str| shown(text).to_string();
     let steps = chapter.steps.into_iter().map(|step| Step {
-        headline: clean(&step.headline),
+        headline: escape(&step.headline),
         details: step
             .details
             .iter()
-            .map(|(name, value)| (clean(name), clean(value)))
+            .map(|(name, value)| (escape(name), escape(value)))
             .collect(),
         ..step
     });

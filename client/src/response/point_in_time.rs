@@ -1,4 +1,4 @@
-//! What stood at a moment of the past.
+//! The results of point-in-time lookups.
 
 use bytes::Bytes;
 use candor_ledger::entry::{MissReason, Model};
@@ -10,47 +10,51 @@ use candor_ledger::time::Micros;
 use crate::response::recorded::Recorded;
 use crate::response::trail::{AuditTrail, TrailEntry};
 
-/// The lifecycle of a subject as it stood at a moment.
+/// A subject's lifecycle as it was at a past moment.
 ///
-/// Nothing in it is the answering node's word but what [`PastTrail::caveats`] says: every entry is
-/// proved to lie in the log, and what stood follows from the entries.
+/// Every entry is proved to be included in the log, and the state is derived from the entries.
+/// [`PastTrail::caveats`] lists what only the responding node asserts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PastTrail {
-    /// The events that had happened by then.
+    /// The events up to the moment.
     pub trail: AuditTrail,
-    /// The ledger's time at the moment: deadlines are held against it.
+    /// The ledger time at the moment, against which expiry is evaluated.
     pub time: Micros,
-    /// What stood at the moment, if the subject is a fingerprint.
+    /// The state at the moment, if the subject is a fingerprint.
     pub past: Option<Past>,
-    /// The first event after the moment, if there was one since. It names the event before, so it
-    /// proves that none is missing.
+    /// The first event after the moment, if any. It refers to its predecessor, which proves that no
+    /// event is missing.
     pub next: Option<Seq>,
-    /// The `model.supersede` from the result's model, if one stood by then.
+    /// The `model.supersede` entry of the result's model, if the model was superseded by then.
     pub gave_way: Option<TrailEntry>,
-    /// The result's model, whether it gave way or not.
+    /// The result's model, whether superseded or not.
     pub(crate) model: Option<Model>,
 }
 
-/// What a get was, or would have been, answered at a moment of the past. Not a result: what is in it
-/// may have been revoked, superseded or set anew since, so nothing here converts into what a get
-/// returns.
+/// The outcome that a get had, or would have had, at a past moment. The result may since have been
+/// revoked, superseded or replaced, so this type deliberately does not convert to the return types
+/// of a get.
 ///
 /// # What is proved
 ///
-/// - The question is an entry of the log, [`PastLookup::read`]: who asked, about what, as of when.
-/// - What stood at the moment follows, by the rules of the ledger, from all events of the fingerprint
-///   before it, and each of them is proved to lie in the log ([`PastLookup::past`]). The next event
-///   after the moment names the one before it. This proves that no event was left out, and so that
-///   nothing superseded, revoked or renewed the result in between. The question itself is such an
-///   event as soon as it is sealed.
-/// - The value hashes to what the write recorded.
+/// - The request is itself an entry, [`PastLookup::read`], with the caller, the subject and the
+///   moment.
+/// - The state at the moment follows by the ledger rules from all earlier events of the
+///   fingerprint, and each is proved to be included in the log ([`PastLookup::past`]). The first
+///   event after the moment refers to its predecessor. This proves that no event was omitted, and
+///   thus that nothing superseded, revoked or renewed the result in between. Once sealed, the
+///   request itself is such an event.
+/// - The value matches the hash that the write recorded.
 ///
-/// # What is the answering node's word
+/// # What only the responding node asserts
 ///
-/// What [`PastLookup::caveats`] lists: that the result's *model* had not given way by then (no
-/// entry says that a model goes on); where a moment was named by its time, that the ledger had
-/// [`PastLookup::size`] entries then, on which nothing else in the answer rests; and that a value is
-/// not kept any more.
+/// [`PastLookup::caveats`] lists these claims:
+///
+/// - The result's *model* had not been superseded by then. No entry confirms that a model is still
+///   current.
+/// - If the moment was given as a time, the ledger had [`PastLookup::size`] entries then. Nothing
+///   else in the response depends on this.
+/// - A value is no longer stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PastLookup {
     pub(crate) fingerprint: Fingerprint,
@@ -61,31 +65,31 @@ pub struct PastLookup {
     pub(crate) named_by_time: bool,
 }
 
-/// What a get met at a moment of the past.
+/// The outcome of a get at a past moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PastOutcome {
-    /// A result was ACTIVE, and its value is still kept.
+    /// A result was ACTIVE, and its value is still stored.
     Value(PastValue),
-    /// A result was ACTIVE. Its value is not kept any more, neither by the node that answered nor by
-    /// a member that it asked.
+    /// A result was ACTIVE, but neither the responding node nor the members that it asked still
+    /// store the value.
     NotKept(Held),
-    /// There was nothing to serve, for this reason.
+    /// The get was a miss, for this reason.
     Nothing(MissReason),
 }
 
-/// A value that was ACTIVE once.
+/// A value that was ACTIVE at a past moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PastValue {
     /// The bytes of the output.
     pub bytes: Bytes,
-    /// What its writer called it.
+    /// The media type that the writer declared.
     pub media_type: String,
-    /// The result as it stood at the moment: version, write, deadline.
+    /// The result at that moment: its version, write entry and expiry.
     pub held: Held,
 }
 
 impl PastTrail {
-    /// The events, for a caller who goes on with them; none are left here.
+    /// Moves the events out, leaving this trail empty.
     pub fn take_trail(&mut self) -> AuditTrail {
         let entries = std::mem::take(&mut self.trail.entries);
         AuditTrail {
@@ -94,19 +98,20 @@ impl PastTrail {
         }
     }
 
-    /// What is not proved, one sentence each.
+    /// Lists what is not proved, one sentence per item.
     pub fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::new();
         if self.next.is_none() {
             caveats.push(
-                "that no further event had happened by then is the answering node's word: no later \
-                 event names the last one"
+                "only the responding node asserts that no further event had happened by \
+                     then: no later event refers to the last one"
                     .to_owned(),
             );
         }
         if let (Some(model), None) = (&self.model, &self.gave_way) {
             caveats.push(format!(
-                "that model {model} had not given way by then is the answering node's word"
+                "only the responding node asserts that model {model} had not been \
+                     superseded by then"
             ));
         }
         caveats
@@ -114,53 +119,48 @@ impl PastTrail {
 }
 
 impl PastLookup {
-    /// What was asked about.
+    /// The requested fingerprint.
     pub fn fingerprint(&self) -> Fingerprint {
         self.fingerprint
     }
 
-    /// How many entries the ledger had at the moment.
+    /// The number of entries in the ledger at the moment.
     pub fn size(&self) -> TreeSize {
         self.size
     }
 
-    /// The time of the moment, which deadlines were held against.
+    /// The time of the moment, against which expiry was evaluated.
     pub fn time(&self) -> Micros {
         self.past.time
     }
 
-    /// What a get met.
+    /// The outcome of a get at the moment.
     pub fn outcome(&self) -> &PastOutcome {
         &self.outcome
     }
 
-    /// The old name of [`PastLookup::outcome`].
-    pub fn then(&self) -> &PastOutcome {
-        &self.outcome
-    }
-
-    /// The `cache.read_as_of` entry that this very question left.
+    /// The `cache.read_as_of` entry that this lookup appended.
     pub fn read(&self) -> &Recorded {
         &self.read
     }
 
-    /// The events before the moment, and what follows from them.
+    /// The events before the moment, and the state derived from them.
     pub fn past(&self) -> &PastTrail {
         &self.past
     }
 
-    /// What is not proved, one sentence each.
+    /// Lists what is not proved, one sentence per item.
     pub fn caveats(&self) -> Vec<String> {
         let mut caveats = self.past.caveats();
         if self.named_by_time {
             caveats.push(format!(
-                "that the ledger had {} entries by then is the answering node's word",
+                "only the responding node asserts that the ledger had {} entries by then",
                 self.size
             ));
         }
         if let PastOutcome::NotKept(_) = self.outcome {
-            let told = "that the value is not kept any more is the answering node's word";
-            caveats.push(told.to_owned());
+            let caveat = "only the responding node asserts that the value is no longer stored";
+            caveats.push(caveat.to_owned());
         }
         caveats
     }

@@ -1,4 +1,4 @@
-//! The entry that a request made, verified.
+//! The verified entry that a request created.
 
 use std::sync::Arc;
 
@@ -18,43 +18,44 @@ use crate::proof::checkpoint::VerifiedCheckpoint;
 pub struct Recorded {
     /// The entry.
     pub entry: Entry,
-    /// Its bytes, without LF.
+    /// The entry's bytes, without LF.
     pub line: Vec<u8>,
-    /// The request had taken effect before, under the same id; this is what it did then.
+    /// Whether a request with the same id had already taken effect. If so, this is the original
+    /// entry.
     pub replayed: bool,
-    /// The proof, when the entry is sealed. Without one it is committed, by the word of the node
-    /// that answered.
+    /// The proof, if the entry is sealed. Otherwise only the responding node asserts that it is
+    /// committed.
     pub sealed: Option<Sealed>,
 }
 
-/// The content of a record, decrypted.
+/// A decrypted content of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordContent {
-    /// What kind of bytes they are.
+    /// The media type of the bytes.
     pub media_type: String,
     /// The bytes.
     pub value: Bytes,
 }
 
-/// Where a sealed entry stands.
+/// The inclusion proof of a sealed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sealed {
-    /// From the entry's leaf to the root of the checkpoint.
+    /// The path from the entry's leaf to the checkpoint's root.
     pub path: Vec<NodeHash>,
-    /// The checkpoint that covers it.
+    /// The checkpoint that covers the entry.
     pub checkpoint: Arc<VerifiedCheckpoint>,
 }
 
-/// A set that was accepted.
+/// An accepted set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attested {
     /// The computation's fingerprint.
     pub fingerprint: Fingerprint,
-    /// Version of the result under it.
+    /// Version of the result under this fingerprint.
     pub version: u64,
-    /// The same bytes were held already; their deadline is new.
+    /// Whether the same output was already cached, so that only its expiry changed.
     pub renewed: bool,
-    /// When it expires.
+    /// The time at which the result expires.
     pub expires: Micros,
     /// The `cache.write` entry, with its proof once sealed.
     pub recorded: Recorded,
@@ -65,19 +66,20 @@ pub struct Attested {
 pub struct Revoked {
     /// Version of the result.
     pub version: u64,
-    /// SHA3-256 of the bytes that are refused, or accepted again.
+    /// SHA3-256 of the revoked or reinstated output.
     pub output_hash: [u8; 32],
     /// The entry, with its proof once sealed.
     pub recorded: Recorded,
 }
 
 impl Recorded {
-    /// Its place in the ledger.
+    /// The entry's sequence number.
     pub fn seq(&self) -> Seq {
         self.entry.seq
     }
 
-    /// Entry, path and checkpoint in the form that anyone can check offline; `None` until sealed.
+    /// Returns the entry, path and checkpoint as a receipt that anyone can verify offline, or
+    /// `None` if the entry is not sealed.
     pub fn receipt(&self) -> Option<Receipt> {
         let Sealed { path, checkpoint } = self.sealed.as_ref()?;
         Some(Receipt {

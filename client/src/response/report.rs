@@ -1,4 +1,4 @@
-//! A lifecycle told for a reader who knows neither ledgers nor hashes.
+//! A plain-language report on a lifecycle, for non-technical readers.
 
 use std::fmt;
 
@@ -13,51 +13,50 @@ use candor_ledger::time::Micros;
 use crate::request::record::KEY_ROLE;
 use crate::response::trail::AuditTrail;
 
-/// What a compliance officer, a regulator or a court asks about one computation, answered from
-/// verified entries. Its `Display` form is the report itself.
+/// A report on one computation for a compliance officer, a regulator or a court, built from
+/// verified entries. Its `Display` output is the report text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ComplianceReport {
     /// The verified entries.
     pub trail: AuditTrail,
-    /// The conditions of the computation, as its writes state them; `None` when nothing was ever
-    /// written.
+    /// The fingerprint fields in the computation's writes, or `None` if nothing was ever written.
     pub conditions: Option<FingerprintFields>,
-    /// The state after the last shown event.
+    /// The state after the last listed event.
     pub state: State,
-    /// How often what happened.
+    /// The number of events of each kind.
     pub counts: Counts,
 }
 
-/// Events by kind.
+/// Event counts by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Results accepted, renewals included.
+    /// Accepted results, including renewals.
     pub writes: u64,
-    /// Values disclosed.
+    /// Cache hits, each of which disclosed the value.
     pub reads: u64,
-    /// Lookups that found nothing to serve.
+    /// Cache misses.
     pub misses: u64,
-    /// Questions about the past, each of which may have disclosed what was a result then.
+    /// Point-in-time lookups, each of which may have disclosed an earlier result.
     pub past_reads: u64,
-    /// Offers of other bytes under the same conditions.
+    /// Different outputs offered under the same fingerprint.
     pub conflicts: u64,
-    /// Operations that the state forbade.
+    /// Operations refused because of the result's state.
     pub refusals: u64,
-    /// Findings of auditors.
+    /// Audit findings.
     pub attestations: u64,
 }
 
 impl ComplianceReport {
-    /// Reads a verified trail.
+    /// Builds the report from a verified trail.
     pub fn of(trail: AuditTrail) -> Self {
         let (mut counts, mut state) = (Counts::default(), State::Absent);
-        let mut deadline = Micros(0);
+        let mut expiry = Micros(0);
         for event in &trail.entries {
             counts.count(&event.entry.body);
             if let Body::Write(write) = &event.entry.body {
-                deadline = event.entry.time.plus_millis(write.ttl_ms);
+                expiry = event.entry.time.plus_millis(write.ttl_ms);
             }
-            state = next_state(state, &event.entry, deadline);
+            state = next_state(state, &event.entry, expiry);
         }
         Self {
             conditions: trail.newest_write().map(|(_, write)| write.fields.clone()),
@@ -84,12 +83,12 @@ impl Counts {
     }
 }
 
-/// The state after an event of a valid log. The rules themselves are `candor_ledger::rules`; a whole
-/// replay holds the log to them.
-fn next_state(state: State, entry: &Entry, deadline: Micros) -> State {
+/// Returns the state after an event, assuming a valid log. `candor_ledger::rules` has the full
+/// rules, which a replay enforces.
+fn next_state(state: State, entry: &Entry, expiry: Micros) -> State {
     match &entry.body {
-        // A result that is allowed again after its deadline stays expired.
-        Body::Reinstate(_) if entry.time >= deadline => State::Expired,
+        // A result that is reinstated after its expiry stays expired.
+        Body::Reinstate(_) if entry.time >= expiry => State::Expired,
         Body::Write(_) | Body::Reinstate(_) => State::Active,
         Body::Supersede(_) => State::Superseded,
         Body::Erase(_) => State::Erased,
@@ -110,16 +109,16 @@ impl fmt::Display for ComplianceReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let trail = &self.trail;
         writeln!(f, "Report on {}", shown(&trail.subject.to_string()))?;
-        let whose = match trail.tenant.as_str() {
-            "" => "these entries are the log's own, not a tenant's".to_owned(),
+        let owner = match trail.tenant.as_str() {
+            "" => "Tenant: none (these are the log's own entries)".to_owned(),
             tenant => format!("Tenant: {}", shown(tenant)),
         };
-        writeln!(f, "Log: {}   {whose}", shown(&trail.origin))?;
+        writeln!(f, "Log: {}   {owner}", shown(&trail.origin))?;
         if matches!(trail.subject, Subject::Fingerprint(_)) {
             self.write_conditions(f)?;
             self.write_result(f)?;
         }
-        writeln!(f, "\nWhat happened, oldest first:")?;
+        writeln!(f, "\nEvents, oldest first:")?;
         for event in &trail.entries {
             let sealed = if event.path.is_some() {
                 ""
@@ -127,7 +126,7 @@ impl fmt::Display for ComplianceReport {
                 " (not yet sealed)"
             };
             let time = seconds(event.entry.time);
-            writeln!(f, "  {time}  {}{sealed}", told(&event.entry))?;
+            writeln!(f, "  {time}  {}{sealed}", describe_event(&event.entry))?;
         }
         self.write_verdict(f)
     }
@@ -136,7 +135,7 @@ impl fmt::Display for ComplianceReport {
 impl ComplianceReport {
     fn write_conditions(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(conditions) = &self.conditions else {
-            return writeln!(f, "\nNo result was ever recorded here.");
+            return writeln!(f, "\nNo result was ever recorded for this fingerprint.");
         };
         writeln!(f, "\nProduced under exactly these conditions:")?;
         writeln!(f, "  pattern: {}", conditions.pattern())?;
@@ -159,16 +158,17 @@ impl ComplianceReport {
         } = self.counts;
         writeln!(
             f,
-            "\nState after the last event shown: {}\n\
-             Results accepted: {writes}   disclosures: {reads}   lookups without result: {misses}   \
-             questions about the past: {past_reads}\n\
+            "\nState after the last listed event: {}\n\
+             Results accepted: {writes}   cache hits: {reads}   cache misses: {misses}   \
+             point-in-time lookups: {past_reads}\n\
              Conflicting results offered: {conflicts}   refused operations: {refusals}   \
-             findings of auditors: {attestations}",
+             audit findings: {attestations}",
             self.state.as_str()
         )
     }
 
-    /// The three tests of an audit trail, never merged.
+    /// Writes the three properties of an audit trail (tamper-evident, independently verifiable,
+    /// complete), each with its own verdict.
     pub(crate) fn write_verdict(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let trail = &self.trail;
         let sealed = trail
@@ -177,58 +177,65 @@ impl ComplianceReport {
             .filter(|event| event.path.is_some())
             .count();
         let all = trail.entries.len();
-        writeln!(f, "\nWhat is proved, and what is not:")?;
-        let Some(under) = &trail.checkpoint else {
-            return writeln!(f, "  nothing yet: no event is under a checkpoint.");
+        writeln!(f, "\nVerification summary:")?;
+        let Some(checkpoint) = &trail.checkpoint else {
+            return writeln!(
+                f,
+                "  nothing is proved yet: no event is in a signed checkpoint."
+            );
         };
-        let nodes: Vec<_> = under.vouched().iter().map(ToString::to_string).collect();
+        let nodes: Vec<_> = checkpoint
+            .vouched()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         let nodes = match nodes.as_slice() {
-            [] => "no node is known to have recomputed it".to_owned(),
-            [one] => format!("node {one} recomputed it"),
-            nodes => format!("nodes {} recomputed it", nodes.join(", ")),
+            [] => "no node is known to have recomputed the checkpoint".to_owned(),
+            [one] => format!("node {one} recomputed the checkpoint"),
+            nodes => format!("nodes {} recomputed the checkpoint", nodes.join(", ")),
         };
-        let changed = if sealed == all {
+        let verdict = if sealed == all {
             "proved"
         } else {
             "proved for the sealed events"
         };
         writeln!(
             f,
-            "  tamper-evident: {changed}. {sealed} of {all} events lie, in this order and without a \
-             gap,\n    under the checkpoint of {} entries sealed at {}.",
-            under.size(),
-            under.sealed()
+            "  tamper-evident: {verdict}. {sealed} of {all} events are included, in this order and \
+             without gaps,\n    in the checkpoint of {} entries sealed at {}.",
+            checkpoint.size(),
+            checkpoint.sealed()
         )?;
         writeln!(
             f,
-            "  independently verifiable: proved. Three signatures of unrelated families hold under \
-             the\n    given trust policy; {nodes}; witnesses: {}.",
-            if under.witnessed().is_empty() {
+            "  independently verifiable: proved. Three signatures from unrelated algorithm \
+             families are valid\n    under the supplied trust policy; {nodes}; witnesses: {}.",
+            if checkpoint.witnessed().is_empty() {
                 "none".to_owned()
             } else {
-                under.witnessed().join(", ")
+                checkpoint.witnessed().join(", ")
             }
         )?;
-        for caveat in under.caveats() {
-            writeln!(f, "    But: {caveat}.")?;
+        for caveat in checkpoint.caveats() {
+            writeln!(f, "    Caveat: {caveat}.")?;
         }
         writeln!(f, "  {}.", trail.caveat())?;
         writeln!(
             f,
-            "  not shown by any log: that the output was right, or that the caller told the truth \
-             about its model."
+            "  no log can prove that the output was correct, or that the caller described its \
+             model truthfully."
         )
     }
 }
 
-/// Whole seconds are enough for people.
+/// Formats a time to whole seconds.
 pub(crate) fn seconds(time: Micros) -> String {
     let text = time.to_string();
     format!("{}Z", text.split('.').next().unwrap_or(&text))
 }
 
-/// An event as one sentence without full stop; texts from entries are escaped.
-fn told(entry: &Entry) -> String {
+/// Describes an event in one sentence without a full stop. Text from the entry is escaped.
+fn describe_event(entry: &Entry) -> String {
     let actor = shown(&entry.actor);
     match &entry.body {
         Body::Write(write) => {
@@ -236,94 +243,94 @@ fn told(entry: &Entry) -> String {
             format!("{actor} recorded a result (version {version}, {bytes} bytes)")
         }
         Body::ReadAsOf(read) => match read.time {
-            Some(time) => format!("{actor} asked what stood here at {time}"),
+            Some(time) => format!("{actor} looked up the result as of {time}"),
             None => format!(
-                "{actor} asked what stood here when the ledger had {} entries",
+                "{actor} looked up the result as of ledger size {}",
                 read.as_of
             ),
         },
-        Body::ReadHit(hit) => format!("{actor} was given the result (version {})", hit.version),
+        Body::ReadHit(hit) => format!("{actor} received the result (version {})", hit.version),
         Body::ReadMiss(miss) => {
-            let why = why_missed(&miss.reason);
-            format!("{actor} asked for the result and was given none: {why}")
+            let explanation = describe_miss(&miss.reason);
+            format!("{actor} requested the result and received none: {explanation}")
         }
         Body::WriteConflict(_) => format!(
-            "a different result was offered by {actor} under the same conditions and not accepted"
+            "{actor} offered a different result under the same conditions, which was rejected"
         ),
         Body::Refused(refused) => format!(
             "{actor} asked to {}, which was refused: {}",
-            wish(refused.asked),
-            why_refused(&refused.refusal)
+            describe_operation(refused.asked),
+            describe_refusal(&refused.refusal)
         ),
         Body::Supersede(supersede) => match &supersede.by {
             SupersedeBy::Client {
                 successor, reason, ..
             } => format!(
-                "{actor} replaced the result by that of {successor}, because: {}",
+                "{actor} superseded the result with that of {successor}; reason: {}",
                 shown(reason)
             ),
             SupersedeBy::Model { successor, .. } => format!(
-                "the result gave way, with all results of its model, to model {}",
+                "the result was superseded, along with all results of its model, by model {}",
                 shown(&successor.to_string())
             ),
         },
         Body::Revoke(revoked) => format!(
-            "{actor} revoked the result (version {}), because: {}",
+            "{actor} revoked the result (version {}); reason: {}",
             revoked.version,
             shown(&revoked.reason)
         ),
-        Body::Reinstate(back) => format!(
-            "{actor} reinstated the result (version {}), because: {}",
-            back.version,
-            shown(&back.reason)
+        Body::Reinstate(reinstated) => format!(
+            "{actor} reinstated the result (version {}); reason: {}",
+            reinstated.version,
+            shown(&reinstated.reason)
         ),
         Body::Expire(_) => "the result expired".to_owned(),
-        Body::Verify(found) => format!(
-            "{actor} recorded an auditor's finding, as of {} entries: {}",
-            found.size,
-            match found.result {
-                Verdict::NotProved => "it could not be decided",
-                Verdict::Proved => "what was examined holds",
-                Verdict::Refuted => "what was examined does not hold",
+        Body::Verify(attestation) => format!(
+            "{actor} recorded an audit finding, as of {} entries: {}",
+            attestation.size,
+            match attestation.result {
+                Verdict::NotProved => "not proved",
+                Verdict::Proved => "proved",
+                Verdict::Refuted => "refuted",
             }
         ),
         Body::ModelSupersede(supersede) => format!(
-            "{actor} replaced the model by {}, because: {}",
+            "{actor} superseded the model with {}; reason: {}",
             shown(&supersede.to.to_string()),
             shown(&supersede.reason)
         ),
-        Body::RecordAdd(record) => told_of_record(&actor, record),
+        Body::RecordAdd(record) => describe_record(&actor, record),
         Body::RecordRead(read) => format!(
-            "{actor} was given the {} of entry {}",
+            "{actor} read the {} of entry {}",
             shown(&read.role),
             read.seq
         ),
         Body::Erase(erase) => format!(
-            "{actor} had content erased everywhere, approved by {}, because: {}",
+            "{actor} erased content on all nodes, approved by {}; reason: {}",
             shown(&erase.approver),
             shown(&erase.reason)
         ),
-        of_the_log => told_of_the_log(&actor, of_the_log),
+        other => describe_log_event(&actor, other),
     }
 }
 
-/// What a record says, member by member, each on a line of its own.
-fn told_of_record(actor: &Shown<'_>, record: &RecordAdd) -> String {
-    let what = match record.kind.as_str() {
-        "access" => "who was given what",
+/// Describes a record, with one field per line.
+fn describe_record(actor: &Shown<'_>, record: &RecordAdd) -> String {
+    let description = match record.kind.as_str() {
+        "access" => "a disclosure",
         "decision" => "a decision",
-        "hold" => "whether its texts must be kept",
-        "inference" => "what a model answered",
-        "model" => "a step in the life of a model",
-        "outcome" => "what followed",
-        "review" => "what a person decided about it",
-        "tool" => "the use of a tool",
-        other => return told_of_record_as(actor, &format!("`{}`", shown(other)), record),
+        "hold" => "a change of legal hold",
+        "inference" => "a model call",
+        "model" => "a model lifecycle event",
+        "outcome" => "an outcome",
+        "review" => "a human review",
+        "tool" => "a tool call",
+        other => return format_record(actor, &format!("`{}`", shown(other)), record),
     };
-    told_of_record_as(actor, what, record)
+    format_record(actor, description, record)
 }
 
-fn told_of_record_as(actor: &Shown<'_>, what: &str, record: &RecordAdd) -> String {
+fn format_record(actor: &Shown<'_>, description: &str, record: &RecordAdd) -> String {
     let members = record.record.iter().map(|(name, value)| {
         let value = value
             .as_str()
@@ -333,93 +340,105 @@ fn told_of_record_as(actor: &Shown<'_>, what: &str, record: &RecordAdd) -> Strin
     });
     let roles = record.content.keys().filter(|role| *role != KEY_ROLE);
     let roles: Vec<_> = roles.map(|role| shown(role).to_string()).collect();
-    let content = (!roles.is_empty()).then(|| format!("with it: {}", roles.join(", ")));
-    let lines = [format!("{actor} recorded {what}")].into_iter();
+    let content = (!roles.is_empty()).then(|| format!("contents: {}", roles.join(", ")));
+    let lines = [format!("{actor} recorded {description}")].into_iter();
     let lines: Vec<_> = lines.chain(members).chain(content).collect();
     lines.join("\n      ")
 }
 
-/// What happened to the log itself.
-fn told_of_the_log(actor: &Shown<'_>, body: &Body) -> String {
+/// Describes an event that concerns the log itself.
+fn describe_log_event(actor: &Shown<'_>, body: &Body) -> String {
     match body {
-        Body::Genesis(genesis) => format!("the ledger began, with {} nodes", genesis.members.len()),
+        Body::Genesis(genesis) => format!(
+            "the ledger was initialized with {} nodes",
+            genesis.members.len()
+        ),
         Body::Seal(_) => "the log signed all entries up to this one".to_owned(),
         Body::Member(MemberChange::Join(member)) => {
-            format!("{actor} made node {} a member", member.node)
+            format!("{actor} added node {} to the cluster", member.node)
         }
         Body::Member(MemberChange::Leave(node)) => {
-            format!("{actor} ended the membership of node {node}")
+            format!("{actor} removed node {node} from the cluster")
         }
         Body::Keys(change) => format!(
-            "{actor} gave the log new keys, because: {}",
+            "{actor} rotated the log's keys; reason: {}",
             shown(&change.reason)
         ),
-        Body::Params(_) => format!("{actor} changed the limits of the log"),
+        Body::Params(_) => format!("{actor} changed the log's limits"),
         Body::Rules(change) => {
-            format!("{actor} put version {} of the rules in force", change.rules)
+            format!(
+                "{actor} activated version {} of the ledger rules",
+                change.rules
+            )
         }
-        other => format!("{actor} caused an entry `{}`", other.op()),
+        other => format!("{actor} appended a `{}` entry", other.op()),
     }
 }
 
-fn why_missed(reason: &MissReason) -> String {
+fn describe_miss(reason: &MissReason) -> String {
     match reason {
         MissReason::Absent => "none was recorded yet".to_owned(),
         MissReason::Erased => "its value was erased".to_owned(),
         MissReason::Expired => "it had expired".to_owned(),
         MissReason::Revoked => "it was revoked".to_owned(),
         MissReason::Superseded(successor) => {
-            format!("it had given way to {}", shown(&successor.to_string()))
+            format!(
+                "it had been superseded by {}",
+                shown(&successor.to_string())
+            )
         }
     }
 }
 
-/// What somebody asked to do, after "asked to".
-fn wish(asked: Op) -> String {
-    match asked {
+/// Describes a requested operation, as the words that follow "asked to".
+fn describe_operation(op: Op) -> String {
+    match op {
         Op::CacheWrite => "record a result".to_owned(),
-        Op::CacheSupersede => "replace the result".to_owned(),
+        Op::CacheSupersede => "supersede the result".to_owned(),
         Op::CacheRevoke => "revoke the result".to_owned(),
         Op::CacheReinstate => "reinstate the result".to_owned(),
-        Op::CacheVerify => "record an auditor's finding".to_owned(),
-        Op::ModelSupersede => "replace the model".to_owned(),
+        Op::CacheVerify => "record an audit finding".to_owned(),
+        Op::ModelSupersede => "supersede the model".to_owned(),
         other => format!("append `{other}`"),
     }
 }
 
-fn why_refused(refusal: &Refusal) -> String {
+fn describe_refusal(refusal: &Refusal) -> String {
     let named = |subject: &Subject| shown(&subject.to_string()).to_string();
     match refusal {
-        Refusal::Absent => "nothing is recorded under this name yet".to_owned(),
+        Refusal::Absent => "nothing is recorded for this subject yet".to_owned(),
         Refusal::ModelSuperseded { successor, .. } => {
-            format!("its model had given way to {}", named(successor))
+            format!("its model had been superseded by {}", named(successor))
         }
         Refusal::ModelVersionMismatch {
             model_version,
             observed_model_version,
         } => format!(
-            "the model's version was given as {}, but its provider named {}",
+            "the model version was declared as {}, but the provider reported {}",
             shown(model_version),
             shown(observed_model_version)
         ),
         Refusal::NotRevoked { .. } => "that output is not revoked".to_owned(),
         Refusal::OutputErased { .. } => "that output was erased".to_owned(),
-        Refusal::OutputMismatch { .. } => "that output is not the newest result".to_owned(),
+        Refusal::OutputMismatch { .. } => "that output is not the latest result".to_owned(),
         Refusal::OutputRevoked { .. } => "that output is revoked".to_owned(),
-        Refusal::Revoked => "the result is revoked already".to_owned(),
-        Refusal::RevokedLimit => "too many results are revoked here".to_owned(),
+        Refusal::Revoked => "the result is already revoked".to_owned(),
+        Refusal::RevokedLimit => "too many results are revoked for this fingerprint".to_owned(),
         Refusal::SizeAhead { size } => format!("the ledger has fewer than {size} entries"),
         Refusal::SuccessorAbsent { successor } => format!("{successor} has no result"),
         Refusal::SuccessorChainTooLong { successor } => format!(
-            "{} gave way to others too many times over",
+            "the chain of successors of {} is too long",
             named(successor)
         ),
         Refusal::SuccessorCircular { successor } => {
-            format!("{} leads back to what it was to replace", named(successor))
+            format!(
+                "{} is itself superseded by what it would replace",
+                named(successor)
+            )
         }
         Refusal::Superseded { successor } => {
-            format!("it had given way to {} already", named(successor))
+            format!("it had already been superseded by {}", named(successor))
         }
-        Refusal::VersionActive { .. } => "a result is in service".to_owned(),
+        Refusal::VersionActive { .. } => "a result is already active".to_owned(),
     }
 }

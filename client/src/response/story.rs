@@ -1,4 +1,4 @@
-//! The story of a decision, from its records, for a reader who is no engineer.
+//! The decision timeline: a decision's records in plain language, for non-technical readers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,57 +8,54 @@ use candor_ledger::entry::{Body, Entry, Erase, RecordAdd, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
+use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 
-use crate::request::record::{KEY_ROLE, TEXTS_ROLE};
+use crate::request::record::KEY_ROLE;
 use crate::response::recorded::{RecordContent, Recorded};
 use crate::response::report::{ComplianceReport, seconds};
 use crate::response::trail::AuditTrail;
 
-/// Everything that was recorded about a decision: what was decided, by which model, on what, in which steps, who
-/// looked at it, and what followed. Its `Display` form is the story itself.
+/// The timeline of a decision: the result, the model, its inputs and steps, human reviews and
+/// outcomes. Its `Display` output is the timeline as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Story {
     /// The verified records, oldest first.
     pub trail: AuditTrail,
-    /// What the ledger says about the models that took part, oldest first.
+    /// The lifecycle records of the models involved, oldest first.
     pub models: Vec<Recorded>,
-    /// Results that were set or served for the decision, the newest first.
+    /// The results that were cached or served for the decision, newest first.
     pub results: Vec<Recorded>,
-    /// Contents that were read for the story, by entry and role.
+    /// The contents that were read, by entry and role.
     pub contents: BTreeMap<(Seq, String), RecordContent>,
 }
 
-/// The kinds of records in the order in which they are told, each under its heading.
+/// The chapters in display order, each with the record kinds that it lists.
 const CHAPTERS: [(&str, &[&str]); 6] = [
-    ("What was decided", &["decision"]),
-    ("Step by step", &["agent", "inference", "tool"]),
-    ("Who looked at it", &["review"]),
-    ("What followed", &["outcome"]),
-    ("Who was given what belongs to it", &["access"]),
-    ("Whether it must be kept", &["hold"]),
+    ("Decision", &["decision"]),
+    ("Processing steps", &["agent", "inference", "tool"]),
+    ("Human review", &["review"]),
+    ("Outcome", &["outcome"]),
+    ("Disclosures", &["access"]),
+    ("Legal holds", &["hold"]),
 ];
 
-/// How members are called where their own name says too little.
-const WORDS: [(&str, &str); 15] = [
-    ("alternatives", "also possible"),
-    ("args_hash", "what it was given"),
+/// Labels for fields whose names are not self-explanatory.
+const LABELS: [(&str, &str); 11] = [
+    ("alternatives", "alternative predictions"),
+    ("args_hash", "digest of the arguments"),
     ("authority", "on the authority of"),
-    ("confidence", "how sure it was"),
-    ("consequence", "how much it matters"),
-    ("context", "what it went by"),
-    ("environment", "where"),
-    ("human_decision", "what a person decided"),
+    ("consequence", "impact"),
+    ("context", "context sources"),
     ("input_hash", "digest of the input"),
-    ("latency_ms", "milliseconds that it took"),
-    ("output_hash", "digest of the answer"),
-    ("person", "about a person, known here as"),
-    ("review_required", "must a person review it"),
-    ("reviewed", "did a person review it"),
-    ("training_data", "trained on"),
+    ("latency_ms", "latency in milliseconds"),
+    ("output_hash", "digest of the output"),
+    ("person", "person concerned (pseudonym)"),
+    ("review_required", "human review required"),
+    ("reviewed", "reviewed by a human"),
 ];
 
-/// Members that order the steps or serve programs, and say nothing to a reader.
-const UNSAID: [&str; 16] = [
+/// Fields that are hidden because they only order the steps or serve programs.
+const HIDDEN_FIELDS: [&str; 16] = [
     "amended",
     "call_id",
     "capture",
@@ -77,71 +74,72 @@ const UNSAID: [&str; 16] = [
     "trace_id",
 ];
 
-/// A part of a story. Its texts are as they were recorded and may hold any character: whoever shows them escapes them.
+/// A section of a timeline. Its strings are as recorded and may contain any character, so escape
+/// them for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chapter {
-    /// What it tells.
+    /// The section heading.
     pub heading: &'static str,
-    /// In their order; what a step caused comes after it.
+    /// The steps in order. Each step is followed by the steps that it caused.
     pub steps: Vec<Step>,
 }
 
-/// One record, in words.
+/// One record, in plain language.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// When it happened.
+    /// The time of the event.
     pub time: String,
-    /// How many steps lie between it and the one that began it all.
+    /// The nesting depth below the step that started the chain.
     pub depth: usize,
-    /// What happened, in one sentence.
+    /// A one-sentence summary.
     pub headline: String,
-    /// Its entry in the ledger.
+    /// The record's entry in the ledger.
     pub seq: Seq,
-    /// What else was recorded: names and values.
+    /// The remaining fields and contents, as labels and values.
     pub details: Vec<(String, String)>,
 }
 
-/// One record of the decision.
-struct Told<'s> {
+/// A record with its entry.
+struct RecordEntry<'s> {
     entry: &'s Entry,
     record: &'s RecordAdd,
 }
 
 impl Story {
-    fn records(&self) -> Vec<Told<'_>> {
+    fn records(&self) -> Vec<RecordEntry<'_>> {
         let entries = self.trail.entries.iter().map(|event| &event.entry);
         let records = entries.filter_map(|entry| match &entry.body {
-            Body::RecordAdd(record) => Some(Told { entry, record }),
+            Body::RecordAdd(record) => Some(RecordEntry { entry, record }),
             _ => None,
         });
         let mut records: Vec<_> = records.collect();
-        records.sort_by_key(Told::order);
+        records.sort_by_key(RecordEntry::order);
         records
     }
 
-    /// The names and versions of the models that the records name.
+    /// Returns the names and versions of the models that the records refer to.
     pub(crate) fn models_of(trail: &AuditTrail) -> BTreeSet<(String, Option<String>)> {
         let entries = trail.entries.iter();
         let models = entries.filter_map(|event| match &event.entry.body {
             Body::RecordAdd(record) => {
-                let said = &record.record;
-                Some((text(said, "model")?, text(said, "model_version")))
+                let fields = &record.record;
+                Some((text(fields, "model")?, text(fields, "model_version")))
             }
             _ => None,
         });
         models.collect()
     }
 
-    /// The story in its parts, for whoever shows it in another form than this text.
+    /// Returns the timeline as structured data, for custom rendering.
     pub fn chapters(&self) -> Vec<Chapter> {
         let records = self.records();
         let is_known = |kind: &str| CHAPTERS.iter().any(|(_, kinds)| kinds.contains(&kind));
         let chapter = |heading, is_in: &dyn Fn(&str) -> bool| {
-            let records: Vec<_> = records.iter().filter(|told| is_in(told.kind())).collect();
+            let records: Vec<_> = records.iter().filter(|item| is_in(item.kind())).collect();
             let steps = as_tree(&records);
             let steps = steps
                 .into_iter()
-                .map(|(told, depth)| self.step(told, depth));
+                .map(|(item, depth)| self.step(item, depth));
             Chapter {
                 heading,
                 steps: steps.collect(),
@@ -150,10 +148,10 @@ impl Story {
         let known = CHAPTERS.iter();
         let known = known.map(|(heading, kinds)| chapter(heading, &|kind| kinds.contains(&kind)));
         let mut chapters: Vec<Chapter> = known.collect();
-        chapters.push(chapter("Also recorded", &|kind| !is_known(kind)));
+        chapters.push(chapter("Other records", &|kind| !is_known(kind)));
         chapters.push(Chapter {
-            heading: "The life of the models that took part",
-            steps: self.life_of_models(),
+            heading: "Model lifecycle",
+            steps: self.model_lifecycle(),
         });
         let results = self.results.iter().map(|result| Step {
             time: seconds(result.entry.time),
@@ -163,14 +161,14 @@ impl Story {
             details: Vec::new(),
         });
         chapters.push(Chapter {
-            heading: "Answers of models that were kept or served for it",
+            heading: "Cached model responses",
             steps: results.collect(),
         });
         chapters.retain(|chapter| !chapter.steps.is_empty());
         chapters
     }
 
-    /// What is proved of it, and what is not.
+    /// Returns the verification summary: what is proved and what is not.
     pub fn verdict(&self) -> String {
         struct Verdict<'s>(&'s Story);
         impl fmt::Display for Verdict<'_> {
@@ -181,43 +179,46 @@ impl Story {
         Verdict(self).to_string()
     }
 
-    fn step(&self, told: &Told<'_>, depth: usize) -> Step {
-        let Told { entry, record } = told;
-        let (headline, in_headline) = told.headline();
+    fn step(&self, item: &RecordEntry<'_>, depth: usize) -> Step {
+        let RecordEntry { entry, record } = item;
+        let (headline, in_headline) = item.headline();
         let members = record.record.iter();
-        let members =
-            members.filter(|(name, _)| !in_headline.contains(name) && !UNSAID.contains(name));
-        let named = |(name, value): (&str, &Value)| {
-            let own = WORDS.iter().find(|(member, _)| *member == name);
-            let name = own.map_or_else(|| name.replace('_', " "), |(_, own)| (*own).to_owned());
-            (name, words(value))
+        let members = members
+            .filter(|(name, _)| !in_headline.contains(name) && !HIDDEN_FIELDS.contains(name));
+        let labelled = |(name, value): (&str, &Value)| {
+            let label = LABELS.iter().find(|(member, _)| *member == name);
+            let name =
+                label.map_or_else(|| name.replace('_', " "), |(_, label)| (*label).to_owned());
+            (name, format_value(value))
         };
-        let mut details: Vec<_> = members.map(named).collect();
+        let mut details: Vec<_> = members.map(labelled).collect();
         for (role, content) in record.content.iter().filter(|(role, _)| *role != KEY_ROLE) {
-            if *role == TEXTS_ROLE
-                && let Some(texts) = self.texts_of(entry.seq)
+            if *role == ERASABLE_FIELDS_ROLE
+                && let Some(texts) = self.erasable_fields(entry.seq)
             {
                 let texts = texts.iter();
-                details.extend(texts.map(|(name, value)| (name.replace('_', " "), words(value))));
+                details.extend(
+                    texts.map(|(name, value)| (name.replace('_', " "), format_value(value))),
+                );
                 continue;
             }
             let what = match self.contents.get(&(entry.seq, role.clone())) {
                 _ if let Some(erase) = self.erased(&content.digest) => {
                     format!(
-                        "erased, as {} approved, because: {}",
+                        "erased with the approval of {}; reason: {}",
                         erase.approver, erase.reason
                     )
                 }
-                None => format!("{} bytes, kept encrypted beside the ledger", content.len),
+                None => format!("{} bytes, stored encrypted outside the ledger", content.len),
                 Some(read) => match std::str::from_utf8(&read.value) {
-                    Ok(text) => readable(&read.media_type, text),
+                    Ok(text) => format_content(&read.media_type, text),
                     Err(_) => format!("{} bytes, {}", read.value.len(), read.media_type),
                 },
             };
             details.push((role.clone(), what));
         }
         Step {
-            time: told.time(),
+            time: item.time(),
             depth,
             headline,
             seq: entry.seq,
@@ -225,9 +226,9 @@ impl Story {
         }
     }
 
-    /// What was too long for the ledger, member by member.
-    fn texts_of(&self, seq: Seq) -> Option<Object> {
-        let texts = self.contents.get(&(seq, TEXTS_ROLE.to_owned()))?;
+    /// Returns the fields that were stored as erasable content instead of in the ledger.
+    fn erasable_fields(&self, seq: Seq) -> Option<Object> {
+        let texts = self.contents.get(&(seq, ERASABLE_FIELDS_ROLE.to_owned()))?;
         let texts = candor_ledger::canonical::parse(&texts.value).ok()?;
         texts.as_object().cloned()
     }
@@ -240,16 +241,16 @@ impl Story {
         })
     }
 
-    fn life_of_models(&self) -> Vec<Step> {
+    fn model_lifecycle(&self) -> Vec<Step> {
         let events = self.models.iter();
-        let events = events.filter_map(|found| {
+        let events = events.filter_map(|event| {
             let (Body::RecordAdd(record), Subject::Model(model)) =
-                (&found.entry.body, &found.entry.subject)
+                (&event.entry.body, &event.entry.subject)
             else {
                 return None;
             };
-            let entry = &found.entry;
-            let step = self.step(&Told { entry, record }, 0);
+            let entry = &event.entry;
+            let step = self.step(&RecordEntry { entry, record }, 0);
             let headline = format!("{} {}: {}", model.name, model.version, step.headline);
             Some(Step { headline, ..step })
         });
@@ -263,7 +264,7 @@ impl fmt::Display for Story {
             Subject::Decision(id) => format!("decision {id}"),
             other => other.to_string(),
         };
-        writeln!(f, "The story of {}", shown(&subject))?;
+        writeln!(f, "Timeline of {}", shown(&subject))?;
         for Chapter { heading, steps } in self.chapters() {
             writeln!(f, "\n{heading}")?;
             for step in steps {
@@ -282,55 +283,56 @@ impl fmt::Display for Story {
     }
 }
 
-/// Each step after the one that caused it, and how deep it lies.
-fn as_tree<'t, 's>(records: &[&'t Told<'s>]) -> Vec<(&'t Told<'s>, usize)> {
-    let id = |told: &Told<'_>, name| text(&told.record.record, name);
+/// Orders the steps depth-first by parent span, and returns each with its depth.
+fn as_tree<'t, 's>(records: &[&'t RecordEntry<'s>]) -> Vec<(&'t RecordEntry<'s>, usize)> {
+    let id = |item: &RecordEntry<'_>, name| text(&item.record.record, name);
     let spans: BTreeSet<_> = records
         .iter()
-        .filter_map(|told| id(told, "span_id"))
+        .filter_map(|item| id(item, "span_id"))
         .collect();
-    let mut after: BTreeMap<String, Vec<&Told<'_>>> = BTreeMap::new();
-    let mut next: Vec<(&Told<'_>, usize)> = Vec::new();
-    for told in records {
-        match id(told, "parent_span_id").filter(|parent| spans.contains(parent)) {
-            Some(parent) => after.entry(parent).or_default().push(told),
-            None => next.push((told, 0)),
+    let mut children: BTreeMap<String, Vec<&RecordEntry<'_>>> = BTreeMap::new();
+    let mut next: Vec<(&RecordEntry<'_>, usize)> = Vec::new();
+    for item in records {
+        match id(item, "parent_span_id").filter(|parent| spans.contains(parent)) {
+            Some(parent) => children.entry(parent).or_default().push(item),
+            None => next.push((item, 0)),
         }
     }
     next.reverse();
     let mut tree = Vec::new();
     loop {
-        while let Some((told, depth)) = next.pop() {
-            tree.push((told, depth));
-            let steps = id(told, "span_id").and_then(|span| after.remove(&span));
+        while let Some((item, depth)) = next.pop() {
+            tree.push((item, depth));
+            let steps = id(item, "span_id").and_then(|span| children.remove(&span));
             let steps = steps.unwrap_or_default().into_iter().rev();
             next.extend(steps.map(|step| (step, depth + 1)));
         }
-        // Steps that name each other as their cause hang from nothing.
-        match after.pop_first() {
+        // Steps whose parents form a cycle have no root, so list them at the top level.
+        match children.pop_first() {
             Some((_, steps)) => next.extend(steps.into_iter().rev().map(|step| (step, 0))),
             None => return tree,
         }
     }
 }
 
-impl Told<'_> {
+impl RecordEntry<'_> {
     fn kind(&self) -> &str {
         &self.record.kind
     }
 
-    /// When it happened, as it says itself, or was recorded.
+    /// The time of the event according to the record, or else the time of the entry.
     fn time(&self) -> String {
         let occurred = text(&self.record.record, "occurred").and_then(|time| {
-            let (whole, _) = time
+            let (truncated, _) = time
                 .split_once('.')
                 .unwrap_or((time.trim_end_matches('Z'), ""));
-            Some(format!("{whole}Z")).filter(|time| time.len() == 20)
+            Some(format!("{truncated}Z")).filter(|time| time.len() == 20)
         });
         occurred.unwrap_or_else(|| seconds(self.entry.time))
     }
 
-    /// Many programs know seconds and steps alone; the others tell them apart by more digits.
+    /// The sort key. Many programs report only whole seconds and a step number; others report
+    /// sub-second times.
     fn order(&self) -> (String, i64, Micros, Seq) {
         let step = self.record.record.get("step").and_then(Value::as_int);
         let occurred = text(&self.record.record, "occurred");
@@ -339,10 +341,10 @@ impl Told<'_> {
         (self.time(), step.unwrap_or(0), occurred, self.entry.seq)
     }
 
-    /// The record in one sentence, and the members that it says.
+    /// Returns a one-sentence summary, and the fields that it covers.
     fn headline(&self) -> (String, &'static [&'static str]) {
-        let said = &self.record.record;
-        let of = |name| said.get(name).map(words).unwrap_or_default();
+        let fields = &self.record.record;
+        let of = |name| fields.get(name).map(format_value).unwrap_or_default();
         let with = |before: &str, name| match of(name) {
             text if text.is_empty() => text,
             text => format!("{before}{text}"),
@@ -357,31 +359,31 @@ impl Told<'_> {
                 let names = &["prediction", "model", "model_version"];
                 (format!("{decided}{model}{version}"), names)
             }
-            "agent" => (format!("{} began", of("agent")), &["agent"]),
+            "agent" => (format!("{} started", of("agent")), &["agent"]),
             "inference" => {
                 let (model, version) = (of("model"), with(" ", "model_version"));
                 (
-                    format!("asked model {model}{version}"),
+                    format!("called model {model}{version}"),
                     &["model", "model_version"],
                 )
             }
             "tool" => {
                 let (tool, status) = (of("tool"), with(": ", "status"));
-                (format!("used {tool}{status}"), &["tool", "status"])
+                (format!("called tool {tool}{status}"), &["tool", "status"])
             }
             "review" => {
-                let did = match of("action").as_str() {
-                    "confirm" => "confirmed it",
-                    "use" => "used it",
-                    "not_use" => "did not use it",
-                    "override" => "decided otherwise",
-                    "reverse" => "took it back",
-                    "stop" => "stopped it",
-                    _ => "looked at it",
+                let summary = match of("action").as_str() {
+                    "confirm" => "confirmed the decision",
+                    "use" => "used the decision",
+                    "not_use" => "did not use the decision",
+                    "override" => "overrode the decision",
+                    "reverse" => "reversed the decision",
+                    "stop" => "stopped the process",
+                    _ => "reviewed the decision",
                 };
                 let (reviewer, instead) = (of("reviewer"), with(": ", "prediction"));
                 let names = &["action", "prediction", "reviewer"];
-                (format!("{reviewer} {did}{instead}"), names)
+                (format!("{reviewer} {summary}{instead}"), names)
             }
             "outcome" => {
                 let (action, system) = (of("action"), with(", in ", "system"));
@@ -389,17 +391,17 @@ impl Told<'_> {
             }
             "access" => {
                 let (reader, what) = (of("reader"), with(": ", "what"));
-                (
-                    format!("{reader} was given something{what}"),
-                    &["reader", "what"],
-                )
+                (format!("disclosed to {reader}{what}"), &["reader", "what"])
             }
             "hold" => {
-                let did = match of("action").as_str() {
-                    "lift" => "lifted the hold",
-                    _ => "put it on hold: its texts must not be erased",
+                let summary = match of("action").as_str() {
+                    "lift" => "lifted the legal hold",
+                    _ => "placed a legal hold: the contents must not be erased",
                 };
-                (format!("{} {did}", of("approver")), &["action", "approver"])
+                (
+                    format!("{} {summary}", of("approver")),
+                    &["action", "approver"],
+                )
             }
             "model" => (of("event").replace('_', " "), &["event"]),
             other => (other.to_owned(), &[]),
@@ -407,33 +409,37 @@ impl Told<'_> {
     }
 }
 
-/// A value as people write it.
-fn words(value: &Value) -> String {
+/// Formats a value in plain language.
+fn format_value(value: &Value) -> String {
     match value {
         Value::Null => "none".to_owned(),
         Value::Bool(true) => "yes".to_owned(),
         Value::Bool(false) => "no".to_owned(),
         Value::Int(number) => number.to_string(),
         Value::Str(text) => text.clone(),
-        Value::Array(items) => items.iter().map(words).collect::<Vec<_>>().join("; "),
+        Value::Array(items) => items
+            .iter()
+            .map(format_value)
+            .collect::<Vec<_>>()
+            .join("; "),
         Value::Object(members) => {
             let members = members.iter();
-            let members =
-                members.map(|(name, value)| format!("{} {}", name.replace('_', " "), words(value)));
+            let members = members
+                .map(|(name, value)| format!("{} {}", name.replace('_', " "), format_value(value)));
             members.collect::<Vec<_>>().join(", ")
         }
     }
 }
 
-/// A content as text; the members of an object one by one.
-fn readable(media_type: &str, text: &str) -> String {
+/// Formats a content as text. A JSON object is listed field by field.
+fn format_content(media_type: &str, text: &str) -> String {
     let object = candor_ledger::canonical::parse(text.as_bytes()).ok();
     match object {
-        Some(object) if media_type.contains("json") => words(&object),
+        Some(object) if media_type.contains("json") => format_value(&object),
         _ => text.trim().to_owned(),
     }
 }
 
-fn text(said: &Object, name: &str) -> Option<String> {
-    said.get(name).and_then(Value::as_str).map(str::to_owned)
+fn text(fields: &Object, name: &str) -> Option<String> {
+    fields.get(name).and_then(Value::as_str).map(str::to_owned)
 }

@@ -12,20 +12,20 @@ use candor_ledger::tree::NodeHash;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::request::record::KEY_ROLE;
 
-/// The entries about one subject, each proved to lie in the log, without a hole between them.
+/// The entries about one subject, each proved to be included in the log, with no gaps between them.
 ///
-/// That the newest shown is the newest there is, is not proved: see [`AuditTrail::caveat`].
+/// It is not proved that the last entry listed is the latest one. See [`AuditTrail::caveat`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditTrail {
-    /// The log.
+    /// The log's origin.
     pub origin: String,
-    /// Whose entries.
+    /// The tenant that owns the entries.
     pub tenant: String,
-    /// About what.
+    /// The subject of the entries.
     pub subject: Subject,
-    /// Oldest first; the first is the subject's first event.
+    /// The entries, oldest first, starting with the subject's first event.
     pub entries: Vec<TrailEntry>,
-    /// The checkpoint of all proofs; `None` when no entry is sealed yet.
+    /// The checkpoint for all proofs, or `None` if no entry is sealed yet.
     pub checkpoint: Option<Arc<VerifiedCheckpoint>>,
 }
 
@@ -34,32 +34,33 @@ pub struct AuditTrail {
 pub struct TrailEntry {
     /// The entry.
     pub entry: Entry,
-    /// Its bytes, without LF.
+    /// The entry's bytes, without LF.
     pub line: Vec<u8>,
-    /// Its verified inclusion path; `None` for an entry newer than the checkpoint, which is the
-    /// answering node's word.
+    /// The verified inclusion path. `None` for an entry newer than the checkpoint, which only the
+    /// responding node asserts.
     pub path: Option<Vec<NodeHash>>,
 }
 
 impl AuditTrail {
-    /// Where the verified list ends, in words: what it does not prove.
+    /// States in plain language that the trail is not proved to be complete.
     pub fn caveat(&self) -> String {
         match &self.checkpoint {
-            Some(under) => format!(
+            Some(checkpoint) => format!(
                 "complete: not proved (events newer than the checkpoint of {} could exist)",
-                under.sealed()
+                checkpoint.sealed()
             ),
-            None => "complete: not proved (no event is under a checkpoint yet)".to_owned(),
+            None => "complete: not proved (no event is in a signed checkpoint yet)".to_owned(),
         }
     }
 
-    /// The record that put this case on hold, if no later one has lifted it: its texts must not be erased.
+    /// Returns the record that placed this subject under legal hold, unless a later one lifted it.
+    /// Contents under a hold must not be erased.
     pub fn hold(&self) -> Option<&TrailEntry> {
-        let holds = |event: &&TrailEntry| match &event.entry.body {
+        let is_hold = |event: &&TrailEntry| match &event.entry.body {
             Body::RecordAdd(record) => record.kind == "hold",
             _ => false,
         };
-        let last = self.entries.iter().rev().find(holds)?;
+        let last = self.entries.iter().rev().find(is_hold)?;
         let Body::RecordAdd(record) = &last.entry.body else {
             return None;
         };
@@ -67,9 +68,9 @@ impl AuditTrail {
         (action != Some("lift")).then_some(last)
     }
 
-    /// The digests of what a record has beside the ledger and nobody has erased. The key, without which nothing else
-    /// of it can be read, comes last.
-    pub fn contents_left(&self, record: Seq) -> Vec<[u8; 32]> {
+    /// Returns the digests of a record's contents that have not been erased. The content key comes
+    /// last, because the others are unreadable without it.
+    pub fn remaining_contents(&self, record: Seq) -> Vec<[u8; 32]> {
         let entry = self.entries.iter().find(|event| event.entry.seq == record);
         let Some(Body::RecordAdd(record)) = entry.map(|event| &event.entry.body) else {
             return Vec::new();
@@ -91,7 +92,7 @@ impl AuditTrail {
         digests.filter(|digest| !is_erased(digest)).collect()
     }
 
-    /// The newest accepted write.
+    /// Returns the latest accepted write.
     pub fn newest_write(&self) -> Option<(&TrailEntry, &Write)> {
         self.entries
             .iter()
@@ -102,22 +103,22 @@ impl AuditTrail {
             })
     }
 
-    /// The sealed events in the form that anyone with the public keys can check offline, with the
-    /// bytes of outputs that the caller adds. It claims what can be proved: that these events are
-    /// unbroken, and the values. That no newer one exists is for the verifier to judge. It includes
-    /// the receipts of membership changes, so that an older policy verifies it too.
+    /// Builds evidence that anyone with the public keys can verify offline, from the sealed events
+    /// and the outputs that the caller supplies. It claims only what is provable: that these events
+    /// have no gaps, and the values. Whether a newer event exists is for the verifier to judge. It
+    /// includes the receipts of membership changes, so that an older trust policy also verifies it.
     ///
-    /// With a tenant key the values are ciphertext: what [`crate::TenantKey::seal`] gives, not what a
-    /// get returned.
+    /// With a tenant key, the values must be the ciphertext from [`crate::TenantKey::seal`], not
+    /// the plaintext that a get returned.
     ///
     /// # Errors
-    /// [`EvidenceError`] when nothing is sealed yet, for a value that no sealed write names, and when a
-    /// limit of the format is reached.
+    /// [`EvidenceError`] if nothing is sealed yet, if no sealed write matches a value, or if a
+    /// limit of the format is exceeded.
     pub fn evidence(&self, values: &[&[u8]]) -> Result<Evidence, EvidenceError> {
         let subject = self.subject.to_string();
         let mut builder = EvidenceBuilder::new(&self.origin, &self.tenant, &subject);
-        if let Some(under) = &self.checkpoint {
-            let note = under.note().encode();
+        if let Some(checkpoint) = &self.checkpoint {
+            let note = checkpoint.note().encode();
             let sealed = || {
                 self.entries
                     .iter()
@@ -125,7 +126,7 @@ impl AuditTrail {
             };
             for (event, path) in sealed() {
                 let line = String::from_utf8_lossy(&event.line);
-                builder = builder.entry(&line, event.entry.seq, path, (&note, under.size()));
+                builder = builder.entry(&line, event.entry.seq, path, (&note, checkpoint.size()));
             }
             if let (Some((first, _)), Some((last, _))) = (sealed().next(), sealed().next_back()) {
                 builder = builder.claim(Claim::SubjectLifecycle {
@@ -136,35 +137,35 @@ impl AuditTrail {
             for (at, value) in values.iter().enumerate() {
                 let seq = self.write_of(value).ok_or_else(|| EvidenceError::Field {
                     at: format!("values[{at}]"),
-                    problem: "no sealed write of this subject names it; is it plain text of what \
-                              is stored as ciphertext?"
+                    problem: "no sealed write of this subject matches it; if the result is stored \
+                         encrypted, pass the ciphertext"
                         .to_owned(),
                 })?;
                 builder = builder.value(value).claim(Claim::Value { seq });
             }
-            // Evidence about the log itself has these entries already.
-            for change in under
+            // Evidence about the log itself already includes these entries.
+            for change in checkpoint
                 .changes
                 .iter()
                 .filter(|_| self.subject != Subject::Ledger)
             {
                 let (line, proof) = (String::from_utf8_lossy(&change.entry), &change.proof);
-                // The size of the evidence stays that of its own checkpoint, which is no older.
-                let note = (&*proof.note.encode(), under.size());
+                // The evidence keeps the size of its own checkpoint, which is at least as recent.
+                let note = (&*proof.note.encode(), checkpoint.size());
                 builder = builder.entry(&line, proof.index, &proof.path, note);
             }
         }
         builder.finish()
     }
 
-    /// The newest sealed write that names a value.
+    /// Finds the latest sealed write of a value.
     fn write_of(&self, value: &[u8]) -> Option<Seq> {
         let digest = sha3_256(value);
-        let names = |event: &&TrailEntry| match &event.entry.body {
+        let writes_value = |event: &&TrailEntry| match &event.entry.body {
             Body::Write(write) => event.path.is_some() && write.output_hash == digest,
             _ => false,
         };
-        let event = self.entries.iter().rev().find(names)?;
+        let event = self.entries.iter().rev().find(writes_value)?;
         Some(event.entry.seq)
     }
 }

@@ -1,4 +1,5 @@
-//! Calls about many things at once: each with its own id and outcome, in rounds until all have one.
+//! Batch calls. Each item has its own request id and outcome, and is resent until it has an
+//! outcome.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,102 +10,102 @@ use candor_proto::audit_v1::ItemError;
 use candor_proto::{ErrorCode, error_metadata};
 use tokio::time::Instant;
 
-use crate::error::{Doubt, Error};
+use crate::error::{Error, VerificationError};
 use crate::proof::unproven::Unproven;
-use crate::transport::call::{Kind, RETRY_LEAST};
-use crate::transport::endpoint::Line;
+use crate::transport::call::{CallKind, RETRY_TIME_MIN};
+use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::transport::retry::Backoff;
 
-/// What became of one item in one reply.
+/// The outcome of one item in one response.
 pub(crate) enum ItemOutcome<T> {
     Done(Result<T, Error>),
     NotAdmitted(ItemError),
 }
 
-/// Items of a round, by position, under their ids.
+/// The items sent in one round: each item's position in the batch and its request id.
 pub(crate) type Round = Vec<(usize, RequestId)>;
 
 impl Inner {
-    /// Rounds of calls until every item has its outcome. Items that were not admitted go into the
-    /// next round under the same id, or under a new one where the ledger refused an id that was
-    /// sent only once.
+    /// Sends rounds of calls until every item has an outcome. An item that was not admitted is
+    /// resent with the same id, or with a new id if the ledger rejected an id that was sent only
+    /// once.
     pub(crate) async fn batch<R, T, SF, JF>(
         &self,
-        kind: Kind,
+        kind: CallKind,
         deadline: Instant,
         count: usize,
-        send: impl Fn(Line, Round) -> SF + Send + Sync,
-        judge: impl Fn(Line, Round, R) -> JF + Send + Sync,
+        send: impl Fn(NodeChannel, Round) -> SF + Send + Sync,
+        verify: impl Fn(NodeChannel, Round, R) -> JF + Send + Sync,
     ) -> Vec<Result<T, Error>>
     where
         T: Send,
         SF: Future<Output = Result<tonic::Response<R>, tonic::Status>> + Send,
-        JF: Future<Output = Result<Vec<ItemOutcome<T>>, Doubt>> + Send,
+        JF: Future<Output = Result<Vec<ItemOutcome<T>>, VerificationError>> + Send,
     {
         let mut done = BTreeMap::new();
         let mut pending: Round = (0..count)
-            .map(|at| (at, self.ids.mint(&self.around)))
+            .map(|index| (index, self.ids.generate(&self.env)))
             .collect();
         let mut backoff = Backoff::default();
         let (mut is_first, mut last) = (true, String::new());
         while !pending.is_empty() {
-            let (send, judge, items) = (&send, &judge, &pending);
+            let (send, verify, items) = (&send, &verify, &pending);
             let called = self.call(
                 kind,
                 deadline,
-                |line, _| send(line, items.clone()),
-                |line, _, reply| judge(line, items.clone(), reply),
+                |channel, _| send(channel, items.clone()),
+                |channel, _, response| verify(channel, items.clone(), response),
             );
-            let answer = match called.await {
-                Ok(answer) => answer,
+            let result = match called.await {
+                Ok(result) => result,
                 Err(error) => {
                     let each = pending
                         .iter()
-                        .map(|(at, id)| (*at, Err(for_item(&error, *id))));
+                        .map(|(index, id)| (*index, Err(for_item(&error, *id))));
                     done.extend(each);
                     pending.clear();
                     break;
                 }
             };
-            let mut again = Round::new();
-            for ((at, id), outcome) in pending.into_iter().zip(answer.answer) {
+            let mut retries = Round::new();
+            for ((index, id), outcome) in pending.into_iter().zip(result.value) {
                 match outcome {
                     ItemOutcome::Done(outcome) => {
-                        done.insert(at, outcome);
+                        done.insert(index, outcome);
                     }
                     ItemOutcome::NotAdmitted(error) => {
-                        let unknown = answer.tried_before && kind == Kind::Change;
+                        let unknown = result.tried_before && kind == CallKind::Change;
                         last.clone_from(&error.message);
                         match self.next_id(&error, id, unknown || !is_first) {
-                            Ok(id) => again.push((at, id)),
+                            Ok(id) => retries.push((index, id)),
                             Err(error) => {
-                                done.insert(at, Err(error));
+                                done.insert(index, Err(error));
                             }
                         }
                     }
                 }
             }
-            (pending, is_first) = (again, false);
-            let wait = backoff.next(&self.around, Duration::ZERO);
-            if Instant::now() + wait + RETRY_LEAST >= deadline {
+            (pending, is_first) = (retries, false);
+            let wait = backoff.next(&self.env, Duration::ZERO);
+            if Instant::now() + wait + RETRY_TIME_MIN >= deadline {
                 break;
             }
             if !pending.is_empty() {
                 tokio::time::sleep(wait).await;
             }
         }
-        let left = pending
+        let unfinished = pending
             .into_iter()
-            .map(|(at, _)| (at, Err(Error::Unavailable { last: last.clone() })));
-        done.extend(left);
+            .map(|(index, _)| (index, Err(Error::Unavailable { last: last.clone() })));
+        done.extend(unfinished);
         done.into_values().collect()
     }
 
-    /// The id under which an item that was not admitted is sent again.
+    /// Returns the id with which to resend an item that was not admitted.
     ///
     /// # Errors
-    /// When it is not sent again.
+    /// Fails if the item must not be resent.
     fn next_id(
         &self,
         error: &ItemError,
@@ -114,11 +115,11 @@ impl Inner {
         let code = ErrorCode::parse(&error.code);
         let time = error.metadata.get(error_metadata::LEDGER_TIME);
         if let Some(time) = time.and_then(|time| Micros::parse(time).ok()) {
-            self.ids.learn(time, self.around.now());
+            self.ids.learn(time, self.env.now());
         }
         match code {
             Some(ErrorCode::RequestIdAhead | ErrorCode::RequestIdStale) if !tried_before => {
-                Ok(self.ids.mint(&self.around))
+                Ok(self.ids.generate(&self.env))
             }
             Some(ErrorCode::RequestIdStale) => Err(Error::OutcomeUnknown {
                 request_id: id,
@@ -135,7 +136,7 @@ impl Inner {
     }
 }
 
-/// A reply must have an outcome for every item.
+/// Checks that a response has a result for every item.
 pub(crate) fn complete(round: &Round, results: usize) -> Result<(), Unproven> {
     if round.len() == results {
         Ok(())
@@ -148,19 +149,22 @@ pub(crate) fn complete(round: &Round, results: usize) -> Result<(), Unproven> {
     }
 }
 
-/// What concerns one item is its outcome; what concerns the answer as a whole is a doubt.
-pub(crate) fn done<T>(judged: Result<T, Doubt>) -> Result<ItemOutcome<T>, Doubt> {
-    match judged {
-        Ok(answer) => Ok(ItemOutcome::Done(Ok(answer))),
-        Err(Doubt::Final(error)) => Ok(ItemOutcome::Done(Err(error))),
-        Err(Doubt::Withheld { write_seq }) => {
+/// Turns an error that concerns one item into that item's outcome. Other errors reject the entire
+/// response.
+pub(crate) fn done<T>(
+    verified: Result<T, VerificationError>,
+) -> Result<ItemOutcome<T>, VerificationError> {
+    match verified {
+        Ok(value) => Ok(ItemOutcome::Done(Ok(value))),
+        Err(VerificationError::Final(error)) => Ok(ItemOutcome::Done(Err(error))),
+        Err(VerificationError::Withheld { write_seq }) => {
             Ok(ItemOutcome::Done(Err(Error::Withheld { write_seq })))
         }
-        Err(doubt) => Err(doubt),
+        Err(error) => Err(error),
     }
 }
 
-/// The error of a whole call, as one item's.
+/// Converts the error of an entire call into the error of one item.
 fn for_item(error: &Error, id: RequestId) -> Error {
     match error {
         Error::OutcomeUnknown { last, .. } => Error::OutcomeUnknown {

@@ -1,7 +1,9 @@
-//! One call: tries over the endpoints until there is a verified answer or the deadline.
+//! A single call: attempts across the endpoints until a response is verified or the deadline
+//! passes.
 //!
-//! All tries of a call carry one request id. A try whose outcome is unknown may have taken effect,
-//! so from then on the id is never replaced, and a call that gives up says so.
+//! All attempts carry the same request id. An attempt with an unknown outcome may have taken
+//! effect, so after one the id is never replaced, and a call that gives up reports the unknown
+//! outcome.
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -15,118 +17,121 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 use tonic_types::StatusExt;
 
-use crate::error::{Doubt, Error};
+use crate::error::{Error, VerificationError};
 use crate::proof::unproven::Unproven;
-use crate::transport::endpoint::{Line, field_at_fault};
+use crate::transport::endpoint::{NodeChannel, invalid_field};
 use crate::transport::inner::Inner;
 use crate::transport::retry::Backoff;
 
-/// Replacements of an id that a call makes: the first learns the ledger's time, and another is
-/// needed only when that moves by more than its tolerance within one round trip.
+/// Maximum number of times that a call replaces its id. The first replacement uses the ledger time
+/// just learned. Another is needed only if that time moves by more than its tolerance within one
+/// round trip.
 const REPLACED_MAX: u32 = 3;
 
-/// With less time left nothing is tried again: a node keeps 20 ms of a deadline for the way back, and
-/// a try that is cut off on its way makes an outcome unknown that was known.
-pub(crate) const RETRY_LEAST: Duration = Duration::from_millis(50);
+/// Minimum remaining time for a retry. A node reserves 20 ms of a deadline for the response, and an
+/// attempt that is cut off in flight turns a known outcome into an unknown one.
+pub(crate) const RETRY_TIME_MIN: Duration = Duration::from_millis(50);
 
-/// Whether a call changes anything when it succeeds.
+/// Whether a successful call changes state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// A lost try changes nothing that matters to the caller.
+pub(crate) enum CallKind {
+    /// A lost attempt changes nothing that matters to the caller.
     Read,
-    /// A lost try may have taken effect.
+    /// A lost attempt may have taken effect.
     Change,
 }
 
-/// An answer, and how it was got.
+/// The verified result of a call.
 #[derive(Debug)]
-pub(crate) struct Answer<A> {
-    pub(crate) answer: A,
-    /// An earlier try of the same id has an unknown outcome.
+pub(crate) struct CallResult<A> {
+    pub(crate) value: A,
+    /// Whether an earlier attempt with the same id has an unknown outcome.
     pub(crate) tried_before: bool,
 }
 
 impl Inner {
-    /// Tries until `judge` accepts a reply.
+    /// Retries until `verify` accepts a response.
     ///
-    /// `send` makes one try; `judge` verifies a reply and may itself ask the endpoint that gave it.
+    /// `send` makes one attempt. `verify` checks a response and may send further requests to the
+    /// same endpoint.
     pub(crate) async fn call<R, A, SF, JF>(
         &self,
-        kind: Kind,
+        kind: CallKind,
         deadline: Instant,
-        send: impl Fn(Line, RequestId) -> SF + Send,
-        judge: impl Fn(Line, RequestId, R) -> JF + Send,
-    ) -> Result<Answer<A>, Error>
+        send: impl Fn(NodeChannel, RequestId) -> SF + Send,
+        verify: impl Fn(NodeChannel, RequestId, R) -> JF + Send,
+    ) -> Result<CallResult<A>, Error>
     where
         SF: Future<Output = Result<Response<R>, Status>> + Send,
-        JF: Future<Output = Result<A, Doubt>> + Send,
+        JF: Future<Output = Result<A, VerificationError>> + Send,
     {
-        let mut tries = Tries::new(self, kind, deadline);
+        let mut attempts = Attempts::new(self, kind, deadline);
         loop {
-            self.refuse_when_condemned()?;
-            let line = tries.line()?;
-            let id = tries.id;
+            self.ensure_trusted()?;
+            let channel = attempts.channel()?;
+            let id = attempts.id;
             let mut leader = None;
-            let outcome = tokio::time::timeout(line.timeout, send(line.clone(), id)).await;
-            let trouble = match outcome {
-                Err(_) => Trouble::lost(format!("`{}` did not answer in time", line.uri)),
-                Ok(Err(status)) => Trouble::of(&status, &line),
-                Ok(Ok(reply)) => {
-                    match judge(line.clone(), id, take_leader(reply, &mut leader)).await {
-                        Ok(answer) => {
+            let outcome = tokio::time::timeout(channel.timeout, send(channel.clone(), id)).await;
+            let failure = match outcome {
+                Err(_) => AttemptError::lost(format!("`{}` timed out", channel.uri)),
+                Ok(Err(status)) => AttemptError::of(&status, &channel),
+                Ok(Ok(response)) => {
+                    match verify(channel.clone(), id, take_leader(response, &mut leader)).await {
+                        Ok(value) => {
                             self.budget.deposit();
-                            self.endpoints.answered(line.at, leader.as_deref());
-                            let tried_before = tries.unknown;
-                            return Ok(Answer {
-                                answer,
+                            self.endpoints
+                                .note_response(channel.index, leader.as_deref());
+                            let tried_before = attempts.unknown;
+                            return Ok(CallResult {
+                                value,
                                 tried_before,
                             });
                         }
-                        Err(doubt) => Trouble::Doubt(doubt),
+                        Err(error) => AttemptError::Verification(error),
                     }
                 }
             };
-            tracing::debug!(endpoint = line.uri, request_id = %id, %trouble, "a try failed");
-            tries.after(trouble, &line).await?;
+            tracing::debug!(endpoint = channel.uri, request_id = %id, trouble = %failure, "attempt failed");
+            attempts.after_failure(failure, &channel).await?;
         }
     }
 
-    /// A call that changes nothing.
+    /// Makes a read-only call.
     pub(crate) async fn read<R, A, SF, JF>(
         &self,
         deadline: Option<Instant>,
-        send: impl Fn(Line, RequestId) -> SF + Send,
-        judge: impl Fn(Line, RequestId, R) -> JF + Send,
+        send: impl Fn(NodeChannel, RequestId) -> SF + Send,
+        verify: impl Fn(NodeChannel, RequestId, R) -> JF + Send,
     ) -> Result<A, Error>
     where
         SF: Future<Output = Result<Response<R>, Status>> + Send,
-        JF: Future<Output = Result<A, Doubt>> + Send,
+        JF: Future<Output = Result<A, VerificationError>> + Send,
     {
         let deadline = deadline.unwrap_or_else(|| self.deadline(None));
-        let answered = self.call(Kind::Read, deadline, send, judge).await?;
-        Ok(answered.answer)
+        let result = self.call(CallKind::Read, deadline, send, verify).await?;
+        Ok(result.value)
     }
 }
 
-/// A reply's message, and the leader that it came from when that was not the node asked.
-fn take_leader<R>(reply: Response<R>, leader: &mut Option<String>) -> R {
-    let named = reply.metadata().get(header::LEADER);
-    *leader = named.and_then(|address| Some(address.to_str().ok()?.to_owned()));
-    reply.into_inner()
+/// Returns a response's message, and sets `leader` if the node forwarded the request to the leader.
+fn take_leader<R>(response: Response<R>, leader: &mut Option<String>) -> R {
+    let header = response.metadata().get(header::LEADER);
+    *leader = header.and_then(|address| Some(address.to_str().ok()?.to_owned()));
+    response.into_inner()
 }
 
-/// Why a try gave no answer.
-enum Trouble {
-    /// The reply was not accepted.
-    Doubt(Doubt),
-    /// A node, or the transport, refused.
+/// The reason why an attempt failed.
+enum AttemptError {
+    /// The response was not accepted.
+    Verification(VerificationError),
+    /// A node or the transport returned an error.
     Status {
         code: Option<ErrorCode>,
-        /// The code's text, also of one that this version does not know, or of the gRPC status.
+        /// The error code as text, even if this version does not know it, or else the gRPC status.
         name: String,
         effect: Effect,
         retriable: bool,
-        /// Who said it; a text of our own says so itself.
+        /// The endpoint that returned the error. `None` if `message` is ours and already names it.
         endpoint: Option<String>,
         message: String,
         field: Option<String>,
@@ -136,7 +141,7 @@ enum Trouble {
     },
 }
 
-impl Trouble {
+impl AttemptError {
     fn lost(message: String) -> Self {
         Self::Status {
             code: None,
@@ -152,18 +157,18 @@ impl Trouble {
         }
     }
 
-    fn came_too_late(&self) -> bool {
+    fn missed_deadline(&self) -> bool {
         let too_late = Some(ErrorCode::DeadlinePassed);
         matches!(self, Self::Status { code, .. } if *code == too_late)
     }
 
-    fn of(status: &Status, line: &Line) -> Self {
+    fn of(status: &Status, channel: &NodeChannel) -> Self {
         let details = status.get_error_details();
         let info = details
             .error_info()
             .filter(|info| info.domain == error_domain::CANDOR);
         let code = info.and_then(|info| ErrorCode::parse(&info.reason));
-        let fact = |key| info.and_then(|info| info.metadata.get(key));
+        let metadata_value = |key| info.and_then(|info| info.metadata.get(key));
         let wait = details.retry_info().and_then(|retry| retry.retry_delay);
         let (effect, retriable) = match code {
             Some(code) => (code.effect(), code.is_retriable()),
@@ -174,18 +179,19 @@ impl Trouble {
             name: info.map_or_else(|| grpc_name(status.code()), |info| info.reason.clone()),
             effect,
             retriable,
-            endpoint: Some(line.uri.clone()),
+            endpoint: Some(channel.uri.clone()),
             message: status.message().to_owned(),
-            field: field_at_fault(&details),
-            leader: fact(error_metadata::LEADER_ADDRESS).cloned(),
-            ledger_time: fact(error_metadata::LEDGER_TIME)
+            field: invalid_field(&details),
+            leader: metadata_value(error_metadata::LEADER_ADDRESS).cloned(),
+            ledger_time: metadata_value(error_metadata::LEDGER_TIME)
                 .and_then(|time| Micros::parse(time).ok()),
             wait: wait.unwrap_or_default(),
         }
     }
 }
 
-/// A try that never connected did nothing; of any other broken one nothing is known.
+/// Classifies a transport error. An attempt that never connected had no effect; for any other the
+/// effect is unknown.
 fn transport_effect(status: &Status) -> Effect {
     let mut cause = status.source();
     while let Some(error) = cause {
@@ -210,7 +216,7 @@ fn transport_retriable(code: Code) -> bool {
     )
 }
 
-/// `Code::PermissionDenied` as `PERMISSION_DENIED`.
+/// Formats a gRPC code, for example `Code::PermissionDenied` as `PERMISSION_DENIED`.
 fn grpc_name(code: Code) -> String {
     let mut name = String::new();
     for char in format!("{code:?}").chars() {
@@ -222,88 +228,92 @@ fn grpc_name(code: Code) -> String {
     name
 }
 
-/// The state of one call.
-struct Tries<'a> {
+/// The retry state of one call.
+struct Attempts<'a> {
     inner: &'a Inner,
-    kind: Kind,
+    kind: CallKind,
     deadline: Instant,
     id: RequestId,
     replaced: u32,
-    /// A try with this id may have taken effect.
+    /// Whether an attempt with this id may have taken effect.
     unknown: bool,
-    /// Position of the next try.
+    /// Index of the endpoint for the next attempt.
     next: usize,
-    /// Tries since the last wait.
+    /// Attempts since the last backoff.
     in_round: usize,
-    /// Endpoints whose answers were not proved: not asked again in this call.
-    blamed: BTreeSet<usize>,
+    /// Endpoints whose responses failed verification. This call does not use them again.
+    excluded: BTreeSet<usize>,
     backoff: Backoff,
-    seen: Seen,
+    failures: Failures,
 }
 
-/// What to report when the call ends without an answer: the gravest first.
+/// The failures to report if the call gives up, most serious first.
 #[derive(Default)]
-struct Seen {
+struct Failures {
     unproven: Option<(String, Unproven)>,
     stale: Option<(TreeSize, String)>,
     withheld: Option<Seq>,
     last: Option<String>,
 }
 
-impl<'a> Tries<'a> {
-    fn new(inner: &'a Inner, kind: Kind, deadline: Instant) -> Self {
+impl<'a> Attempts<'a> {
+    fn new(inner: &'a Inner, kind: CallKind, deadline: Instant) -> Self {
         Self {
             inner,
             kind,
             deadline,
-            id: inner.ids.mint(&inner.around),
+            id: inner.ids.generate(&inner.env),
             replaced: 0,
             unknown: false,
             next: inner.endpoints.preferred(),
             in_round: 0,
-            blamed: BTreeSet::new(),
+            excluded: BTreeSet::new(),
             backoff: Backoff::default(),
-            seen: Seen::default(),
+            failures: Failures::default(),
         }
     }
 
-    /// The endpoint of the next try.
+    /// Returns the channel for the next attempt.
     ///
     /// # Errors
-    /// When no time is left.
-    fn line(&mut self) -> Result<Line, Error> {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        let is_retry = self.seen.last.is_some();
-        if left.is_zero() || (is_retry && left < RETRY_LEAST) {
+    /// Fails if no time is left.
+    fn channel(&mut self) -> Result<NodeChannel, Error> {
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        let is_retry = self.failures.last.is_some();
+        if remaining.is_zero() || (is_retry && remaining < RETRY_TIME_MIN) {
             return Err(self.give_up());
         }
         self.in_round += 1;
-        let mut line = self
+        let mut channel = self
             .inner
             .endpoints
-            .line(self.next, left.min(self.inner.attempt_timeout));
-        line.known = self.inner.memory.newest();
-        Ok(line)
+            .channel(self.next, remaining.min(self.inner.attempt_timeout));
+        channel.known = self.inner.checkpoints.newest();
+        Ok(channel)
     }
 
-    /// Decides what follows a failed try, and waits for it.
+    /// Decides what to do after a failed attempt, and backs off if necessary.
     ///
     /// # Errors
-    /// What the caller gets when nothing follows.
-    async fn after(&mut self, trouble: Trouble, line: &Line) -> Result<(), Error> {
-        // Sent with too little time left: what the tries before it met is what there is to say.
-        if trouble.came_too_late() && self.seen.last.is_some() {
+    /// Returns the caller's error if there will be no further attempt.
+    async fn after_failure(
+        &mut self,
+        failure: AttemptError,
+        channel: &NodeChannel,
+    ) -> Result<(), Error> {
+        // This attempt had too little time left, so the earlier errors are more informative.
+        if failure.missed_deadline() && self.failures.last.is_some() {
             return Err(self.give_up());
         }
-        self.seen.last = Some(trouble.to_string());
-        match trouble {
-            Trouble::Doubt(doubt) => self.after_doubt(doubt, line).await,
-            Trouble::Status {
+        self.failures.last = Some(failure.to_string());
+        match failure {
+            AttemptError::Verification(error) => self.after_rejected_response(error, channel).await,
+            AttemptError::Status {
                 code: Some(code @ (ErrorCode::RequestIdAhead | ErrorCode::RequestIdStale)),
                 ledger_time,
                 ..
             } => self.after_bad_id(code, ledger_time).await,
-            Trouble::Status {
+            AttemptError::Status {
                 retriable: false,
                 name,
                 message,
@@ -315,7 +325,7 @@ impl<'a> Tries<'a> {
                 if self.outcome_is_unknown() {
                     return Err(self.give_up());
                 }
-                let endpoint = line.uri.clone();
+                let endpoint = channel.uri.clone();
                 Err(Error::Rejected {
                     code: name,
                     message,
@@ -323,7 +333,7 @@ impl<'a> Tries<'a> {
                     endpoint,
                 })
             }
-            Trouble::Status {
+            AttemptError::Status {
                 code,
                 effect,
                 leader,
@@ -331,44 +341,49 @@ impl<'a> Tries<'a> {
                 ..
             } => {
                 if code.is_none() {
-                    self.inner.endpoints.lost(line.at);
+                    self.inner.endpoints.mark_unreachable(channel.index);
                 }
                 self.unknown |= effect == Effect::Unknown;
                 let leader = leader.and_then(|address| self.inner.endpoints.learn(&address));
-                let leader = leader.filter(|at| *at != line.at);
-                self.again(leader, line, wait).await
+                let leader = leader.filter(|index| *index != channel.index);
+                self.prepare_retry(leader, channel, wait).await
             }
         }
     }
 
-    async fn after_doubt(&mut self, doubt: Doubt, line: &Line) -> Result<(), Error> {
-        // An answer that is not believed says nothing of what was done.
+    async fn after_rejected_response(
+        &mut self,
+        rejection: VerificationError,
+        channel: &NodeChannel,
+    ) -> Result<(), Error> {
+        // An unverified response says nothing about whether the request took effect.
         self.unknown = true;
-        match doubt {
-            Doubt::Final(error) => return Err(error),
-            Doubt::Misbehaviour(found) => return Err(self.inner.condemn(*found)),
-            Doubt::Behind { shown, known } => {
-                let problem = format!("`{}` is behind the remembered size {known}", line.uri);
-                self.seen.stale = Some((shown, problem));
+        match rejection {
+            VerificationError::Final(error) => return Err(error),
+            VerificationError::Misbehaviour(proof) => return Err(self.inner.distrust(*proof)),
+            VerificationError::Behind { received, known } => {
+                let problem = format!("`{}` is behind the known size {known}", channel.uri);
+                self.failures.stale = Some((received, problem));
             }
-            Doubt::TooOld { shown, sealed } => {
-                let problem = format!("`{}` showed one sealed at {sealed}", line.uri);
-                self.seen.stale = Some((shown, problem));
+            VerificationError::TooOld { received, sealed } => {
+                let problem = format!("`{}` returned a checkpoint sealed at {sealed}", channel.uri);
+                self.failures.stale = Some((received, problem));
             }
-            Doubt::Withheld { write_seq } => self.seen.withheld = Some(write_seq),
-            Doubt::Unproven(problem) => {
-                tracing::warn!(endpoint = line.uri, %problem, "an answer was not proved");
-                let blames = &self.inner.blames;
-                blames.add(Some(&line.uri), problem.to_string());
-                self.seen.unproven = Some((line.uri.clone(), problem));
-                self.blamed.insert(line.at);
+            VerificationError::Withheld { write_seq } => self.failures.withheld = Some(write_seq),
+            VerificationError::Unproven(problem) => {
+                tracing::warn!(endpoint = channel.uri, %problem, "response failed verification");
+                let penalties = &self.inner.penalties;
+                penalties.add(Some(&channel.uri), problem.to_string());
+                self.failures.unproven = Some((channel.uri.clone(), problem));
+                self.excluded.insert(channel.index);
             }
         }
-        self.again(None, line, Duration::ZERO).await
+        self.prepare_retry(None, channel, Duration::ZERO).await
     }
 
-    /// The ledger did not take the id. One that was sent only once did nothing: another is made,
-    /// with the ledger's time. One with an earlier try may yet take effect, or has.
+    /// Handles a rejected request id. An id that was sent only once had no effect, and is replaced
+    /// by one with the ledger's time. An id with an earlier attempt may have taken effect, or still
+    /// may.
     async fn after_bad_id(
         &mut self,
         code: ErrorCode,
@@ -376,11 +391,11 @@ impl<'a> Tries<'a> {
     ) -> Result<(), Error> {
         let inner = self.inner;
         if let Some(ledger_time) = ledger_time {
-            inner.ids.learn(ledger_time, inner.around.now());
+            inner.ids.learn(ledger_time, inner.env.now());
         }
         if self.unknown {
             return match code {
-                // The ledger's time moves on, and an earlier try may still arrive.
+                // The ledger time advances, and an earlier attempt may still arrive.
                 ErrorCode::RequestIdAhead => self.pause(Duration::ZERO).await,
                 _ => Err(self.give_up()),
             };
@@ -389,23 +404,23 @@ impl<'a> Tries<'a> {
             return Err(self.give_up());
         }
         self.replaced += 1;
-        self.id = inner.ids.mint(&inner.around);
+        self.id = inner.ids.generate(&inner.env);
         Ok(())
     }
 
-    /// Goes on to the leader that was named, else to the next endpoint; waits after a full round.
-    async fn again(
+    /// Selects the reported leader, or else the next endpoint. Backs off after a full round.
+    async fn prepare_retry(
         &mut self,
         leader: Option<usize>,
-        line: &Line,
+        channel: &NodeChannel,
         wait: Duration,
     ) -> Result<(), Error> {
         let count = self.inner.endpoints.len();
-        let others = (1..=count).map(|step| (line.at + step) % count);
+        let others = (1..=count).map(|step| (channel.index + step) % count);
         let next = leader
             .into_iter()
             .chain(others)
-            .find(|at| !self.blamed.contains(at));
+            .find(|index| !self.excluded.contains(index));
         let Some(next) = next else {
             return Err(self.give_up());
         };
@@ -421,10 +436,10 @@ impl<'a> Tries<'a> {
     }
 
     /// # Errors
-    /// When the deadline would come first.
+    /// Fails if the deadline would pass during the backoff.
     async fn pause(&mut self, at_least: Duration) -> Result<(), Error> {
-        let wait = self.backoff.next(&self.inner.around, at_least);
-        if Instant::now() + wait + RETRY_LEAST >= self.deadline {
+        let wait = self.backoff.next(&self.inner.env, at_least);
+        if Instant::now() + wait + RETRY_TIME_MIN >= self.deadline {
             return Err(self.give_up());
         }
         tokio::time::sleep(wait).await;
@@ -432,33 +447,34 @@ impl<'a> Tries<'a> {
     }
 
     fn outcome_is_unknown(&self) -> bool {
-        self.unknown && self.kind == Kind::Change
+        self.unknown && self.kind == CallKind::Change
     }
 
     fn give_up(&mut self) -> Error {
-        let seen = std::mem::take(&mut self.seen);
-        let last = seen
+        let failures = std::mem::take(&mut self.failures);
+        let last = failures
             .last
             .unwrap_or_else(|| "the deadline had passed".to_owned());
         if self.outcome_is_unknown() {
             let request_id = self.id;
-            // An answer came and was not believed: that is what the caller must look into.
-            let last = match seen.unproven {
+            // A response arrived but failed verification, which is what the caller must
+            // investigate.
+            let last = match failures.unproven {
                 Some((endpoint, problem)) => format!("UNPROVEN: `{endpoint}`: {problem}"),
                 None => last,
             };
             return Error::OutcomeUnknown { request_id, last };
         }
-        match seen {
-            Seen {
+        match failures {
+            Failures {
                 unproven: Some((endpoint, problem)),
                 ..
             } => Error::Unproven { endpoint, problem },
-            Seen {
+            Failures {
                 stale: Some((seen, problem)),
                 ..
             } => Error::Stale { seen, problem },
-            Seen {
+            Failures {
                 withheld: Some(write_seq),
                 ..
             } => Error::Withheld { write_seq },
@@ -467,7 +483,7 @@ impl<'a> Tries<'a> {
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for AttemptError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Status {
@@ -477,7 +493,7 @@ impl fmt::Display for Trouble {
                 ..
             } => write!(f, "{name}: `{endpoint}`: {message}"),
             Self::Status { name, message, .. } => write!(f, "{name}: {message}"),
-            Self::Doubt(doubt) => fmt::Display::fmt(doubt, f),
+            Self::Verification(error) => fmt::Display::fmt(error, f),
         }
     }
 }

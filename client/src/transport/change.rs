@@ -1,4 +1,4 @@
-//! Requests that change something: the entry they make, and the seal that their callers wait for.
+//! State-changing calls: verifies the entry that they create and waits for its seal.
 
 use std::sync::Arc;
 
@@ -9,62 +9,64 @@ use candor_proto::audit_v1::get_receipt_request::Entry as Wanted;
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
-use crate::error::{Doubt, Error};
+use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
 use crate::request::options::{ChangeOptions, WaitFor};
 use crate::response::recorded::Recorded;
-use crate::transport::call::Kind;
-use crate::transport::endpoint::Line;
+use crate::transport::call::CallKind;
+use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::verify::change::refusal;
 use crate::verify::entry::recorded;
 use crate::verify::own_entry::own_entry;
 
-/// The parts that replies to changes have in common.
-pub(crate) struct Made {
+/// The parts common to all responses to state changes.
+pub(crate) struct ChangeResponse {
     pub(crate) recorded: Option<wire::Recorded>,
     pub(crate) checkpoint: Option<wire::CheckpointProof>,
     pub(crate) refused: Option<wire::Refused>,
 }
 
 impl Inner {
-    /// A request whose outcome is one entry or a refusal; `check` compares the entry with what was
-    /// asked and says what it did.
+    /// Sends a request whose outcome is one entry or a refusal. `check` compares the entry with the
+    /// request and returns its effect.
     pub(crate) async fn change<R, T, SF>(
         &self,
         op: Op,
         subject: &Subject,
         options: ChangeOptions,
-        send: impl Fn(Line, RequestId) -> SF + Send,
+        send: impl Fn(NodeChannel, RequestId) -> SF + Send,
         check: impl Fn(&Entry) -> Result<T, Unproven> + Send + Sync,
     ) -> Result<(Recorded, T), Error>
     where
-        R: Into<Made> + Send,
+        R: Into<ChangeResponse> + Send,
         T: Send,
         SF: Future<Output = Result<Response<R>, Status>> + Send,
     {
         let check = &check;
-        let judge = |line: Line, request_id: RequestId, reply: R| async move {
-            let made = reply.into();
-            self.learn_time(made.recorded.as_ref());
-            let under = self.establish(&line, made.checkpoint.as_ref()).await?;
-            let asked = self.asked(subject, request_id);
-            let own = own_entry(&asked, made.recorded.as_ref(), under.as_ref())?;
-            if let Some(refused) = &made.refused {
+        let verify = |channel: NodeChannel, request_id: RequestId, response: R| async move {
+            let changed = response.into();
+            self.observe_time(changed.recorded.as_ref());
+            let checkpoint = self
+                .verify_checkpoint(&channel, changed.checkpoint.as_ref())
+                .await?;
+            let context = self.request_context(subject, request_id);
+            let own = own_entry(&context, changed.recorded.as_ref(), checkpoint.as_ref())?;
+            if let Some(refused) = &changed.refused {
                 return Err(refusal(&own.entry, refused, op));
             }
-            let did = check(&own.entry)?;
-            Ok::<_, Doubt>((own, did))
+            let effect = check(&own.entry)?;
+            Ok::<_, VerificationError>((own, effect))
         };
         let deadline = self.deadline(options.timeout);
-        let made = self.call(Kind::Change, deadline, send, judge).await?;
-        let (own, did) = made.answer;
-        Ok((self.settle(own, options.wait_for, deadline).await?, did))
+        let changed = self.call(CallKind::Change, deadline, send, verify).await?;
+        let (own, effect) = changed.value;
+        Ok((self.settle(own, options.wait_for, deadline).await?, effect))
     }
 
-    /// Waits for the seal that was asked for, as long as there is time. What is committed stays so:
-    /// when the seal does not come, the entry is returned without it.
+    /// Waits until the deadline for the requested seal. A committed entry stays committed, so if
+    /// the seal does not arrive, the entry is returned without it.
     pub(crate) async fn settle(
         &self,
         recorded: Recorded,
@@ -78,10 +80,13 @@ impl Inner {
         let wanted = Wanted::Seq(recorded.seq().0);
         match self.receipt(&wanted, None, Some(deadline)).await {
             Ok(sealed) if sealed.line == recorded.line => Ok(Recorded { replayed, ..sealed }),
-            // Another entry is proved to stand there: the first answer was false.
+            // A different entry is proved to be at that position, so the first response was false.
             Ok(_) => {
-                let last = format!("entry {} was shown in two versions", recorded.seq());
-                self.blames.add(None, last.clone());
+                let last = format!(
+                    "entry {} was returned in two different versions",
+                    recorded.seq()
+                );
+                self.penalties.add(None, last.clone());
                 match recorded.entry.request_id {
                     Some(request_id) => Err(Error::OutcomeUnknown { request_id, last }),
                     None => Ok(recorded),
@@ -92,36 +97,38 @@ impl Inner {
         }
     }
 
-    /// One entry with its proof: under this very checkpoint, when one is given. The node waits for the
-    /// seal.
+    /// Reads an entry with its proof, against exactly the given checkpoint if there is one. The
+    /// node waits for the seal.
     pub(crate) async fn receipt(
         &self,
         wanted: &Wanted,
-        under: Option<&Arc<VerifiedCheckpoint>>,
+        checkpoint: Option<&Arc<VerifiedCheckpoint>>,
         deadline: Option<Instant>,
     ) -> Result<Recorded, Error> {
-        let send = |line: Line, _| {
-            let line = line.knowing(under);
-            let request = line.request(wire::GetReceiptRequest {
+        let send = |channel: NodeChannel, _| {
+            let channel = channel.announcing(checkpoint);
+            let request = channel.request(wire::GetReceiptRequest {
                 entry: Some(wanted.clone()),
-                known_size: line.known_size(),
+                known_size: channel.known_size(),
             });
-            async move { line.audit().get_receipt(request).await }
+            async move { channel.audit().get_receipt(request).await }
         };
-        let judge = |line: Line, _, reply: wire::GetReceiptResponse| async move {
-            let line = line.knowing(under);
-            let shown = self.establish(&line, reply.checkpoint.as_ref()).await?;
-            let found = recorded(reply.proof.as_ref(), shown.as_ref())?;
-            let sealed = found.sealed.as_ref();
-            let sealed = sealed.ok_or(Unproven::Missing("the path of the entry"))?;
-            if let Some(under) = under {
+        let verify = |channel: NodeChannel, _, response: wire::GetReceiptResponse| async move {
+            let channel = channel.announcing(checkpoint);
+            let verified = self
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let fetched = recorded(response.proof.as_ref(), verified.as_ref())?;
+            let sealed = fetched.sealed.as_ref();
+            let sealed = sealed.ok_or(Unproven::Missing("the entry's inclusion path"))?;
+            if let Some(checkpoint) = checkpoint {
                 let size = sealed.checkpoint.size();
-                same("the checkpoint's size", under.size(), size)?;
+                same("the checkpoint's size", checkpoint.size(), size)?;
             }
             match wanted {
-                Wanted::Seq(seq) => same("the entry's seq", Seq(*seq), found.seq())?,
+                Wanted::Seq(seq) => same("the entry's seq", Seq(*seq), fetched.seq())?,
                 Wanted::RequestId(id) => {
-                    let request_id = found.entry.request_id.map(|id| id.to_string());
+                    let request_id = fetched.entry.request_id.map(|id| id.to_string());
                     same(
                         "the entry's request id",
                         id,
@@ -129,8 +136,8 @@ impl Inner {
                     )?;
                 }
             }
-            Ok(found)
+            Ok(fetched)
         };
-        self.read(deadline, send, judge).await
+        self.read(deadline, send, verify).await
     }
 }

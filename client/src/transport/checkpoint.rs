@@ -1,4 +1,4 @@
-//! From a reply's `CheckpointProof` to a checkpoint that may be believed.
+//! Turns the `CheckpointProof` in a response into a verified checkpoint.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,18 +7,18 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::tree::{NodeHash, verify_consistency};
 use candor_proto::audit_v1::{CheckpointProof, GetConsistencyRequest};
 
-use crate::error::Doubt;
+use crate::error::VerificationError;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::entry::hashes;
 use crate::proof::misbehaviour::Misbehaviour;
 use crate::proof::unproven::Unproven;
-use crate::transport::endpoint::Line;
+use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 
-/// How long an endpoint may take over a consistency path, while other answers wait for it.
+/// Timeout for fetching a consistency proof. It is short because other responses wait for it.
 const LINK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The root that a log had at a size.
+/// A log's root hash at a given size.
 #[derive(Clone, Copy)]
 struct TreeHead {
     size: TreeSize,
@@ -33,170 +33,198 @@ impl TreeHead {
         }
     }
 
-    /// Proves that this one, which is known, and the one shown are of one log.
-    fn link(self, shown: Self, path: &[NodeHash]) -> Result<(), Unproven> {
-        let (old, new) = if self.size <= shown.size {
-            (self, shown)
+    /// Proves that this known tree head and a received one belong to the same log.
+    fn link(self, received: Self, path: &[NodeHash]) -> Result<(), Unproven> {
+        let (old, new) = if self.size <= received.size {
+            (self, received)
         } else {
-            (shown, self)
+            (received, self)
         };
         verify_consistency(old.size, &old.root, new.size, &new.root, path)
-            .map_err(|_| self.not_linked(shown))
+            .map_err(|_| self.not_linked(received))
     }
 
-    fn not_linked(self, shown: Self) -> Unproven {
-        let (known, shown) = (self.size, shown.size);
-        Unproven::Consistency { known, shown }
+    fn not_linked(self, received: Self) -> Unproven {
+        let (known, received) = (self.size, received.size);
+        Unproven::Consistency {
+            known,
+            shown: received,
+        }
     }
 }
 
 impl Inner {
-    /// Verifies the checkpoint of a reply: signatures under the policy, and consistency with what
-    /// is remembered. `line.known` is what the request told the endpoint.
+    /// Verifies a response's checkpoint: its signatures against the trust policy, and its
+    /// consistency with the stored checkpoints. `channel.known` is the checkpoint that the request
+    /// announced.
     ///
-    /// The answer may be older than the newest that is remembered by now, never older than what was
-    /// remembered when the request was sent.
-    pub(crate) async fn establish(
+    /// The result may be older than the latest stored checkpoint, but never older than the one
+    /// known when the request was sent.
+    pub(crate) async fn verify_checkpoint(
         &self,
-        line: &Line,
+        channel: &NodeChannel,
         proof: Option<&CheckpointProof>,
-    ) -> Result<Option<Arc<VerifiedCheckpoint>>, Doubt> {
+    ) -> Result<Option<Arc<VerifiedCheckpoint>>, VerificationError> {
         let Some(proof) = proof else {
             return Ok(None);
         };
         let size = TreeSize(proof.size);
         if proof.note.is_empty() {
-            let known = line.known.as_ref().filter(|known| known.size() == size);
+            let known = channel.known.as_ref().filter(|known| known.size() == size);
             let known = known.ok_or(Unproven::Missing("the checkpoint's note"))?;
             return Ok(Some(Arc::clone(known)));
         }
-        if let Some(accepted) = self.seen(line, size, &proof.note) {
+        if let Some(accepted) = self.already_verified(channel, size, &proof.note) {
             return Ok(Some(accepted));
         }
-        let _advance = self.memory.advance.lock().await;
-        // Another call may have proved this very checkpoint meanwhile.
-        if let Some(accepted) = self.seen(line, size, &proof.note) {
+        let _advance = self.checkpoints.advance.lock().await;
+        // Another call may have verified this checkpoint in the meantime.
+        if let Some(accepted) = self.already_verified(channel, size, &proof.note) {
             return Ok(Some(accepted));
         }
-        self.prove(line, proof).await.map(Some)
+        self.prove(channel, proof).await.map(Some)
     }
 
-    /// An accepted checkpoint of this text that is not older than what the request knew.
-    fn seen(&self, line: &Line, size: TreeSize, note: &[u8]) -> Option<Arc<VerifiedCheckpoint>> {
-        let accepted = self.memory.accepted(size, note);
-        accepted.filter(|accepted| accepted.size().0 >= line.known_size())
+    /// Returns the already verified checkpoint with this text, unless it is older than the one that
+    /// the request announced.
+    fn already_verified(
+        &self,
+        channel: &NodeChannel,
+        size: TreeSize,
+        note: &[u8],
+    ) -> Option<Arc<VerifiedCheckpoint>> {
+        let accepted = self.checkpoints.accepted(size, note);
+        accepted.filter(|accepted| accepted.size().0 >= channel.known_size())
     }
 
-    /// Proves a checkpoint that is new to this client. The caller holds `advance`.
+    /// Verifies a checkpoint that is new to this client. The caller holds `advance`.
     async fn prove(
         &self,
-        line: &Line,
+        channel: &NodeChannel,
         proof: &CheckpointProof,
-    ) -> Result<Arc<VerifiedCheckpoint>, Doubt> {
-        let checkpoint = match self.trust.accept_following(line, &proof.note).await {
-            // From before a change of members that this client has followed.
-            Err(Unproven::Quorum(_)) if proof.size < line.known_size() => {
-                let (shown, known) = (TreeSize(proof.size), TreeSize(line.known_size()));
-                return Err(Doubt::Behind { shown, known });
+    ) -> Result<Arc<VerifiedCheckpoint>, VerificationError> {
+        let checkpoint = match self.trust.accept_following(channel, &proof.note).await {
+            // The checkpoint predates a membership change that this client has already followed.
+            Err(Unproven::Quorum(_)) if proof.size < channel.known_size() => {
+                let (received, known) = (TreeSize(proof.size), TreeSize(channel.known_size()));
+                return Err(VerificationError::Behind { received, known });
             }
             accepted => accepted?,
         };
-        let shown = TreeHead::of(&checkpoint);
-        if shown.size != TreeSize(proof.size) {
-            return Err(Unproven::differs("the checkpoint's size", proof.size, shown.size).into());
+        let received = TreeHead::of(&checkpoint);
+        if received.size != TreeSize(proof.size) {
+            return Err(
+                Unproven::differs("the checkpoint's size", proof.size, received.size).into(),
+            );
         }
-        if let Some((held, why)) = self.memory.contradiction(&checkpoint) {
-            let found = Misbehaviour::of_two(why, &held, &checkpoint);
-            return Err(Doubt::Misbehaviour(Box::new(found)));
+        if let Some((stored, explanation)) = self.checkpoints.contradiction(&checkpoint) {
+            let misbehaviour = Misbehaviour::of_two(explanation, &stored, &checkpoint);
+            return Err(VerificationError::Misbehaviour(Box::new(misbehaviour)));
         }
-        match self.memory.newest() {
-            None => self.link_to_pins(line, shown).await?,
+        match self.checkpoints.newest() {
+            None => self.link_to_pins(channel, received).await?,
             Some(newest) => {
-                refuse_behind(line, shown, proof)?;
-                let told = newest.size().0 == line.known_size();
-                let sent = told.then_some(proof.consistency.as_slice());
-                self.link(line, TreeHead::of(&newest), shown, sent).await?;
+                reject_lagging(channel, received, proof)?;
+                let is_announced = newest.size().0 == channel.known_size();
+                let sent = is_announced.then_some(proof.consistency.as_slice());
+                self.link(channel, TreeHead::of(&newest), received, sent)
+                    .await?;
             }
         }
         let checkpoint = Arc::new(checkpoint);
-        self.memory.admit(&checkpoint, self.around.now())?;
+        self.checkpoints.admit(&checkpoint, self.env.now())?;
         Ok(checkpoint)
     }
 
-    /// Roots that the policy pins count as remembered from the start, and so does that of a remembered
-    /// checkpoint which the policy does not accept any more.
-    async fn link_to_pins(&self, line: &Line, shown: TreeHead) -> Result<(), Doubt> {
-        let pins = self.trust.given.pins().iter();
+    /// Checks consistency with the roots that count as known from the start: those pinned in the
+    /// trust policy, and that of a stored checkpoint which the policy no longer accepts.
+    async fn link_to_pins(
+        &self,
+        channel: &NodeChannel,
+        received: TreeHead,
+    ) -> Result<(), VerificationError> {
+        let pins = self.trust.configured.pins().iter();
         let pins = pins.filter(|pin| pin.origin == self.origin);
         let pins = pins.map(|pin| (pin.size, pin.root));
-        for (size, root) in pins.chain(self.memory.former()) {
-            if shown.size < size {
-                let (shown, known) = (shown.size, size);
-                return Err(Doubt::Behind { shown, known });
+        for (size, root) in pins.chain(self.checkpoints.former()) {
+            if received.size < size {
+                let (received, known) = (received.size, size);
+                return Err(VerificationError::Behind { received, known });
             }
             let known = TreeHead { size, root };
-            self.link(line, known, shown, None).await?;
+            self.link(channel, known, received, None).await?;
         }
         Ok(())
     }
 
-    /// Proves that what is known and what is shown are of one log. `sent` is the path of the reply,
-    /// when it is the one between these two; otherwise the endpoint is asked for it.
+    /// Proves that the known and the received tree head belong to the same log. `sent` is the
+    /// response's consistency proof, if it links these two. Otherwise the proof is fetched from the
+    /// endpoint.
     async fn link(
         &self,
-        line: &Line,
+        channel: &NodeChannel,
         known: TreeHead,
-        shown: TreeHead,
+        received: TreeHead,
         sent: Option<&[bytes::Bytes]>,
-    ) -> Result<(), Doubt> {
+    ) -> Result<(), VerificationError> {
         let path = match sent {
             Some(path) => hashes(path)?,
-            None => consistency_path(line, known.size, shown.size)
+            None => consistency_path(channel, known.size, received.size)
                 .await
-                .ok_or_else(|| known.not_linked(shown))?,
+                .ok_or_else(|| known.not_linked(received))?,
         };
-        Ok(known.link(shown, &path)?)
+        Ok(known.link(received, &path)?)
     }
 }
 
-/// Two checkpoints are proved to be of one log by this path between their sizes.
+/// Verifies with a consistency proof that two checkpoints belong to the same log.
 pub(crate) fn consistent(
-    one: &VerifiedCheckpoint,
-    other: &VerifiedCheckpoint,
+    first: &VerifiedCheckpoint,
+    second: &VerifiedCheckpoint,
     path: &[bytes::Bytes],
-) -> Result<(), Doubt> {
-    if let Some(why) = one.contradicts(other) {
-        let found = Misbehaviour::of_two(why, one, other);
-        return Err(Doubt::Misbehaviour(Box::new(found)));
+) -> Result<(), VerificationError> {
+    if let Some(explanation) = first.contradicts(second) {
+        let misbehaviour = Misbehaviour::of_two(explanation, first, second);
+        return Err(VerificationError::Misbehaviour(Box::new(misbehaviour)));
     }
-    Ok(TreeHead::of(one).link(TreeHead::of(other), &hashes(path)?)?)
+    Ok(TreeHead::of(first).link(TreeHead::of(second), &hashes(path)?)?)
 }
 
-/// An endpoint that shows less than the request said it knows is behind. That is no alarm: nothing of
-/// it is accepted. A path that it adds must be right.
-fn refuse_behind(line: &Line, shown: TreeHead, proof: &CheckpointProof) -> Result<(), Doubt> {
-    let told = line.known.as_deref().map(TreeHead::of);
-    let Some(told) = told.filter(|told| shown.size < told.size) else {
+/// Rejects a checkpoint smaller than the one that the request announced. The endpoint is merely
+/// lagging, which is harmless, but any consistency proof that it sent must be valid.
+fn reject_lagging(
+    channel: &NodeChannel,
+    received: TreeHead,
+    proof: &CheckpointProof,
+) -> Result<(), VerificationError> {
+    let announced = channel.known.as_deref().map(TreeHead::of);
+    let Some(announced) = announced.filter(|announced| received.size < announced.size) else {
         return Ok(());
     };
     let path = hashes(&proof.consistency)?;
     if !path.is_empty() {
-        told.link(shown, &path)?;
+        announced.link(received, &path)?;
     }
-    let (shown, known) = (shown.size, told.size);
-    Err(Doubt::Behind { shown, known })
+    let (received, known) = (received.size, announced.size);
+    Err(VerificationError::Behind { received, known })
 }
 
-async fn consistency_path(line: &Line, one: TreeSize, other: TreeSize) -> Option<Vec<NodeHash>> {
-    if one == other {
+async fn consistency_path(
+    channel: &NodeChannel,
+    first: TreeSize,
+    second: TreeSize,
+) -> Option<Vec<NodeHash>> {
+    if first == second {
         return Some(Vec::new());
     }
-    let mut line = line.clone();
-    line.timeout = line.timeout.min(LINK_TIMEOUT);
-    let request = line.request(GetConsistencyRequest {
-        old_size: one.min(other).0,
-        new_size: one.max(other).0,
+    let mut channel = channel.clone();
+    channel.timeout = channel.timeout.min(LINK_TIMEOUT);
+    let request = channel.request(GetConsistencyRequest {
+        old_size: first.min(second).0,
+        new_size: first.max(second).0,
     });
-    let reply = line.answer(line.audit().get_consistency(request)).await;
-    hashes(&reply.ok()?.path).ok()
+    let response = channel
+        .response(channel.audit().get_consistency(request))
+        .await;
+    hashes(&response.ok()?.path).ok()
 }

@@ -1,8 +1,8 @@
-//! The newest verified checkpoint, and the chain of those before it.
+//! Stores the latest verified checkpoint and its recent predecessors.
 //!
-//! A client believes one history. Each checkpoint it accepts is proved consistent with the newest
-//! one it has accepted before, so that a log that was rolled back, or forked for this client, is
-//! found out. What is remembered never moves back; on disk, it holds across runs.
+//! A client accepts only one history. Each new checkpoint is proved consistent with the latest one
+//! accepted before, which detects a log that was rolled back or forked for this client. The stored
+//! checkpoint never moves back, and the file preserves it across runs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,51 +20,51 @@ use crate::atomic_file;
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::Unproven;
-use crate::transport::trust::Trust;
+use crate::transport::trust::TrustStore;
 
-/// Checkpoints kept in memory: answers to requests that were under way together lie under a few
-/// neighbouring ones. Each is 31 KiB: 2 MiB.
+/// Checkpoints held in memory, because concurrent responses refer to a few neighbouring ones. At 31
+/// KiB each, they take 2 MiB.
 const RECENT_MAX: usize = 64;
 
-/// Least time between two writes of the file: one of 31 KiB with its fsync.
+/// Minimum interval between writes of the file, each of which costs 31 KiB and an fsync.
 const WRITE_INTERVAL_US: u64 = 1_000_000;
 
-/// What is remembered.
-pub(crate) struct Memory {
+/// The checkpoints that a client has verified.
+pub(crate) struct CheckpointStore {
     file: Option<PathBuf>,
-    /// Size and root of the remembered checkpoint when other members signed it than the policy names:
-    /// it proves nothing any more, but the log must continue it.
+    /// Size and root of the checkpoint in the file, if its signers are not the members in the trust
+    /// policy. It no longer proves anything, but the log must still extend it.
     former: Option<(TreeSize, NodeHash)>,
-    /// Held for moments, never across a wait.
-    remembered: Mutex<Remembered>,
-    /// Held by the call that proves a new checkpoint against the newest: meanwhile none may take its
-    /// place.
+    /// Locked only briefly, never across an await.
+    state: Mutex<State>,
+    /// Held while a call verifies a new checkpoint against the latest, so that the latest cannot
+    /// change meanwhile.
     pub(crate) advance: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct Remembered {
-    /// By size; all proved consistent with each other. The last is the newest.
+struct State {
+    /// Mutually consistent checkpoints by size. The last is the latest.
     recent: BTreeMap<TreeSize, Arc<VerifiedCheckpoint>>,
-    /// Size in the file, and when it was written.
+    /// The size in the file, and the time when it was written.
     written: Option<(TreeSize, Micros)>,
 }
 
-impl Memory {
-    /// Reads the file, when there is one.
+impl CheckpointStore {
+    /// Loads the checkpoint file, if there is one.
     ///
     /// # Errors
-    /// [`Error::Memory`] when the file cannot be read, or the policy does not accept what it says.
-    pub(crate) fn open(file: Option<PathBuf>, trust: &Trust) -> Result<Self, Error> {
-        let (mut found, mut former) = (Remembered::default(), None);
+    /// [`Error::Memory`] if the file is unreadable or the trust policy rejects it.
+    pub(crate) fn open(file: Option<PathBuf>, trust: &TrustStore) -> Result<Self, Error> {
+        let (mut state, mut former) = (State::default(), None);
         if let Some(path) = &file
             && let Some(note) = read(path)?
         {
-            match trust.accept_own(note.as_bytes()) {
+            match trust.accept_saved(note.as_bytes()) {
                 Ok(checkpoint) => {
                     let size = checkpoint.size();
-                    found.recent.insert(size, Arc::new(checkpoint));
-                    found.written = Some((size, Micros(0)));
+                    state.recent.insert(size, Arc::new(checkpoint));
+                    state.written = Some((size, Micros(0)));
                 }
                 Err(Unproven::Quorum(_)) => former = head_of(note.as_bytes()),
                 Err(problem) => return Err(unusable(path, problem)),
@@ -73,42 +73,43 @@ impl Memory {
         Ok(Self {
             file,
             former,
-            remembered: Mutex::new(found),
+            state: Mutex::new(state),
             advance: tokio::sync::Mutex::new(()),
         })
     }
 
-    /// What the log must continue although nobody vouches for it any more.
+    /// The tree head that the log must extend, although the trust policy no longer accepts its
+    /// signers.
     pub(crate) fn former(&self) -> Option<(TreeSize, NodeHash)> {
         self.former
     }
 
-    /// The newest checkpoint accepted so far.
+    /// The latest checkpoint accepted so far.
     pub(crate) fn newest(&self) -> Option<Arc<VerifiedCheckpoint>> {
         self.lock().recent.values().next_back().cloned()
     }
 
-    /// The accepted checkpoint with this very text, whatever follows it in the note.
+    /// Returns the accepted checkpoint with exactly this text, regardless of the note's signatures.
     pub(crate) fn accepted(&self, size: TreeSize, note: &[u8]) -> Option<Arc<VerifiedCheckpoint>> {
-        let remembered = self.lock();
-        let held = remembered.recent.get(&size)?;
-        let signatures = note.strip_prefix(held.note().text.as_bytes())?;
-        signatures.starts_with(b"\n").then(|| Arc::clone(held))
+        let state = self.lock();
+        let stored = state.recent.get(&size)?;
+        let signatures = note.strip_prefix(stored.note().text.as_bytes())?;
+        signatures.starts_with(b"\n").then(|| Arc::clone(stored))
     }
 
-    /// A remembered checkpoint that contradicts this one, and why.
+    /// Finds a stored checkpoint that contradicts this one, with the explanation.
     pub(crate) fn contradiction(
         &self,
         checkpoint: &VerifiedCheckpoint,
     ) -> Option<(Arc<VerifiedCheckpoint>, String)> {
-        let remembered = self.lock();
-        remembered.recent.values().find_map(|held| {
-            let why = held.contradicts(checkpoint)?;
-            Some((Arc::clone(held), why))
+        let state = self.lock();
+        state.recent.values().find_map(|stored| {
+            let explanation = stored.contradicts(checkpoint)?;
+            Some((Arc::clone(stored), explanation))
         })
     }
 
-    /// Takes in a checkpoint that was proved consistent with the newest.
+    /// Stores a checkpoint that was proved consistent with the latest.
     ///
     /// # Errors
     /// [`Error::Memory`] when the file cannot be written.
@@ -117,48 +118,44 @@ impl Memory {
         checkpoint: &Arc<VerifiedCheckpoint>,
         now: Micros,
     ) -> Result<(), Error> {
-        let mut remembered = self.lock();
-        let recent = &mut remembered.recent;
+        let mut state = self.lock();
+        let recent = &mut state.recent;
         recent.insert(checkpoint.size(), Arc::clone(checkpoint));
         while recent.len() > RECENT_MAX {
             recent.pop_first();
         }
-        let due = remembered
+        let due = state
             .written
             .is_none_or(|(_, at)| at.0.saturating_add(WRITE_INTERVAL_US) <= now.0);
         if due {
-            self.write(&mut remembered, now)
+            self.write(&mut state, now)
         } else {
             Ok(())
         }
     }
 
-    /// Writes the newest to the file, unless it is there.
+    /// Writes the latest checkpoint to the file, unless it is already there.
     pub(crate) fn flush(&self, now: Micros) -> Result<(), Error> {
         self.write(&mut self.lock(), now)
     }
 
-    fn write(&self, remembered: &mut Remembered, now: Micros) -> Result<(), Error> {
-        let (Some(path), Some(newest)) = (&self.file, remembered.recent.values().next_back())
-        else {
+    fn write(&self, state: &mut State, now: Micros) -> Result<(), Error> {
+        let (Some(path), Some(newest)) = (&self.file, state.recent.values().next_back()) else {
             return Ok(());
         };
-        if remembered
-            .written
-            .is_some_and(|(size, _)| size >= newest.size())
-        {
+        if state.written.is_some_and(|(size, _)| size >= newest.size()) {
             return Ok(());
         }
         atomic_file::replace(path, newest.note().encode().as_bytes())
             .map_err(|error| unusable(path, error))?;
-        remembered.written = Some((newest.size(), now));
+        state.written = Some((newest.size(), now));
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Remembered> {
-        self.remembered
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state
             .lock()
-            .expect("invariant: nothing panics while holding it")
+            .expect("invariant: no code panics while holding this lock")
     }
 }
 
@@ -168,8 +165,8 @@ fn head_of(note: &[u8]) -> Option<(TreeSize, NodeHash)> {
     Some((checkpoint.size, checkpoint.root))
 }
 
-/// An editor may have saved the file again. No line of a checkpoint ends with a blank, so without those
-/// it is the signed text, or its signatures fail.
+/// Reads the file, tolerating changes by an editor. No checkpoint line ends in whitespace, so the
+/// trimmed text is either the signed text or fails verification.
 fn read(path: &Path) -> Result<Option<String>, Error> {
     match fs::read(path) {
         Ok(bytes) => match text::read(&bytes) {
@@ -181,7 +178,10 @@ fn read(path: &Path) -> Result<Option<String>, Error> {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "takes what callers have")]
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "accepts both values and references"
+)]
 fn unusable(path: &Path, problem: impl ToString) -> Error {
     Error::Memory {
         path: path.to_owned(),

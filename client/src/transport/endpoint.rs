@@ -1,4 +1,4 @@
-//! The nodes a client knows, and which one to ask.
+//! The nodes that a client knows, and the choice among them.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,56 +17,56 @@ use tonic::{Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::config::ConfigError;
-use crate::environment::{Surroundings, tls_from_environment};
+use crate::environment::{Environment, tls_from_environment};
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::transport::reachability::Reach;
+use crate::transport::reachability::Reachability;
 
-/// Longest reply that is read: 256 results of a batch would be 2 GiB at 8 MiB each, so a node stops
-/// a batch by bytes before this; one value of 8 MiB with its proof fits eight times.
-const REPLY_LEN_MAX: usize = 64 * 1024 * 1024;
+/// Maximum response size. A batch of 256 results at 8 MiB each would be 2 GiB, so a node truncates
+/// a batch by size before this limit. An 8 MiB value with its proof fits eight times.
+const RESPONSE_LEN_MAX: usize = 64 * 1024 * 1024;
 
-/// Longest HTTP/2 frame of a reply. Each costs a node a system call, and at the usual 16 KiB a
-/// checkpoint takes two and a batch many.
+/// Maximum HTTP/2 frame size of a response. Each frame costs the node a system call, and at the
+/// default 16 KiB a checkpoint takes two frames and a batch many.
 const FRAME_LEN_MAX: u32 = 256 * 1024;
 
-/// Leaders' addresses that are learnt beside the configured endpoints.
-const LEARNT_MAX: usize = 16;
+/// Limit on the number of endpoints, beyond which no more leader addresses are learned.
+const ENDPOINTS_MAX: usize = 16;
 
-/// How long connecting may take; a dead machine answers nothing at all.
+/// Timeout for connecting, because a machine that is down sends nothing at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// All known nodes; clones share them.
+/// All known nodes. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Endpoints {
-    around: Surroundings,
+    env: Environment,
     token: Option<MetadataValue<Ascii>>,
-    /// Held for moments, never across a wait.
+    /// Locked only briefly, never across an await.
     nodes: Arc<Mutex<Nodes>>,
 }
 
 struct Nodes {
     all: Vec<Node>,
-    /// Position of the leader if it can be reached, else of the node that answered last.
+    /// Index of the leader if it is reachable, or else of the node that responded last.
     preferred: usize,
 }
 
 struct Node {
     uri: String,
     channel: Channel,
-    reach: Reach,
+    reachability: Reachability,
 }
 
-/// One node, for one try.
+/// A channel to one node, with the settings for one attempt.
 #[derive(Clone)]
-pub(crate) struct Line {
+pub(crate) struct NodeChannel {
     /// `http://host:port` or `https://host:port`.
     pub(crate) uri: String,
-    /// Position among the endpoints.
-    pub(crate) at: usize,
-    /// What is left of the time for this try; travels as `grpc-timeout`.
+    /// Index among the endpoints.
+    pub(crate) index: usize,
+    /// The time remaining for this attempt, sent as `grpc-timeout`.
     pub(crate) timeout: Duration,
-    /// The newest remembered checkpoint when this try began; what the request tells the node.
+    /// The latest stored checkpoint when this attempt began. The request announces it to the node.
     pub(crate) known: Option<Arc<VerifiedCheckpoint>>,
     channel: Channel,
     token: Option<MetadataValue<Ascii>>,
@@ -74,71 +74,73 @@ pub(crate) struct Line {
 
 impl Endpoints {
     /// # Errors
-    /// No endpoint, one that is no address, or a token that no header can carry.
+    /// Fails if there is no endpoint, an address is invalid, or the token is not a valid header
+    /// value.
     pub(crate) fn new(
         uris: &[String],
         token: Option<&str>,
-        around: Surroundings,
+        env: Environment,
     ) -> Result<Self, ConfigError> {
-        let around = secured(uris, around)?;
+        let env = ensure_tls(uris, env)?;
         if uris.is_empty() {
             return Err(ConfigError::setting(
                 "endpoints",
-                "is empty: name at least one node",
+                "is empty: list at least one node",
             ));
         }
-        let all = uris.iter().map(|uri| Node::at(uri, &around));
+        let all = uris.iter().map(|uri| Node::new(uri, &env));
         let nodes = Nodes {
             all: all.collect::<Result<_, _>>()?,
             preferred: 0,
         };
         Ok(Self {
-            around,
+            env,
             token: token.map(bearer).transpose()?,
             nodes: Arc::new(Mutex::new(nodes)),
         })
     }
 
-    /// How many there are now.
+    /// The current number of endpoints.
     pub(crate) fn len(&self) -> usize {
         self.lock().all.len()
     }
 
-    /// Where to start: the leader if it can be reached, else the node that answered last.
+    /// The endpoint to try first: the leader if it is reachable, or else the node that responded
+    /// last.
     pub(crate) fn preferred(&self) -> usize {
         self.lock().preferred
     }
 
-    /// Whether the node at this position can be reached, as far as is known.
-    pub(crate) fn reach(&self, at: usize) -> Reach {
+    /// The known reachability of the node at this index.
+    pub(crate) fn reachability(&self, index: usize) -> Reachability {
         self.lock()
             .all
-            .get(at)
-            .map_or(Reach::Untried, |node| node.reach)
+            .get(index)
+            .map_or(Reachability::Untried, |node| node.reachability)
     }
 
-    pub(crate) fn set_reach(&self, at: usize, reach: Reach) {
-        if let Some(node) = self.lock().all.get_mut(at) {
-            node.reach = reach;
+    pub(crate) fn set_reachability(&self, index: usize, reachability: Reachability) {
+        if let Some(node) = self.lock().all.get_mut(index) {
+            node.reachability = reachability;
         }
     }
 
-    /// Calls start with the node at this position.
-    pub(crate) fn prefer(&self, at: usize) {
-        self.lock().preferred = at;
+    /// Makes calls start with the node at this index.
+    pub(crate) fn prefer(&self, index: usize) {
+        self.lock().preferred = index;
     }
 
-    /// The node at a position, counted round the list.
-    pub(crate) fn line(&self, at: usize, timeout: Duration) -> Line {
+    /// Returns a channel to the node at this index, wrapping around the list.
+    pub(crate) fn channel(&self, index: usize, timeout: Duration) -> NodeChannel {
         let nodes = self.lock();
-        let at = at.checked_rem(nodes.all.len()).unwrap_or(0);
+        let index = index.checked_rem(nodes.all.len()).unwrap_or(0);
         let node = nodes
             .all
-            .get(at)
-            .expect("invariant: there is an endpoint, and `at` is below");
-        Line {
+            .get(index)
+            .expect("invariant: the list is not empty and the index was reduced modulo its length");
+        NodeChannel {
             uri: node.uri.clone(),
-            at,
+            index,
             timeout,
             known: None,
             channel: node.channel.clone(),
@@ -146,68 +148,69 @@ impl Endpoints {
         }
     }
 
-    /// The position of a leader's `host:port`, learnt from a node; `None` when it cannot be used.
+    /// Adds a leader's `host:port` as reported by a node. Returns its index, or `None` if it cannot
+    /// be used.
     pub(crate) fn learn(&self, address: &str) -> Option<usize> {
         let mut nodes = self.lock();
-        // The members of a cluster all speak TLS, or none does.
+        // Either all members of a cluster use TLS or none does.
         let scheme = nodes
             .all
             .first()
             .and_then(|node| node.uri.split_once("://"));
         let scheme = scheme.map_or("http", |(scheme, _)| scheme);
         let uri = format!("{scheme}://{address}");
-        if let Some(at) = nodes.all.iter().position(|node| node.uri == uri) {
-            return Some(at);
+        if let Some(index) = nodes.all.iter().position(|node| node.uri == uri) {
+            return Some(index);
         }
-        let learnt = Node::at(&uri, &self.around).ok()?;
-        if nodes.all.len() >= LEARNT_MAX {
+        let learned = Node::new(&uri, &self.env).ok()?;
+        if nodes.all.len() >= ENDPOINTS_MAX {
             return None;
         }
-        nodes.all.push(learnt);
+        nodes.all.push(learned);
         Some(nodes.all.len() - 1)
     }
 
     fn lock(&self) -> MutexGuard<'_, Nodes> {
         self.nodes
             .lock()
-            .expect("invariant: nothing panics while holding it")
+            .expect("invariant: no code panics while holding this lock")
     }
 }
 
-impl Line {
+impl NodeChannel {
     pub(crate) fn cache(&self) -> CacheServiceClient<Whole> {
         CacheServiceClient::new(Whole(self.channel.clone()))
-            .max_decoding_message_size(REPLY_LEN_MAX)
-            .max_encoding_message_size(REPLY_LEN_MAX)
+            .max_decoding_message_size(RESPONSE_LEN_MAX)
+            .max_encoding_message_size(RESPONSE_LEN_MAX)
     }
 
     pub(crate) fn records(&self) -> RecordServiceClient<Whole> {
         RecordServiceClient::new(Whole(self.channel.clone()))
-            .max_decoding_message_size(REPLY_LEN_MAX)
-            .max_encoding_message_size(REPLY_LEN_MAX)
+            .max_decoding_message_size(RESPONSE_LEN_MAX)
+            .max_encoding_message_size(RESPONSE_LEN_MAX)
     }
 
     pub(crate) fn audit(&self) -> AuditServiceClient<Whole> {
         AuditServiceClient::new(Whole(self.channel.clone()))
-            .max_decoding_message_size(REPLY_LEN_MAX)
+            .max_decoding_message_size(RESPONSE_LEN_MAX)
     }
 
     pub(crate) fn cluster(&self) -> ClusterServiceClient<Whole> {
         ClusterServiceClient::new(Whole(self.channel.clone()))
     }
 
-    /// The same for a request that tells the node of this checkpoint instead.
-    pub(crate) fn knowing(mut self, checkpoint: Option<&Arc<VerifiedCheckpoint>>) -> Self {
+    /// Announces this checkpoint to the node instead, if one is given.
+    pub(crate) fn announcing(mut self, checkpoint: Option<&Arc<VerifiedCheckpoint>>) -> Self {
         self.known = checkpoint.cloned().or(self.known);
         self
     }
 
-    /// Size of what the node is told to be known; 0 when nothing is.
+    /// The size of the announced checkpoint, or 0 if there is none.
     pub(crate) fn known_size(&self) -> u64 {
         self.known.as_ref().map_or(0, |known| known.size().0)
     }
 
-    /// A message with the deadline and the token.
+    /// Wraps a message in a request with the timeout and the token.
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.timeout);
@@ -219,55 +222,55 @@ impl Line {
         request
     }
 
-    /// The node's answer to one try, as it came.
-    pub(crate) async fn answer<R>(
+    /// Awaits the node's response to one attempt, without verifying it.
+    pub(crate) async fn response<R>(
         &self,
         sent: impl Future<Output = Result<Response<R>, Status>>,
     ) -> Result<R, Error> {
         match tokio::time::timeout(self.timeout, sent).await {
-            Ok(Ok(reply)) => Ok(reply.into_inner()),
-            Ok(Err(status)) => Err(self.refused(&status)),
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) => Err(self.to_error(&status)),
             Err(_) => {
-                let last = format!("`{}` did not answer in {:?}", self.uri, self.timeout);
+                let last = format!("`{}` timed out after {:?}", self.uri, self.timeout);
                 Err(Error::Unavailable { last })
             }
         }
     }
 
-    fn refused(&self, status: &Status) -> Error {
+    fn to_error(&self, status: &Status) -> Error {
         let details = status.get_error_details();
         match details.error_info() {
             Some(info) => Error::Rejected {
                 code: info.reason.clone(),
                 message: status.message().to_owned(),
-                field: field_at_fault(&details),
+                field: invalid_field(&details),
                 endpoint: self.uri.clone(),
             },
             None => Error::Unavailable {
-                last: format!("`{}`: {}", self.uri, told(status, &self.uri)),
+                last: format!("`{}`: {}", self.uri, describe_status(status, &self.uri)),
             },
         }
     }
 }
 
-/// What a status says, and what lies at the bottom of it: a certificate that has expired, say.
-fn told(status: &Status, uri: &str) -> String {
+/// Formats a status with its root cause, such as an expired certificate.
+fn describe_status(status: &Status, uri: &str) -> String {
     let mut cause = std::error::Error::source(status);
     while let Some(deeper) = cause.and_then(std::error::Error::source) {
         cause = Some(deeper);
     }
     let cause = cause.map(ToString::to_string).unwrap_or_default();
     let message = status.message();
-    let told = if cause.is_empty() || message.contains(&cause) {
+    let description = if cause.is_empty() || message.contains(&cause) {
         message.to_owned()
     } else {
         format!("{message}: {cause}")
     };
-    // Only nodes on the same machine are reached without TLS.
+    // Only nodes on the same machine are reachable without TLS.
     if uri.starts_with("http:") && !is_loopback(uri) {
-        return format!("{told}; nodes of other machines speak TLS, so begin with `https://`");
+        return format!("{description}; nodes on other machines require TLS, so use `https://`");
     }
-    told
+    description
 }
 
 fn is_loopback(uri: &str) -> bool {
@@ -276,57 +279,57 @@ fn is_loopback(uri: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// `https` needs an authority, which the environment may name.
-fn secured(uris: &[String], around: Surroundings) -> Result<Surroundings, ConfigError> {
-    let is_secured = |uri: &String| typed(uri).is_some_and(|uri| uri.starts_with("https:"));
-    let Some(uri) = uris.iter().find(|uri| is_secured(uri)) else {
-        return Ok(around);
+/// Ensures that `https` endpoints have a CA certificate, falling back to environment variables.
+fn ensure_tls(uris: &[String], env: Environment) -> Result<Environment, ConfigError> {
+    let is_https = |uri: &String| normalize_uri(uri).is_some_and(|uri| uri.starts_with("https:"));
+    let Some(uri) = uris.iter().find(|uri| is_https(uri)) else {
+        return Ok(env);
     };
-    if around.has_tls() {
-        return Ok(around);
+    if env.has_tls() {
+        return Ok(env);
     }
     match tls_from_environment()? {
-        Some(files) => Ok(around.with_tls(files)?),
+        Some(files) => Ok(env.with_tls(files)?),
         None => Err(ConfigError::setting(
             "endpoints",
-            format!("holds `{uri}`: name the certificate of its authority in `ca_file` (`--ca`)"),
+            format!("includes `{uri}`, which needs a CA certificate: set `ca_file` (`--ca`)"),
         )),
     }
 }
 
-/// The field that a refusal names.
-pub(crate) fn field_at_fault(details: &ErrorDetails) -> Option<String> {
+/// Returns the invalid field that an error names.
+pub(crate) fn invalid_field(details: &ErrorDetails) -> Option<String> {
     let violation = details.bad_request()?.field_violations.first()?;
     Some(violation.field.clone())
 }
 
 impl Node {
-    fn at(uri: &str, around: &Surroundings) -> Result<Self, ConfigError> {
-        let refused = |problem: String| ConfigError::setting("endpoints", problem);
-        let uri = typed(uri).ok_or_else(|| {
-            refused(format!(
-                "holds `{uri}`: want `http://host:port` or `https://host:port`"
+    fn new(uri: &str, env: &Environment) -> Result<Self, ConfigError> {
+        let invalid = |problem: String| ConfigError::setting("endpoints", problem);
+        let uri = normalize_uri(uri).ok_or_else(|| {
+            invalid(format!(
+                "includes `{uri}`: expected `http://host:port` or `https://host:port`"
             ))
         })?;
         let endpoint = Endpoint::from_shared(Bytes::from(uri.clone()))
-            .map_err(|error| refused(format!("holds `{uri}`: {error}")))?
+            .map_err(|error| invalid(format!("includes `{uri}`: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .max_frame_size(FRAME_LEN_MAX)
             .http2_keep_alive_interval(Duration::from_secs(10))
             .keep_alive_timeout(Duration::from_secs(5));
-        let channel = around.dial(&endpoint);
-        let reach = Reach::default();
+        let channel = env.dial(&endpoint);
+        let reachability = Reachability::default();
         Ok(Self {
             uri,
             channel,
-            reach,
+            reachability,
         })
     }
 }
 
-/// An address as people write it, `localhost:7411` or `HTTP://[::1]:7411/`, in its one spelling.
-fn typed(uri: &str) -> Option<String> {
+/// Normalizes an address such as `localhost:7411` or `HTTP://[::1]:7411/`.
+fn normalize_uri(uri: &str) -> Option<String> {
     let uri = uri.trim().trim_end_matches('/');
     let Some((scheme, address)) = uri.split_once("://") else {
         let (_, port) = uri.rsplit_once(':')?;
@@ -339,9 +342,9 @@ fn typed(uri: &str) -> Option<String> {
 }
 
 fn bearer(token: &str) -> Result<MetadataValue<Ascii>, ConfigError> {
-    let mut value: MetadataValue<Ascii> = format!("Bearer {token}")
-        .parse()
-        .map_err(|_| ConfigError::setting("token", "holds characters that no token has"))?;
+    let mut value: MetadataValue<Ascii> = format!("Bearer {token}").parse().map_err(|_| {
+        ConfigError::setting("token", "contains characters that are invalid in a token")
+    })?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -350,10 +353,10 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, ConfigError> {
 mod tests {
     use tonic::Status;
 
-    use super::{told, typed};
+    use super::{describe_status, normalize_uri};
 
     #[test]
-    fn a_node_of_another_machine_that_is_called_without_tls_gets_a_hint() {
+    fn a_plain_text_call_to_a_remote_node_gets_a_tls_hint() {
         let lost = Status::unavailable("transport error");
         for (uri, is_hinted) in [
             ("http://node-1:7401", true),
@@ -363,12 +366,16 @@ mod tests {
             ("http://[::1]:7401", false),
             ("http://localhost:7401", false),
         ] {
-            assert_eq!(told(&lost, uri).contains("`https://`"), is_hinted, "{uri}");
+            assert_eq!(
+                describe_status(&lost, uri).contains("`https://`"),
+                is_hinted,
+                "{uri}"
+            );
         }
     }
 
     #[test]
-    fn an_address_is_read_as_people_write_it() {
+    fn addresses_are_normalized() {
         for (written, uri) in [
             ("http://127.0.0.1:7401", "http://127.0.0.1:7401"),
             ("localhost:7411", "http://localhost:7411"),
@@ -377,10 +384,10 @@ mod tests {
             (" http://node-1:7411 ", "http://node-1:7411"),
             ("HTTPS://node-1:7411/", "https://node-1:7411"),
         ] {
-            assert_eq!(typed(written).as_deref(), Some(uri), "{written}");
+            assert_eq!(normalize_uri(written).as_deref(), Some(uri), "{written}");
         }
         for other in ["", "localhost", "httpss://a:1", "a:b", "ftp://a:1"] {
-            assert_eq!(typed(other), None, "{other}");
+            assert_eq!(normalize_uri(other), None, "{other}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What all calls of a client share.
+//! The state shared by all calls of a client.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -13,85 +13,91 @@ use candor_proto::audit_v1::Recorded;
 use candor_proto::unix_us;
 use tokio::time::Instant;
 
-use crate::environment::Surroundings;
+use crate::environment::Environment;
 use crate::error::Error;
 use crate::proof::misbehaviour::Misbehaviour;
 use crate::request::item::SetItem;
 use crate::request::privacy::TenantKey;
-use crate::transport::checkpoint_store::Memory;
+use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
-use crate::transport::lookup_queue::Gathering;
-use crate::transport::penalty::Blames;
-use crate::transport::request_id::IdMint;
-use crate::transport::retry::Budget;
-use crate::transport::trust::Trust;
-use crate::transport::write_cache::Writes;
-use crate::verify::own_entry::Asked;
+use crate::transport::lookup_queue::LookupQueue;
+use crate::transport::penalty::Penalties;
+use crate::transport::request_id::RequestIdGenerator;
+use crate::transport::retry::RetryBudget;
+use crate::transport::trust::TrustStore;
+use crate::transport::write_cache::WriteCache;
+use crate::verify::own_entry::RequestContext;
 
 pub(crate) struct Inner {
-    pub(crate) around: Surroundings,
+    pub(crate) env: Environment,
     pub(crate) endpoints: Endpoints,
-    pub(crate) budget: Budget,
-    pub(crate) ids: IdMint,
-    pub(crate) memory: Memory,
-    pub(crate) writes: Writes,
-    pub(crate) gathering: Gathering,
-    pub(crate) trust: Trust,
+    pub(crate) budget: RetryBudget,
+    pub(crate) ids: RequestIdGenerator,
+    pub(crate) checkpoints: CheckpointStore,
+    pub(crate) writes: WriteCache,
+    pub(crate) lookup_queue: LookupQueue,
+    pub(crate) trust: TrustStore,
     pub(crate) origin: String,
     pub(crate) tenant: String,
     pub(crate) tenant_key: Option<Arc<TenantKey>>,
     pub(crate) max_age: Duration,
     pub(crate) timeout: Duration,
     pub(crate) attempt_timeout: Duration,
-    pub(crate) blames: Blames,
+    pub(crate) penalties: Penalties,
     pub(crate) misbehaviour_dir: PathBuf,
-    /// Set once, when the log was found lying: nothing of it is accepted after that.
-    pub(crate) condemned: OnceLock<Arc<Misbehaviour>>,
+    /// Set once the log is proved to misbehave. Nothing is accepted from it afterwards.
+    pub(crate) misbehaviour: OnceLock<Arc<Misbehaviour>>,
 }
 
 impl Inner {
-    /// When a call that begins now has to end.
+    /// Returns the deadline of a call that starts now.
     pub(crate) fn deadline(&self, timeout: Option<Duration>) -> Instant {
         Instant::now() + timeout.unwrap_or(self.timeout)
     }
 
     /// # Errors
-    /// When the log was found lying.
-    pub(crate) fn refuse_when_condemned(&self) -> Result<(), Error> {
-        match self.condemned.get() {
+    /// Fails if the log has been proved to misbehave.
+    pub(crate) fn ensure_trusted(&self) -> Result<(), Error> {
+        match self.misbehaviour.get() {
             None => Ok(()),
-            Some(found) => Err(Error::Misbehaviour(Arc::clone(found))),
+            Some(proof) => Err(Error::Misbehaviour(Arc::clone(proof))),
         }
     }
 
-    /// Keeps the proof and believes this log no more.
-    pub(crate) fn condemn(&self, mut found: Misbehaviour) -> Error {
-        if let Err(error) = found.write(&self.misbehaviour_dir) {
-            tracing::error!(%error, "the proof of misbehaviour could not be written");
+    /// Saves the proof of misbehaviour and stops trusting the log.
+    pub(crate) fn distrust(&self, mut proof: Misbehaviour) -> Error {
+        if let Err(error) = proof.write(&self.misbehaviour_dir) {
+            tracing::error!(%error, "failed to write the proof of misbehaviour");
         }
-        tracing::error!(%found, origin = self.origin, "the log contradicts itself");
-        Error::Misbehaviour(Arc::clone(self.condemned.get_or_init(|| Arc::new(found))))
+        tracing::error!(found = %proof, origin = self.origin, "the log contradicts itself");
+        Error::Misbehaviour(Arc::clone(
+            self.misbehaviour.get_or_init(|| Arc::new(proof)),
+        ))
     }
 
-    /// What every entry about a subject has to say when this client asked for it.
-    pub(crate) fn asked<'a>(&'a self, subject: &'a Subject, request_id: RequestId) -> Asked<'a> {
-        Asked {
+    /// Returns the values that the entry created by this client's request must have.
+    pub(crate) fn request_context<'a>(
+        &'a self,
+        subject: &'a Subject,
+        request_id: RequestId,
+    ) -> RequestContext<'a> {
+        RequestContext {
             tenant: &self.tenant,
             subject,
             request_id,
         }
     }
 
-    /// Takes note of the ledger's time, which stamps the next request ids. It is believed unverified:
-    /// a wrong one gets ids refused, which brings the right one.
-    pub(crate) fn learn_time(&self, recorded: Option<&Recorded>) {
+    /// Notes the ledger time, which stamps later request ids. It is safe to use unverified: a wrong
+    /// time gets an id rejected, and the rejection carries the right time.
+    pub(crate) fn observe_time(&self, recorded: Option<&Recorded>) {
         let time = recorded.and_then(|recorded| recorded.ledger_time.as_ref());
         if let Some(time) = time.and_then(unix_us) {
-            self.ids.learn(Micros(time), self.around.now());
+            self.ids.learn(Micros(time), self.env.now());
         }
     }
 
-    /// Fields as the nodes may see them.
+    /// Replaces the digests in the fields with pseudonyms if the client has a tenant key.
     pub(crate) fn conceal(
         &self,
         fields: FingerprintFields,
@@ -109,13 +115,13 @@ impl Inner {
         }
     }
 
-    /// An item as it is sent.
+    /// Prepares an item for sending, encrypting it if the client has a tenant key.
     ///
     /// # Errors
-    /// Also when it is too long. A node that is sent too much breaks the connection off, and whether
-    /// anything took effect would be unknown.
+    /// Also fails if the output is too large. A node would drop the connection, leaving the outcome
+    /// unknown.
     pub(crate) fn conceal_item(&self, item: SetItem) -> Result<SetItem, FieldError> {
-        let item = item.with_names();
+        let item = item.with_encoded_version();
         let item = match &self.tenant_key {
             Some(key) => item.concealed(key)?,
             None => item,
@@ -126,12 +132,12 @@ impl Inner {
         }
         Err(FieldError {
             field: "output",
-            problem: format!("has `{len}` bytes, more than {len_max}"),
+            problem: format!("has `{len}` bytes, more than the limit of {len_max}"),
         })
     }
 
-    /// Media type and bytes of a verified value as the caller wants them: decrypted, where a tenant
-    /// key is held. `seq` is the entry that wrote it.
+    /// Returns the media type and bytes of a verified value, decrypted if the client has a tenant
+    /// key. `seq` is the entry that wrote it.
     pub(crate) fn open(
         &self,
         seq: Seq,
@@ -149,8 +155,8 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        if let Err(error) = self.memory.flush(self.around.now()) {
-            tracing::warn!(%error, "the newest checkpoint was not written");
+        if let Err(error) = self.checkpoints.flush(self.env.now()) {
+            tracing::warn!(%error, "failed to write the latest checkpoint");
         }
     }
 }

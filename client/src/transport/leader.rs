@@ -1,7 +1,9 @@
-//! Going straight to the leader: any node gets an answer from it, at the price of a second hop.
+//! Sends requests directly to the leader when possible. Any node can forward them, at the cost of a
+//! second hop.
 //!
-//! A node that did so names the leader's address. Whether this client gets there is another question:
-//! behind a tunnel it may not. So the leader is tried aside first, while calls go on as before.
+//! A node that forwarded a request reports the leader's address. That address may be unreachable
+//! for this client, for example behind a tunnel, so the client first probes it in the background
+//! while calls continue as before.
 
 use std::time::Duration;
 
@@ -9,60 +11,67 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::endpoint::Endpoints;
-use super::reachability::Reach;
+use super::reachability::Reachability;
 use candor_proto::cluster_v1::GetIdentityRequest;
 
-/// How long an address that could not be reached is left alone.
-const PAUSE: Duration = Duration::from_secs(30);
+/// Time before an unreachable address is probed again.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long a first answer may take.
-const TRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Endpoints {
-    /// The node at this position has answered, perhaps by asking the leader at this address.
-    pub(crate) fn answered(&self, at: usize, leader: Option<&str>) {
+    /// Notes a response from the node at this index, which may have forwarded the request to
+    /// `leader`.
+    pub(crate) fn note_response(&self, index: usize, leader: Option<&str>) {
         let leader = leader.and_then(|address| self.learn(address));
-        let Some(leader) = leader.filter(|leader| *leader != at) else {
-            self.set_reach(at, Reach::Good);
-            return self.prefer(at);
+        let Some(leader) = leader.filter(|leader| *leader != index) else {
+            self.set_reachability(index, Reachability::Reachable);
+            return self.prefer(index);
         };
-        match self.reach(leader) {
-            Reach::Good => self.prefer(leader),
-            reach => {
-                self.prefer(at);
-                if reach.may_be_tried() {
-                    self.try_aside(leader);
+        match self.reachability(leader) {
+            Reachability::Reachable => self.prefer(leader),
+            reachability => {
+                self.prefer(index);
+                if reachability.may_probe() {
+                    self.probe(leader);
                 }
             }
         }
     }
 
-    /// The node at this position did not answer.
-    pub(crate) fn lost(&self, at: usize) {
-        self.set_reach(at, Reach::Until(Instant::now() + PAUSE));
+    /// Marks the node at this index as unreachable.
+    pub(crate) fn mark_unreachable(&self, index: usize) {
+        self.set_reachability(
+            index,
+            Reachability::RetryAt(Instant::now() + PROBE_INTERVAL),
+        );
     }
 
-    fn try_aside(&self, at: usize) {
-        self.set_reach(at, Reach::Until(Instant::now() + PAUSE));
-        let (line, endpoints) = (self.line(at, TRY_TIMEOUT), self.clone());
+    fn probe(&self, index: usize) {
+        self.set_reachability(
+            index,
+            Reachability::RetryAt(Instant::now() + PROBE_INTERVAL),
+        );
+        let (channel, endpoints) = (self.channel(index, PROBE_TIMEOUT), self.clone());
         tokio::spawn(async move {
-            let request = line.request(GetIdentityRequest {});
-            let mut node = line.cluster();
-            let asked = tokio::time::timeout(TRY_TIMEOUT, node.get_identity(request));
-            let answered = match asked.await {
+            let request = channel.request(GetIdentityRequest {});
+            let mut node = channel.cluster();
+            let response = tokio::time::timeout(PROBE_TIMEOUT, node.get_identity(request));
+            let is_reachable = match response.await {
                 Ok(Ok(_)) => true,
-                Ok(Err(status)) => is_answer(&status),
+                Ok(Err(status)) => is_from_node(&status),
                 Err(_) => false,
             };
-            if answered {
-                endpoints.set_reach(at, Reach::Good);
+            if is_reachable {
+                endpoints.set_reachability(index, Reachability::Reachable);
             }
         });
     }
 }
 
-/// Whether a node has refused, and not the way to it.
-fn is_answer(status: &Status) -> bool {
+/// Whether the error came from the node itself rather than from the network.
+fn is_from_node(status: &Status) -> bool {
     matches!(
         status.code(),
         Code::PermissionDenied

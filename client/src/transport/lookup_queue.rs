@@ -1,4 +1,4 @@
-//! Lookups that wait for a call to take them along.
+//! The queue of lookups that wait to be sent in a batch.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,75 +9,76 @@ use tokio::sync::oneshot;
 use crate::error::Error;
 use crate::response::output::Lookup;
 
-/// Calls on their way before further lookups wait. With one, two tasks would wait for each other for nothing; more
-/// bring smaller commands, and each command has a price of its own.
+/// Calls in flight before further lookups queue. With one, two tasks would wait for each other
+/// needlessly. With more, the Raft commands get smaller, and each command has a fixed cost.
 const CALLS_MAX: usize = 2;
 
-/// One lookup, as the nodes may see it.
+/// One lookup, with pseudonyms already applied.
 #[derive(Clone)]
-pub(crate) struct GetOne {
+pub(crate) struct PendingGet {
     pub(crate) fingerprint: Fingerprint,
     pub(crate) semantic: Option<SemanticMatch>,
     pub(crate) subject: Subject,
-    /// Its write, if that was proved before.
-    pub(crate) held: Option<Arc<Entry>>,
+    /// The result's write entry, if it was verified before.
+    pub(crate) cached_write: Option<Arc<Entry>>,
 }
 
-/// Where the outcome of a lookup goes.
-pub(crate) type Reply = oneshot::Sender<Result<Lookup, Error>>;
+/// The sending half for a lookup's outcome.
+pub(crate) type OutcomeSender = oneshot::Sender<Result<Lookup, Error>>;
 
-/// Where it comes.
+/// The receiving half for a lookup's outcome.
 pub(crate) type Outcome = oneshot::Receiver<Result<Lookup, Error>>;
 
-/// The lookups of a client.
+/// A client's queued lookups and its count of calls in flight.
 #[derive(Default)]
-pub(crate) struct Gathering(Mutex<Waiting>);
+pub(crate) struct LookupQueue(Mutex<State>);
 
 #[derive(Default)]
-struct Waiting {
+struct State {
     calls: usize,
-    /// A call is about to leave: whoever comes before that joins it.
-    boards: bool,
-    lookups: Vec<(GetOne, Reply)>,
+    /// Whether a call is about to be sent. Lookups that arrive before then join it.
+    is_collecting: bool,
+    lookups: Vec<(PendingGet, OutcomeSender)>,
 }
 
-impl Gathering {
-    /// Counts a call of its own for this lookup, which others may join; or else has it wait, and tells where
-    /// its outcome comes.
-    pub(crate) fn enter(&self, one: &GetOne) -> Option<Outcome> {
-        let mut waiting = self.lock();
-        if !waiting.boards && waiting.calls < CALLS_MAX {
-            waiting.calls += 1;
-            waiting.boards = true;
+impl LookupQueue {
+    /// Reserves a call for this lookup, which others may join, and returns `None`. If no call is
+    /// available, queues the lookup and returns the receiver of its outcome.
+    pub(crate) fn enter(&self, pending: &PendingGet) -> Option<Outcome> {
+        let mut state = self.lock();
+        if !state.is_collecting && state.calls < CALLS_MAX {
+            state.calls += 1;
+            state.is_collecting = true;
             return None;
         }
-        let (reply, outcome) = oneshot::channel();
-        waiting.lookups.push((one.clone(), reply));
+        let (sender, outcome) = oneshot::channel();
+        state.lookups.push((pending.clone(), sender));
         Some(outcome)
     }
 
-    /// Who leaves with the lookup that has counted a call, at most so many.
-    pub(crate) fn along(&self, most: usize) -> Vec<(GetOne, Reply)> {
-        let mut waiting = self.lock();
-        waiting.boards = false;
-        let count = waiting.lookups.len().min(most);
-        waiting.lookups.drain(..count).collect()
+    /// Takes up to `limit` queued lookups to send with the lookup that reserved a call.
+    pub(crate) fn take_batch(&self, limit: usize) -> Vec<(PendingGet, OutcomeSender)> {
+        let mut state = self.lock();
+        state.is_collecting = false;
+        let count = state.lookups.len().min(limit);
+        state.lookups.drain(..count).collect()
     }
 
-    /// Who leaves when a call has ended, at most so many; nobody, and there is one call less.
-    pub(crate) fn next(&self, most: usize) -> Option<Vec<(GetOne, Reply)>> {
-        let mut waiting = self.lock();
-        waiting.boards = false;
-        if waiting.lookups.is_empty() {
-            waiting.calls -= 1;
+    /// Takes up to `limit` queued lookups after a call has ended. If there are none, releases the
+    /// call.
+    pub(crate) fn next(&self, limit: usize) -> Option<Vec<(PendingGet, OutcomeSender)>> {
+        let mut state = self.lock();
+        state.is_collecting = false;
+        if state.lookups.is_empty() {
+            state.calls -= 1;
             return None;
         }
-        let count = waiting.lookups.len().min(most);
-        Some(waiting.lookups.drain(..count).collect())
+        let count = state.lookups.len().min(limit);
+        Some(state.lookups.drain(..count).collect())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        // Every critical section leaves it whole.
+    fn lock(&self) -> MutexGuard<'_, State> {
+        // Every critical section leaves the state consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,5 +1,5 @@
-//! The receipts of membership changes. They lead from an older policy to the present members, so
-//! evidence and exports carry them.
+//! The receipts of membership changes. They link an older trust policy to the current members, so
+//! evidence and exports include them.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,89 +13,97 @@ use candor_proto::cluster_v1::GetPolicyRequest;
 use tokio::time::Instant;
 
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::transport::endpoint::Line;
+use crate::transport::endpoint::NodeChannel;
 
-/// How long a node may take over one page of changes, while other answers wait for it.
+/// Timeout for one page of changes. It is short because other responses wait for it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pages of 32 changes that are read: more than any cluster has seen, 64 MiB.
+/// Maximum pages of 32 changes to read: 64 MiB, more than any cluster has had.
 const PAGES_MAX: usize = 64;
-/// While the same nodes sign, nobody is asked for new changes for so long.
+/// Time for which the cached changes are reused, as long as the same nodes sign.
 const FRESH_FOR: Duration = Duration::from_secs(10);
 
-/// The receipts that a node shows from entry `from` on, unchecked; `None` if it does not answer.
-pub(crate) async fn fetch(line: &Line, mut from: u64) -> Option<Vec<Receipt>> {
-    let mut line = line.clone();
-    line.timeout = line.timeout.min(PAGE_TIMEOUT);
+/// Fetches the unverified receipts from entry `from` onwards. Returns `None` if the request fails.
+pub(crate) async fn fetch(channel: &NodeChannel, mut from: u64) -> Option<Vec<Receipt>> {
+    let mut channel = channel.clone();
+    channel.timeout = channel.timeout.min(PAGE_TIMEOUT);
     let mut receipts = Vec::new();
     for _ in 0..PAGES_MAX {
         let changes_from = Some(from);
-        let request = line.request(GetPolicyRequest { changes_from });
-        let reply = line.answer(line.cluster().get_policy(request)).await.ok()?;
-        for change in &reply.changes {
+        let request = channel.request(GetPolicyRequest { changes_from });
+        let response = channel
+            .response(channel.cluster().get_policy(request))
+            .await
+            .ok()?;
+        for change in &response.changes {
             let receipt = Receipt::parse(change).ok()?;
             from = receipt.proof.index.0.saturating_add(1);
             receipts.push(receipt);
         }
-        if !reply.more_changes || reply.changes.is_empty() {
+        if !response.more_changes || response.changes.is_empty() {
             break;
         }
     }
     Some(receipts)
 }
 
-/// The receipts that this client has seen.
+/// A cache of the receipts that this client has seen.
 #[derive(Default)]
-pub(crate) struct Changes(Mutex<Cached>);
+pub(crate) struct MembershipChanges(Mutex<Cached>);
 
 #[derive(Default)]
 struct Cached {
     receipts: Vec<Receipt>,
-    /// When a node was last asked, and who had signed the checkpoint then.
-    asked: Option<(Instant, Vec<NodeId>)>,
+    /// The time of the last fetch, and the nodes that had signed the checkpoint then.
+    last_fetch: Option<(Instant, Vec<NodeId>)>,
 }
 
-impl Changes {
-    /// Asks a node for new changes, if there may be some up to this checkpoint. A failure is
-    /// ignored: evidence without them still verifies under the present policy.
-    pub(crate) async fn refresh(&self, line: &Line, under: &VerifiedCheckpoint, policy: &Policy) {
+impl MembershipChanges {
+    /// Fetches new changes if there may be some up to this checkpoint. Failures are ignored,
+    /// because evidence without the changes still verifies against the current policy.
+    pub(crate) async fn refresh(
+        &self,
+        channel: &NodeChannel,
+        checkpoint: &VerifiedCheckpoint,
+        policy: &Policy,
+    ) {
         let from = {
-            let known = self.lock();
+            let cached = self.lock();
             let is_fresh = |(at, signers): &(Instant, Vec<NodeId>)| {
-                at.elapsed() < FRESH_FOR && signers == under.vouched()
+                at.elapsed() < FRESH_FOR && signers == checkpoint.vouched()
             };
-            if known.asked.as_ref().is_some_and(is_fresh) {
+            if cached.last_fetch.as_ref().is_some_and(is_fresh) {
                 return;
             }
-            known
+            cached
                 .receipts
                 .last()
                 .map_or(0, |last| last.proof.index.0 + 1)
         };
-        let fetched = fetch(line, from).await.unwrap_or_default();
+        let fetched = fetch(channel, from).await.unwrap_or_default();
         let signed = fetched
             .into_iter()
             .take_while(|it| is_signed_change(it, policy));
         let signed: Vec<Receipt> = signed.collect();
-        let mut known = self.lock();
+        let mut cached = self.lock();
         for receipt in signed {
-            if known
+            if cached
                 .receipts
                 .last()
                 .is_none_or(|last| last.proof.index < receipt.proof.index)
             {
-                known.receipts.push(receipt);
+                cached.receipts.push(receipt);
             }
         }
-        known.asked = Some((Instant::now(), under.vouched().to_vec()));
+        cached.last_fetch = Some((Instant::now(), checkpoint.vouched().to_vec()));
     }
 
-    /// The changes that a checkpoint covers, oldest first.
-    pub(crate) fn under(&self, under: &VerifiedCheckpoint) -> Vec<Receipt> {
-        let known = self.lock();
-        let covered = known
+    /// Returns the changes that a checkpoint covers, oldest first.
+    pub(crate) fn checkpoint(&self, checkpoint: &VerifiedCheckpoint) -> Vec<Receipt> {
+        let cached = self.lock();
+        let covered = cached
             .receipts
             .iter()
-            .filter(|it| under.size().covers(it.proof.index));
+            .filter(|it| checkpoint.size().covers(it.proof.index));
         covered.cloned().collect()
     }
 
@@ -104,8 +112,8 @@ impl Changes {
     }
 }
 
-/// Whether the log's keys signed this change. Whether its cosigners count depends on the policy of
-/// whoever gets it.
+/// Whether the log's keys signed this change. Whether its cosigners count depends on the
+/// recipient's trust policy.
 fn is_signed_change(receipt: &Receipt, policy: &Policy) -> bool {
     let Some(checkpoint) = policy.check(receipt.note()).checkpoint else {
         return false;

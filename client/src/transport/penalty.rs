@@ -1,37 +1,38 @@
-//! Answers that were not believed, by who gave them: others answered, so the caller never heard of it.
+//! Counts rejected responses per endpoint. The caller would otherwise not notice them, because
+//! another endpoint responds instead.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// An endpoint whose answers were not proved.
+/// An endpoint whose responses failed verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Blamed {
-    /// The endpoint; `None` where an answer was shown to be false only later, by another one.
+pub struct EndpointPenalty {
+    /// The endpoint, or `None` if a response was only later proved false by another one.
     pub endpoint: Option<String>,
-    /// How many of its answers.
+    /// The number of rejected responses.
     pub answers: u64,
-    /// What was wrong with the last of them.
+    /// The reason why the last one was rejected.
     pub last: String,
 }
 
-/// Since the client was made.
+/// The penalties since the client was built.
 #[derive(Debug, Default)]
-pub(crate) struct Blames(Mutex<BTreeMap<Option<String>, Blamed>>);
+pub(crate) struct Penalties(Mutex<BTreeMap<Option<String>, EndpointPenalty>>);
 
-impl Blames {
-    pub(crate) fn add(&self, endpoint: Option<&str>, problem: String) {
+impl Penalties {
+    pub(crate) fn add(&self, endpoint: Option<&str>, reason: String) {
         let endpoint = endpoint.map(str::to_owned);
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let blamed = all.entry(endpoint.clone()).or_insert(Blamed {
+        let penalty = all.entry(endpoint.clone()).or_insert(EndpointPenalty {
             endpoint,
             answers: 0,
             last: String::new(),
         });
-        blamed.answers += 1;
-        blamed.last = problem;
+        penalty.answers += 1;
+        penalty.last = reason;
     }
 
-    pub(crate) fn all(&self) -> Vec<Blamed> {
+    pub(crate) fn all(&self) -> Vec<EndpointPenalty> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.values().cloned().collect()
     }

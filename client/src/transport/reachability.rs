@@ -1,23 +1,23 @@
-//! Whether a node that was named as the leader can be reached from here.
+//! Tracks whether this client can reach a node that was reported as the leader.
 
 use tokio::time::Instant;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Reach {
+pub(crate) enum Reachability {
     #[default]
     Untried,
-    /// It is being tried, or was without success: not again before this time.
-    Until(Instant),
-    /// It has answered.
-    Good,
+    /// A probe is running or has failed. Do not probe again before this time.
+    RetryAt(Instant),
+    /// The node has responded.
+    Reachable,
 }
 
-impl Reach {
-    pub(crate) fn may_be_tried(self) -> bool {
+impl Reachability {
+    pub(crate) fn may_probe(self) -> bool {
         match self {
             Self::Untried => true,
-            Self::Until(time) => Instant::now() >= time,
-            Self::Good => false,
+            Self::RetryAt(time) => Instant::now() >= time,
+            Self::Reachable => false,
         }
     }
 }

@@ -1,27 +1,27 @@
-//! Request ids stamped with the ledger's time.
+//! Generates request ids stamped with the ledger time.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use candor_ledger::ids::RequestId;
 use candor_ledger::time::Micros;
 
-use crate::environment::Surroundings;
+use crate::environment::Environment;
 
-/// Makes `UUIDv7` ids (RFC 9562 section 5.7) whose time is the ledger's as far as it is known: the
-/// ledger orders requests by it and refuses ids that are too far ahead or behind.
+/// A generator of `UUIDv7` ids (RFC 9562 section 5.7) that uses the best known ledger time. The
+/// ledger orders requests by this time and rejects ids that are too far ahead or behind.
 #[derive(Debug, Default)]
-pub(crate) struct IdMint {
-    /// Ledger time minus this machine's clock, in microseconds, as of the last reply.
+pub(crate) struct RequestIdGenerator {
+    /// Ledger time minus this machine's clock, in microseconds, as of the last response.
     offset_us: AtomicI64,
 }
 
-impl IdMint {
-    /// A new id.
-    pub(crate) fn mint(&self, around: &Surroundings) -> RequestId {
+impl RequestIdGenerator {
+    /// Generates a new id.
+    pub(crate) fn generate(&self, env: &Environment) -> RequestId {
         let offset = self.offset_us.load(Ordering::Relaxed);
-        let ledger_now = Micros(around.now().0.saturating_add_signed(offset));
+        let ledger_now = Micros(env.now().0.saturating_add_signed(offset));
         let mut bytes = [0; 16];
-        around.fill(&mut bytes);
+        env.fill(&mut bytes);
         let [.., version, _, variant, _, _, _, _, _, _, _] = &mut bytes;
         *version = 0x70 | (*version & 0x0f);
         *variant = 0x80 | (*variant & 0x3f);
@@ -32,7 +32,7 @@ impl IdMint {
         RequestId::from_bytes(bytes).expect("invariant: version and variant are set above")
     }
 
-    /// Takes note of the ledger's time in a reply that has just come.
+    /// Updates the offset from the ledger time in a response that just arrived.
     pub(crate) fn learn(&self, ledger_time: Micros, now: Micros) {
         let offset = i128::from(ledger_time.0) - i128::from(now.0);
         if let Ok(offset) = i64::try_from(offset) {
@@ -47,14 +47,14 @@ mod tests {
 
     #[test]
     fn ids_carry_the_ledgers_time_and_are_distinct() {
-        let mint = IdMint::default();
-        let around = Surroundings::real().with_wall(|| Micros(1_000_000_000));
-        assert_eq!(mint.mint(&around).unix_millis(), 1_000_000);
-        mint.learn(Micros(1_747_216_801_999_999), Micros(1_000_000_000));
-        let (first, second) = (mint.mint(&around), mint.mint(&around));
+        let generator = RequestIdGenerator::default();
+        let env = Environment::real().with_clock(|| Micros(1_000_000_000));
+        assert_eq!(generator.generate(&env).unix_millis(), 1_000_000);
+        generator.learn(Micros(1_747_216_801_999_999), Micros(1_000_000_000));
+        let (first, second) = (generator.generate(&env), generator.generate(&env));
         assert_eq!(first.unix_millis(), 1_747_216_801_999);
         assert_ne!(first, second);
-        mint.learn(Micros(0), Micros(1_000_000_000));
-        assert_eq!(mint.mint(&around).unix_millis(), 0);
+        generator.learn(Micros(0), Micros(1_000_000_000));
+        assert_eq!(generator.generate(&env).unix_millis(), 0);
     }
 }

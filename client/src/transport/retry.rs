@@ -1,54 +1,54 @@
-//! When to try again, and when to stop.
+//! Backoff and the retry budget.
 //!
-//! Waiting grows exponentially with full jitter, so that clients that failed together do not come
-//! back together. A budget shared by all calls of a client bounds what retries add to the load: a
-//! cluster that is down is asked once per call, and not more, when the budget is spent.
+//! Backoff is exponential with full jitter, so that clients that failed together do not retry
+//! together. A budget shared by all calls of a client bounds the load that retries add: once it is
+//! spent, a cluster that is down gets only one attempt per call.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::environment::Surroundings;
+use crate::environment::Environment;
 
-/// The longest first wait.
+/// Upper bound of the first delay.
 const WAIT_FIRST: Duration = Duration::from_millis(25);
 
-/// The longest wait: a third of a usual election, so that a new leader is found soon.
+/// Upper bound of any delay: a third of a typical election, so that a new leader is found quickly.
 const WAIT_MAX: Duration = Duration::from_millis(400);
 
-/// The waits of one call.
+/// The backoff state of one call.
 #[derive(Debug, Default)]
 pub(crate) struct Backoff {
     rounds: u32,
 }
 
 impl Backoff {
-    /// How long to wait now; at least `at_least`.
-    pub(crate) fn next(&mut self, around: &Surroundings, at_least: Duration) -> Duration {
+    /// Returns the next delay, which is at least `at_least`.
+    pub(crate) fn next(&mut self, env: &Environment, at_least: Duration) -> Duration {
         let longest = WAIT_FIRST
             .saturating_mul(1 << self.rounds.min(16))
             .min(WAIT_MAX);
         self.rounds += 1;
         let micros = u64::try_from(longest.as_micros()).expect("invariant: below a second");
-        at_least + Duration::from_micros(around.below(micros))
+        at_least + Duration::from_micros(env.below(micros))
     }
 }
 
-/// Retries that all calls of a client may still make.
+/// The retries remaining for all calls of a client.
 #[derive(Debug)]
-pub(crate) struct Budget {
-    /// Thousandths of a retry.
+pub(crate) struct RetryBudget {
+    /// The balance, in thousandths of a retry.
     balance: AtomicU64,
     max: u64,
 }
 
-/// What one retry costs.
+/// The cost of one retry.
 const RETRY: u64 = 1_000;
 
-/// What a success gives back: a fifth of a retry, so that lasting retries add at most 20 % load.
+/// The refund for a success: a fifth of a retry, so that sustained retries add at most 20% load.
 const SUCCESS: u64 = 200;
 
-impl Budget {
-    /// A full budget of so many retries.
+impl RetryBudget {
+    /// Creates a full budget of `retries_max` retries.
     pub(crate) fn new(retries_max: u32) -> Self {
         let max = u64::from(retries_max) * RETRY;
         Self {
@@ -57,13 +57,13 @@ impl Budget {
         }
     }
 
-    /// Takes one retry; `false` when none is left.
+    /// Spends one retry. Returns `false` if none is left.
     pub(crate) fn withdraw(&self) -> bool {
         let taken = self.change(|balance| balance.checked_sub(RETRY));
         taken.is_ok()
     }
 
-    /// A call has succeeded.
+    /// Credits a successful call.
     pub(crate) fn deposit(&self) {
         let max = self.max;
         let _ = self.change(|balance| Some(balance.saturating_add(SUCCESS).min(max)));
@@ -80,8 +80,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retries_end_when_nothing_succeeds_and_come_back_slowly() {
-        let budget = Budget::new(3);
+    fn the_budget_runs_out_without_successes_and_refills_slowly() {
+        let budget = RetryBudget::new(3);
         budget.deposit();
         assert!((0..3).all(|_| budget.withdraw()));
         assert!(!budget.withdraw());
@@ -95,13 +95,13 @@ mod tests {
     }
 
     #[test]
-    fn waits_grow_to_a_bound_and_never_undercut_what_a_node_asked_for() {
-        // The most that jitter can give.
-        let around = Surroundings::real().with_random(|bytes| bytes.fill(0xff));
+    fn delays_are_bounded_and_never_below_the_requested_minimum() {
+        // The maximum jitter.
+        let env = Environment::real().with_random(|bytes| bytes.fill(0xff));
         let least = Duration::from_millis(70);
         let mut backoff = Backoff::default();
         for _ in 0..100 {
-            let wait = backoff.next(&around, least);
+            let wait = backoff.next(&env, least);
             assert!(wait >= least && wait <= least + WAIT_MAX, "{wait:?}");
         }
     }

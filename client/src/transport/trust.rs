@@ -1,8 +1,9 @@
-//! Whom a client believes while members of the log come and go.
+//! Keeps the trust policy up to date across membership changes.
 //!
-//! The policy comes from the user and is never changed. When a quorum of it does not sign any more, a
-//! node is asked for the changes of members. Those that the members before them signed lead to the
-//! policy that names the present ones; it is kept beside the remembered checkpoint.
+//! The configured policy comes from the user and is never modified. When a quorum of its members no
+//! longer signs, the client fetches the membership changes from a node. Changes signed by the
+//! preceding members lead to a policy with the current members, which is stored next to the
+//! checkpoint file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,87 +16,91 @@ use candor_ledger::succession::{Succession, SuccessionError};
 use crate::atomic_file;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::Unproven;
-use crate::transport::endpoint::Line;
-use crate::transport::membership::{self, Changes};
+use crate::transport::endpoint::NodeChannel;
+use crate::transport::membership::{self, MembershipChanges};
 
 const HEADER: &str = "candor-policy v1\n";
 
-pub(crate) struct Trust {
-    /// From the user's hand.
-    pub(crate) given: Policy,
-    pub(crate) changes: Changes,
+pub(crate) struct TrustStore {
+    /// The policy that the user configured.
+    pub(crate) configured: Policy,
+    pub(crate) changes: MembershipChanges,
     origin: String,
     file: Option<PathBuf>,
-    /// Where the given one was followed to. Held for moments, never across a wait.
+    /// The policy derived from the configured one. Locked only briefly, never across an await.
     followed: Mutex<Option<Arc<Policy>>>,
 }
 
-impl Trust {
-    /// Reads what was kept beside the checkpoint file. A kept policy that was followed from another one
-    /// than the given is of no use any more.
-    pub(crate) fn open(given: Policy, origin: String, checkpoint_file: Option<&Path>) -> Self {
+impl TrustStore {
+    /// Loads the derived policy stored next to the checkpoint file. It is ignored if it was derived
+    /// from a different configured policy.
+    pub(crate) fn open(configured: Policy, origin: String, checkpoint_file: Option<&Path>) -> Self {
         let file = checkpoint_file.map(|path| {
             let mut name = path.as_os_str().to_owned();
             name.push(".policy");
             PathBuf::from(name)
         });
         let text = file.as_ref().and_then(|file| fs::read_to_string(file).ok());
-        let kept = text.filter(|text| text.starts_with(&head(&given)));
-        let followed = kept.and_then(|text| Policy::parse(&text).ok());
+        let stored = text.filter(|text| text.starts_with(&header(&configured)));
+        let followed = stored.and_then(|text| Policy::parse(&text).ok());
         Self {
             followed: Mutex::new(followed.map(Arc::new)),
-            given,
-            changes: Changes::default(),
+            configured,
+            changes: MembershipChanges::default(),
             origin,
             file,
         }
     }
 
-    /// The policy that names the present members, as far as this client knows.
-    pub(crate) fn present(&self) -> Policy {
+    /// Returns the policy with the current members, as far as this client knows them.
+    pub(crate) fn current(&self) -> Policy {
         let followed = self.lock().clone();
-        followed.map_or_else(|| self.given.clone(), |policy| Policy::clone(&policy))
+        followed.map_or_else(|| self.configured.clone(), |policy| Policy::clone(&policy))
     }
 
-    /// Checks a note by the present members.
+    /// Verifies a note against the current members.
     pub(crate) fn accept(&self, note: &[u8]) -> Result<VerifiedCheckpoint, Unproven> {
         let followed = self.lock().clone();
-        let policy = followed.as_deref().unwrap_or(&self.given);
+        let policy = followed.as_deref().unwrap_or(&self.configured);
         VerifiedCheckpoint::accept(note, policy, &self.origin)
     }
 
-    /// Checks a note from the user's own hand, which may be from before a change of members.
-    pub(crate) fn accept_own(&self, note: &[u8]) -> Result<VerifiedCheckpoint, Unproven> {
+    /// Verifies a note that the user saved, which may predate a membership change.
+    pub(crate) fn accept_saved(&self, note: &[u8]) -> Result<VerifiedCheckpoint, Unproven> {
         match self.accept(note) {
-            Err(Unproven::Quorum(_)) => VerifiedCheckpoint::accept(note, &self.given, &self.origin),
+            Err(Unproven::Quorum(_)) => {
+                VerifiedCheckpoint::accept(note, &self.configured, &self.origin)
+            }
             checked => checked,
         }
     }
 
-    /// Asks a node for changes of members, when a note lacks nothing but the quorum, and accepts it if
-    /// they lead to those who signed it.
+    /// Verifies a note. If it lacks only the quorum, fetches the membership changes and accepts the
+    /// note if they lead to its signers.
     pub(crate) async fn accept_following(
         &self,
-        line: &Line,
+        channel: &NodeChannel,
         note: &[u8],
     ) -> Result<VerifiedCheckpoint, Unproven> {
-        let refused = match self.accept(note) {
-            Err(refused @ Unproven::Quorum(_)) => refused,
+        let no_quorum = match self.accept(note) {
+            Err(no_quorum @ Unproven::Quorum(_)) => no_quorum,
             checked => return checked,
         };
-        let Some(succession) = follow(line, &self.given).await else {
-            return Err(refused);
+        let Some(succession) = follow(channel, &self.configured).await else {
+            return Err(no_quorum);
         };
         let policy = succession.policy().clone();
         let checkpoint = VerifiedCheckpoint::accept(note, &policy, &self.origin)?;
         let members = policy.members().unwrap_or_default();
         let nodes: Vec<_> = members.iter().map(|m| m.node.to_string()).collect();
         let nodes = nodes.join(", ");
-        tracing::info!(%nodes, "the members changed; the trust policy was followed to them");
+        tracing::info!(%nodes, "updated the trust policy after a membership change");
         if let Some(file) = &self.file {
-            let text = policy.to_text().replacen(HEADER, &head(&self.given), 1);
+            let text = policy
+                .to_text()
+                .replacen(HEADER, &header(&self.configured), 1);
             if let Err(error) = atomic_file::replace(file, text.as_bytes()) {
-                tracing::warn!(%error, file = %file.display(), "the followed policy was not kept");
+                tracing::warn!(%error, file = %file.display(), "failed to store the updated trust policy");
             }
         }
         *self.lock() = Some(Arc::new(policy));
@@ -105,30 +110,31 @@ impl Trust {
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Policy>>> {
         self.followed
             .lock()
-            .expect("invariant: nothing panics while holding it")
+            .expect("invariant: no code panics while holding this lock")
     }
 }
 
-/// The policy that a given one leads to by the changes that a node shows; `None` when it leads nowhere.
+/// Applies the membership changes that a node reports to a policy. Returns `None` if none applies.
 ///
-/// It begins with the given one each time, so that a node that leaves changes out does no lasting harm.
-pub(crate) async fn follow(line: &Line, given: &Policy) -> Option<Succession> {
-    let mut succession = Succession::new(given)?;
-    for receipt in membership::fetch(line, 0).await? {
+/// It always starts from the configured policy, so a node that omits changes does no lasting harm.
+pub(crate) async fn follow(channel: &NodeChannel, configured: &Policy) -> Option<Succession> {
+    let mut succession = Succession::new(configured)?;
+    for receipt in membership::fetch(channel, 0).await? {
         match succession.follow(&receipt) {
             Ok(_) => {}
             Err(problem @ SuccessionError::TooFew { .. }) => {
-                tracing::warn!(%problem, "a change of members is not followed");
+                tracing::warn!(%problem, "ignoring a membership change");
             }
-            // So it is with those from before the given policy: it does not name who signed them.
-            Err(problem) => tracing::debug!(%problem, "a change of members is not followed"),
+            // This is expected for changes that predate the policy, which does not list their
+            // signers.
+            Err(problem) => tracing::debug!(%problem, "ignoring a membership change"),
         }
     }
     succession.last().map(|_| succession)
 }
 
-/// The first lines of a kept policy: from which one it was followed.
-fn head(given: &Policy) -> String {
-    let digest = hex::encode(sha3_256(given.to_text().as_bytes()));
+/// Returns the first lines of a stored policy, which identify the policy that it was derived from.
+fn header(configured: &Policy) -> String {
+    let digest = hex::encode(sha3_256(configured.to_text().as_bytes()));
     format!("{HEADER}# followed from the policy sha3-256:{digest}\n")
 }

@@ -1,7 +1,7 @@
-//! Writes that were proved before: what is asked for again and again needs its proof once.
+//! A cache of verified write entries, so that a frequently read result needs its proof only once.
 //!
-//! An entry under one accepted checkpoint lies at the same place under every later one, because each is
-//! proved to continue those before it.
+//! An entry in one accepted checkpoint is at the same position in every later one, because each is
+//! proved to extend its predecessors.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,12 +12,12 @@ use candor_proto::header;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
-/// Writes of one generation; there are two. At 1 KB each: 4 MB.
+/// Writes per generation. Two generations at 1 KB per write take 4 MB.
 const GENERATION: usize = 2_048;
 
-/// The newest write that was proved for each result lately asked for.
+/// The latest verified write of each recently requested result.
 #[derive(Default)]
-pub(crate) struct Writes(Mutex<Generations>);
+pub(crate) struct WriteCache(Mutex<Generations>);
 
 #[derive(Default)]
 struct Generations {
@@ -25,31 +25,31 @@ struct Generations {
     old: BTreeMap<Fingerprint, Arc<Entry>>,
 }
 
-impl Writes {
-    /// The write that is held for a result.
-    pub(crate) fn held(&self, fingerprint: Fingerprint) -> Option<Arc<Entry>> {
-        let mut held = self.lock();
-        if let Some(entry) = held.young.get(&fingerprint) {
+impl WriteCache {
+    /// Returns the cached write of a result.
+    pub(crate) fn get(&self, fingerprint: Fingerprint) -> Option<Arc<Entry>> {
+        let mut cached = self.lock();
+        if let Some(entry) = cached.young.get(&fingerprint) {
             return Some(Arc::clone(entry));
         }
-        let entry = held.old.remove(&fingerprint)?;
-        held.keep(fingerprint, &entry);
+        let entry = cached.old.remove(&fingerprint)?;
+        cached.insert(fingerprint, &entry);
         Some(entry)
     }
 
-    /// Holds a write that was proved.
-    pub(crate) fn keep(&self, fingerprint: Fingerprint, entry: &Arc<Entry>) {
-        self.lock().keep(fingerprint, entry);
+    /// Caches a verified write.
+    pub(crate) fn insert(&self, fingerprint: Fingerprint, entry: &Arc<Entry>) {
+        self.lock().insert(fingerprint, entry);
     }
 
     fn lock(&self) -> MutexGuard<'_, Generations> {
-        // What is half kept is kept or not, and either will do.
+        // An interrupted insert either happened or did not, and both are fine.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Generations {
-    fn keep(&mut self, fingerprint: Fingerprint, entry: &Arc<Entry>) {
+    fn insert(&mut self, fingerprint: Fingerprint, entry: &Arc<Entry>) {
         if self.young.len() >= GENERATION {
             self.old = std::mem::take(&mut self.young);
         }
@@ -57,15 +57,15 @@ impl Generations {
     }
 }
 
-/// The request, telling the node which writes need no proof.
-pub(crate) fn knowing<'a, T>(
+/// Adds a header that tells the node which writes need no proof.
+pub(crate) fn with_known_writes<'a, T>(
     mut request: Request<T>,
-    held: impl Iterator<Item = &'a Arc<Entry>>,
+    cached: impl Iterator<Item = &'a Arc<Entry>>,
 ) -> Request<T> {
-    let value = header::known_writes(held.map(|entry| entry.seq.0));
+    let value = header::known_writes(cached.map(|entry| entry.seq.0));
     if !value.is_empty() {
         let mut value = MetadataValue::from_bytes(&value);
-        // Never the same again: a place in the connection's table of headers would be wasted on it.
+        // The value never repeats, so keep it out of the connection's header table.
         value.set_sensitive(true);
         request
             .metadata_mut()

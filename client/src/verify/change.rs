@@ -1,4 +1,4 @@
-//! What the answer to a state-changing request says it did.
+//! Verifies the claimed effect of a state-changing request.
 
 use std::sync::Arc;
 
@@ -9,25 +9,25 @@ use candor_proto::cache_v1::set_result::Outcome;
 use candor_proto::cache_v1::{SetResult, Written};
 use candor_proto::unix_us;
 
-use super::own_entry::{Asked, own_entry};
+use super::own_entry::{RequestContext, own_entry};
 use super::{operation, tagged};
-use crate::error::{Doubt, Error};
+use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
 use crate::request::item::SetItem;
 use crate::response::recorded::Attested;
 
-/// Checks one result of a set or a batch. An error of an item is not for here.
+/// Verifies one result of a set or a set batch. The caller handles per-item errors.
 pub(crate) fn set(
-    asked: &Asked<'_>,
+    context: &RequestContext<'_>,
     item: &SetItem,
     result: &SetResult,
-    under: Option<&Arc<VerifiedCheckpoint>>,
-) -> Result<Attested, Doubt> {
-    let own = own_entry(asked, result.recorded.as_ref(), under)?;
+    checkpoint: Option<&Arc<VerifiedCheckpoint>>,
+) -> Result<Attested, VerificationError> {
+    let own = own_entry(context, result.recorded.as_ref(), checkpoint)?;
     match &result.outcome {
         Some(Outcome::Written(written)) => {
-            let write = written_as_asked(item, &own.entry, written)?;
+            let write = check_write(item, &own.entry, written)?;
             Ok(Attested {
                 fingerprint: write.fields.fingerprint(),
                 version: write.version,
@@ -37,16 +37,16 @@ pub(crate) fn set(
             })
         }
         Some(Outcome::Conflict(conflict)) => {
-            let Body::WriteConflict(found) = &own.entry.body else {
+            let Body::WriteConflict(body) = &own.entry.body else {
                 return Err(operation("cache.write_conflict", &own.entry).into());
             };
-            let (held, offered) = (tagged(&found.held), tagged(&found.offered));
+            let (held, offered) = (tagged(&body.held), tagged(&body.offered));
             same("the offered output", &tagged(&item.output_hash), &offered)?;
-            let said = &conflict.offered_output_hash;
-            same("the offered output", &offered, said)?;
-            same("the held output", &held, &conflict.held_output_hash)?;
+            let claimed = &conflict.offered_output_hash;
+            same("the offered output", &offered, claimed)?;
+            same("the cached output", &held, &conflict.held_output_hash)?;
             if held == offered {
-                return Err(Unproven::differs("the held output", "another", held).into());
+                return Err(Unproven::differs("the cached output", "another", held).into());
             }
             let seq = own.entry.seq;
             Err(Error::Conflict { seq, held, offered }.into())
@@ -56,7 +56,7 @@ pub(crate) fn set(
     }
 }
 
-fn written_as_asked<'e>(
+fn check_write<'e>(
     item: &SetItem,
     entry: &'e Entry,
     written: &Written,
@@ -64,9 +64,9 @@ fn written_as_asked<'e>(
     let Body::Write(write) = &entry.body else {
         return Err(operation("cache.write", entry));
     };
-    as_sent("the recorded fields", write.fields == item.fields)?;
-    as_sent("what was told", write.told == item.options.told)?;
-    as_sent(
+    check_as_sent("the recorded fields", write.fields == item.fields)?;
+    check_as_sent("the recorded metadata", write.told == item.options.told)?;
+    check_as_sent(
         "the recorded semantic match",
         write.semantic == item.semantic,
     )?;
@@ -78,34 +78,35 @@ fn written_as_asked<'e>(
     same("the time to live", item.ttl_ms, write.ttl_ms)?;
     same("the version", write.version, written.version)?;
     let expires = entry.time.plus_millis(write.ttl_ms).0;
-    let said = written.expires.as_ref().and_then(unix_us);
-    same("the deadline", expires, said.unwrap_or_default())?;
+    let claimed = written.expires.as_ref().and_then(unix_us);
+    same("the deadline", expires, claimed.unwrap_or_default())?;
     Ok(write)
 }
 
-fn as_sent(what: &'static str, holds: bool) -> Result<(), Unproven> {
-    if holds {
+fn check_as_sent(what: &'static str, is_equal: bool) -> Result<(), Unproven> {
+    if is_equal {
         Ok(())
     } else {
         Err(Unproven::differs(what, "as sent", "another"))
     }
 }
 
-/// The refusal of a request, verified: an error for the caller, else unproven.
-pub(crate) fn refusal(entry: &Entry, refused: &Refused, op: Op) -> Doubt {
-    checked_refusal(entry, refused, op).map_or_else(Doubt::from, Doubt::from)
+/// Verifies a refusal. Returns the caller's error if it is valid, and a verification failure
+/// otherwise.
+pub(crate) fn refusal(entry: &Entry, refused: &Refused, op: Op) -> VerificationError {
+    check_refusal(entry, refused, op).map_or_else(VerificationError::from, VerificationError::from)
 }
 
-fn checked_refusal(entry: &Entry, refused: &Refused, op: Op) -> Result<Error, Unproven> {
-    let Body::Refused(found) = &entry.body else {
+fn check_refusal(entry: &Entry, refused: &Refused, op: Op) -> Result<Error, Unproven> {
+    let Body::Refused(body) = &entry.body else {
         return Err(operation("cache.refused", entry));
     };
-    let reason = found.refusal.code();
-    same("the refused operation", op, found.asked)?;
+    let reason = body.refusal.code();
+    same("the refused operation", op, body.asked)?;
     same("the reason of the refusal", reason, &refused.reason)?;
-    let state = state_word(refused.state());
-    same("the state", found.state.as_str(), state)?;
-    let successor = found.refusal.successor().map(|found| found.to_string());
+    let state = state_name(refused.state());
+    same("the state", body.state.as_str(), state)?;
+    let successor = body.refusal.successor().map(|body| body.to_string());
     let named = successor.as_deref().unwrap_or_default();
     same("the successor", named, &refused.successor)?;
     Ok(Error::Refused {
@@ -115,8 +116,8 @@ fn checked_refusal(entry: &Entry, refused: &Refused, op: Op) -> Result<Error, Un
     })
 }
 
-/// `RESULT_STATE_ACTIVE` as `active`... in the spelling of entries.
-fn state_word(state: ResultState) -> String {
+/// Converts a protobuf state to the form used in entries: `RESULT_STATE_ACTIVE` becomes `active`.
+fn state_name(state: ResultState) -> String {
     state
         .as_str_name()
         .trim_start_matches("RESULT_STATE_")
@@ -129,23 +130,23 @@ pub(crate) fn superseded(
     successor: Fingerprint,
     reason: &str,
 ) -> Result<(), Unproven> {
-    let Body::Supersede(found) = &entry.body else {
+    let Body::Supersede(body) = &entry.body else {
         return Err(operation("cache.supersede", entry));
     };
     let SupersedeBy::Client {
         successor: recorded,
-        reason: why,
+        reason: recorded_reason,
         ..
-    } = &found.by
+    } = &body.by
     else {
         let (want, got) = ("the client's", "the log's own");
         return Err(Unproven::differs("the supersession", want, got));
     };
     same("the successor", successor, *recorded)?;
-    same("the reason", reason, why)
+    same("the reason", reason, recorded_reason)
 }
 
-/// Checks the entry of a revocation or reinstatement, `op` saying which.
+/// Checks the entry of a revocation or a reinstatement, as selected by `op`.
 pub(crate) fn revocation(
     entry: &Entry,
     op: Op,
@@ -153,13 +154,13 @@ pub(crate) fn revocation(
     reason: &str,
 ) -> Result<Revocation, Unproven> {
     same("the operation", op, entry.op())?;
-    let (Body::Revoke(found) | Body::Reinstate(found)) = &entry.body else {
+    let (Body::Revoke(body) | Body::Reinstate(body)) = &entry.body else {
         return Err(operation(op.as_str(), entry));
     };
-    let (sent, recorded) = (tagged(output_hash), tagged(&found.output_hash));
+    let (sent, recorded) = (tagged(output_hash), tagged(&body.output_hash));
     same("the output", sent, recorded)?;
-    same("the reason", reason, &found.reason)?;
-    Ok(found.clone())
+    same("the reason", reason, &body.reason)?;
+    Ok(body.clone())
 }
 
 /// Checks the entry of a model's supersession.
@@ -169,24 +170,24 @@ pub(crate) fn model_superseded(
     to: &Model,
     reason: &str,
 ) -> Result<(), Unproven> {
-    let Body::ModelSupersede(found) = &entry.body else {
+    let Body::ModelSupersede(body) = &entry.body else {
         return Err(operation("model.supersede", entry));
     };
-    same("the model", from, &found.from)?;
-    same("the model's successor", to, &found.to)?;
-    same("the reason", reason, &found.reason)
+    same("the model", from, &body.from)?;
+    same("the model's successor", to, &body.to)?;
+    same("the reason", reason, &body.reason)
 }
 
 /// Checks the entry of an attestation.
 pub(crate) fn attested(entry: &Entry, sent: &Attestation) -> Result<(), Unproven> {
-    let Body::Verify(found) = &entry.body else {
+    let Body::Verify(body) = &entry.body else {
         return Err(operation("cache.verify", entry));
     };
     // The log adds the digest of the request.
-    let request = found.request;
+    let request = body.request;
     let sent = Attestation {
         request,
         ..sent.clone()
     };
-    as_sent("the recorded attestation", **found == sent)
+    check_as_sent("the recorded attestation", **body == sent)
 }

@@ -1,31 +1,31 @@
-//! Entries as replies show them.
+//! Verifies the entries in a response.
 
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
 use candor_proto::audit_v1::Proof;
 
-use crate::error::Doubt;
+use crate::error::VerificationError;
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::entry::{Flaw, Shown};
+use crate::proof::entry::{EntryProof, EntryProofError};
 use crate::proof::misbehaviour::Misbehaviour;
 use crate::proof::unproven::Unproven;
 use crate::response::recorded::{Recorded, Sealed};
 
-/// An entry of a reply: proved to lie under the reply's checkpoint, or newer than that and the
-/// endpoint's word.
+/// Verifies an entry against the response's checkpoint. An entry newer than the checkpoint is
+/// returned without proof.
 pub(crate) fn recorded(
     proof: Option<&Proof>,
-    under: Option<&Arc<VerifiedCheckpoint>>,
-) -> Result<Recorded, Doubt> {
-    let shown = Shown::of(proof.ok_or(Unproven::Missing("the entry's bytes"))?)?;
-    let line = shown.line.to_vec();
-    let (entry, sealed) = if shown.is_unsealed() {
-        (shown.unsealed()?, None)
+    verified: Option<&Arc<VerifiedCheckpoint>>,
+) -> Result<Recorded, VerificationError> {
+    let received = EntryProof::of(proof.ok_or(Unproven::Missing("the entry's bytes"))?)?;
+    let line = received.line.to_vec();
+    let (entry, sealed) = if received.is_unsealed() {
+        (received.unsealed()?, None)
     } else {
-        let under = under.ok_or(Unproven::Missing("the checkpoint of the entry"))?;
-        let entry = sealed(&shown, under)?;
-        let (path, checkpoint) = (shown.path, Arc::clone(under));
+        let verified = verified.ok_or(Unproven::Missing("the checkpoint of the entry"))?;
+        let entry = sealed(&received, verified)?;
+        let (path, checkpoint) = (received.path, Arc::clone(verified));
         (entry, Some(Sealed { path, checkpoint }))
     };
     Ok(Recorded {
@@ -36,25 +36,31 @@ pub(crate) fn recorded(
     })
 }
 
-/// An entry that has to lie under the reply's checkpoint.
+/// Verifies an entry that must be included in the response's checkpoint.
 ///
 /// # Errors
-/// Unproven when its path does not lead to the root. Misbehaviour when it does, and the entry
-/// contradicts its place, the checkpoint or itself: then the log has signed it.
+/// `Unproven` if the path does not lead to the root. `Misbehaviour` if it does but the entry
+/// contradicts its position, the checkpoint or itself, because then the log has signed it.
 pub(crate) fn proved(
     what: &'static str,
     proof: Option<&Proof>,
-    under: &VerifiedCheckpoint,
-) -> Result<Entry, Doubt> {
-    sealed(&Shown::of(proof.ok_or(Unproven::Missing(what))?)?, under)
+    checkpoint: &VerifiedCheckpoint,
+) -> Result<Entry, VerificationError> {
+    sealed(
+        &EntryProof::of(proof.ok_or(Unproven::Missing(what))?)?,
+        checkpoint,
+    )
 }
 
-fn sealed(shown: &Shown<'_>, under: &VerifiedCheckpoint) -> Result<Entry, Doubt> {
-    shown.sealed(under).map_err(|flaw| match flaw {
-        Flaw::Unproven(problem) => problem.into(),
-        Flaw::Signed(explanation) => {
-            let found = Misbehaviour::of_entry(explanation, under, shown);
-            Doubt::Misbehaviour(Box::new(found))
+fn sealed(
+    received: &EntryProof<'_>,
+    checkpoint: &VerifiedCheckpoint,
+) -> Result<Entry, VerificationError> {
+    received.sealed(checkpoint).map_err(|error| match error {
+        EntryProofError::Unproven(problem) => problem.into(),
+        EntryProofError::Signed(explanation) => {
+            let misbehaviour = Misbehaviour::of_entry(explanation, checkpoint, received);
+            VerificationError::Misbehaviour(Box::new(misbehaviour))
         }
     })
 }

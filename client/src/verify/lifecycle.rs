@@ -1,4 +1,4 @@
-//! The entries about one subject, newest first, page by page.
+//! Verifies the entries about one subject, page by page, newest first.
 
 use std::sync::Arc;
 
@@ -6,49 +6,49 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_proto::audit_v1::{ListLifecycleResponse, Proof};
 
 use super::entry::recorded;
-use crate::error::Doubt;
+use crate::error::VerificationError;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
 use crate::response::recorded::Recorded;
 use crate::response::trail::TrailEntry;
 
-/// A lifecycle as far as it has been read.
+/// The part of a lifecycle that has been read so far.
 #[derive(Clone, Debug)]
-pub(crate) struct Walk {
+pub(crate) struct LifecycleReader {
     tenant: String,
     subject: Subject,
     /// Newest first.
     entries: Vec<TrailEntry>,
-    /// The checkpoint of all proofs, from the first page.
-    under: Option<Arc<VerifiedCheckpoint>>,
+    /// The checkpoint for all proofs, taken from the first page.
+    checkpoint: Option<Arc<VerifiedCheckpoint>>,
 }
 
-impl Walk {
+impl LifecycleReader {
     pub(crate) fn new(tenant: &str, subject: Subject) -> Self {
         Self {
             tenant: tenant.to_owned(),
             subject,
             entries: Vec::new(),
-            under: None,
+            checkpoint: None,
         }
     }
 
     /// The checkpoint of the pages read so far.
-    pub(crate) fn under(&self) -> Option<&Arc<VerifiedCheckpoint>> {
-        self.under.as_ref()
+    pub(crate) fn checkpoint(&self) -> Option<&Arc<VerifiedCheckpoint>> {
+        self.checkpoint.as_ref()
     }
 
-    /// Takes a page in; `under` is its checkpoint, verified.
+    /// Verifies and adds a page, given the page's verified checkpoint.
     pub(crate) fn page(
         mut self,
         page: &ListLifecycleResponse,
-        under: Option<Arc<VerifiedCheckpoint>>,
-    ) -> Result<Self, Doubt> {
+        checkpoint: Option<Arc<VerifiedCheckpoint>>,
+    ) -> Result<Self, VerificationError> {
         same("the subject", &self.subject.to_string(), &page.subject)?;
-        if !self.entries.is_empty() && under.as_ref().map(|u| u.size()) != self.size() {
+        if !self.entries.is_empty() && checkpoint.as_ref().map(|u| u.size()) != self.size() {
             return Err(Unproven::Missing("one checkpoint for all pages").into());
         }
-        self.under = under;
+        self.checkpoint = checkpoint;
         for proof in &page.entries {
             let entry = self.entry(proof)?;
             self.entries.push(entry);
@@ -56,10 +56,10 @@ impl Walk {
         Ok(self)
     }
 
-    /// All entries, oldest first, and the checkpoint they are proved under.
+    /// Returns all entries, oldest first, and the checkpoint that they were verified against.
     ///
     /// # Errors
-    /// When the first event is not there.
+    /// Fails if the subject's first event is missing.
     pub(crate) fn finish(
         self,
     ) -> Result<(Vec<TrailEntry>, Option<Arc<VerifiedCheckpoint>>), Unproven> {
@@ -71,43 +71,43 @@ impl Walk {
         }
         let mut entries = self.entries;
         entries.reverse();
-        Ok((entries, self.under))
+        Ok((entries, self.checkpoint))
     }
 
     fn size(&self) -> Option<candor_ledger::ids::TreeSize> {
-        self.under.as_ref().map(|under| under.size())
+        self.checkpoint.as_ref().map(|checkpoint| checkpoint.size())
     }
 
-    fn entry(&self, proof: &Proof) -> Result<TrailEntry, Doubt> {
+    fn entry(&self, proof: &Proof) -> Result<TrailEntry, VerificationError> {
         let Recorded {
             entry,
             line,
             sealed,
             ..
-        } = recorded(Some(proof), self.under.as_ref())?;
-        let covers = |under: &Arc<VerifiedCheckpoint>| under.size().covers(entry.seq);
-        if sealed.is_none() && self.under.as_ref().is_some_and(covers) {
+        } = recorded(Some(proof), self.checkpoint.as_ref())?;
+        let covers = |checkpoint: &Arc<VerifiedCheckpoint>| checkpoint.size().covers(entry.seq);
+        if sealed.is_none() && self.checkpoint.as_ref().is_some_and(covers) {
             return Err(Unproven::Missing("the path of a sealed entry").into());
         }
         same("the entry's tenant", &self.tenant, &entry.tenant)?;
         same("the entry's subject", &self.subject, &entry.subject)?;
         if let Some(newer) = self.entries.last() {
-            follows(&newer.entry, &entry)?;
+            check_adjacent(&newer.entry, &entry)?;
         }
         let path = sealed.map(|sealed| sealed.path);
         Ok(TrailEntry { entry, line, path })
     }
 }
 
-/// `older` is the event directly before `newer`.
-fn follows(newer: &Entry, older: &Entry) -> Result<(), Unproven> {
-    let named = newer
+/// Checks that `older` is the immediate predecessor of `newer`.
+fn check_adjacent(newer: &Entry, older: &Entry) -> Result<(), Unproven> {
+    let claimed = newer
         .subject_prev
         .map(|seq| seq.to_string())
         .unwrap_or_default();
-    same("the event before", named, older.seq.to_string())?;
+    same("the previous event", claimed, older.seq.to_string())?;
     let n = newer.n.saturating_sub(1);
-    same("the number of the event before", n, older.n)?;
+    same("the number of the previous event", n, older.n)?;
     if older.seq < newer.seq && older.time <= newer.time {
         Ok(())
     } else {

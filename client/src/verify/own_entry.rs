@@ -1,4 +1,4 @@
-//! The entry that a request made.
+//! Verifies the entry that a request created.
 
 use std::sync::Arc;
 
@@ -7,45 +7,49 @@ use candor_ledger::ids::{RequestId, Seq};
 use candor_proto::audit_v1::{self as wire, Acknowledgement};
 
 use super::entry::recorded;
-use crate::error::Doubt;
+use crate::error::VerificationError;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
 use crate::response::recorded::Recorded;
 
-/// What a request asks, as far as every entry repeats it.
+/// The parts of a request that its entry must repeat.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked<'a> {
+pub(crate) struct RequestContext<'a> {
     pub(crate) tenant: &'a str,
     pub(crate) subject: &'a Subject,
     pub(crate) request_id: RequestId,
 }
 
-/// Checks the entry of a reply against the question.
+/// Checks the entry in a response against the request.
 pub(crate) fn own_entry(
-    asked: &Asked<'_>,
-    reply: Option<&wire::Recorded>,
-    under: Option<&Arc<VerifiedCheckpoint>>,
-) -> Result<Recorded, Doubt> {
-    let reply = reply.ok_or(Unproven::Missing("the entry that the request made"))?;
-    let own = recorded(reply.proof.as_ref(), under)?;
-    compare(asked, reply, &own.entry)?;
-    let said = reply.acknowledgement();
-    if (said == Acknowledgement::Sealed) != own.sealed.is_some() {
-        let said = said.as_str_name();
-        return Err(Unproven::differs("the acknowledgement", "that of the proof", said).into());
+    context: &RequestContext<'_>,
+    response: Option<&wire::Recorded>,
+    checkpoint: Option<&Arc<VerifiedCheckpoint>>,
+) -> Result<Recorded, VerificationError> {
+    let response = response.ok_or(Unproven::Missing("the entry that the request created"))?;
+    let own = recorded(response.proof.as_ref(), checkpoint)?;
+    compare(context, response, &own.entry)?;
+    let claimed = response.acknowledgement();
+    if (claimed == Acknowledgement::Sealed) != own.sealed.is_some() {
+        let claimed = claimed.as_str_name();
+        return Err(Unproven::differs("the acknowledgement", "that of the proof", claimed).into());
     }
-    let replayed = reply.replayed;
+    let replayed = response.replayed;
     Ok(Recorded { replayed, ..own })
 }
 
-fn compare(asked: &Asked<'_>, recorded: &wire::Recorded, entry: &Entry) -> Result<(), Unproven> {
+fn compare(
+    context: &RequestContext<'_>,
+    recorded: &wire::Recorded,
+    entry: &Entry,
+) -> Result<(), Unproven> {
     same("the entry's seq", Seq(recorded.seq), entry.seq)?;
-    same("the entry's tenant", asked.tenant, &entry.tenant)?;
-    same("the entry's subject", asked.subject, &entry.subject)?;
-    if entry.request_id == Some(asked.request_id) {
+    same("the entry's tenant", context.tenant, &entry.tenant)?;
+    same("the entry's subject", context.subject, &entry.subject)?;
+    if entry.request_id == Some(context.request_id) {
         return Ok(());
     }
     let got = entry.request_id.map(|id| id.to_string());
-    let (want, got) = (asked.request_id, got.unwrap_or_default());
+    let (want, got) = (context.request_id, got.unwrap_or_default());
     Err(Unproven::differs("the entry's request id", want, got))
 }

@@ -1,7 +1,7 @@
-//! The answer to a question about the past.
+//! Verifies the response to a point-in-time lookup.
 //!
-//! Two steps: what the reply shows by itself, and then whether the events of the fingerprint, which
-//! are proved on their own, tell the same past.
+//! There are two steps: check the response on its own, then check that the fingerprint's events,
+//! which are verified separately, lead to the same state.
 
 use std::sync::Arc;
 
@@ -16,9 +16,9 @@ use candor_proto::unix_us;
 
 use super::entry::proved;
 use super::lookup::same_miss;
-use super::own_entry::{Asked, own_entry};
+use super::own_entry::{RequestContext, own_entry};
 use super::{operation, tagged};
-use crate::error::Doubt;
+use crate::error::VerificationError;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
 use crate::request::options::Moment;
@@ -26,65 +26,71 @@ use crate::response::point_in_time::{PastOutcome, PastValue};
 use crate::response::recorded::Recorded;
 use crate::response::trail::TrailEntry;
 
-/// What a reply shows by itself.
+/// The parts of a response that can be verified without the lifecycle.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    /// The entry that the question left.
+pub(crate) struct AsOfResponse {
+    /// The entry that the lookup appended.
     pub(crate) own: Recorded,
     /// Size and time of the ledger at the moment.
     pub(crate) size: TreeSize,
     pub(crate) time: Micros,
-    /// What the endpoint says stood at the moment.
-    pub(crate) said: Outcome,
+    /// The state at the moment, as claimed by the endpoint.
+    pub(crate) claimed: Outcome,
 }
 
-/// Holds a reply against the question.
-pub(crate) fn answer(
-    asked: &Asked<'_>,
+/// Checks a response against the request.
+pub(crate) fn verify_response(
+    context: &RequestContext<'_>,
     moment: Moment,
-    reply: GetAsOfResponse,
-    under: &Arc<VerifiedCheckpoint>,
-) -> Result<Answer, Doubt> {
-    let own = own_entry(asked, reply.recorded.as_ref(), Some(under))?;
-    let Body::ReadAsOf(ReadAsOf { as_of, time: named }) = own.entry.body else {
+    response: GetAsOfResponse,
+    checkpoint: &Arc<VerifiedCheckpoint>,
+) -> Result<AsOfResponse, VerificationError> {
+    let own = own_entry(context, response.recorded.as_ref(), Some(checkpoint))?;
+    let Body::ReadAsOf(ReadAsOf {
+        as_of,
+        time: recorded_time,
+    }) = own.entry.body
+    else {
         return Err(operation("cache.read_as_of", &own.entry).into());
     };
-    same("the size at the moment", as_of, TreeSize(reply.size))?;
-    if !under.size().covers(as_of.last().unwrap_or_default()) || as_of == TreeSize(0) {
-        return Err(Unproven::Missing("a checkpoint of that past").into());
+    same("the size at the moment", as_of, TreeSize(response.size))?;
+    if !checkpoint.size().covers(as_of.last().unwrap_or_default()) || as_of == TreeSize(0) {
+        return Err(Unproven::Missing("a checkpoint that covers the moment").into());
     }
-    let named = named.map(|time| time.to_string()).unwrap_or_default();
+    let recorded_time = recorded_time
+        .map(|time| time.to_string())
+        .unwrap_or_default();
     let time = match moment {
         Moment::At(time) => {
-            same("the time that is recorded", time.to_string(), named)?;
+            same("the recorded time", time.to_string(), recorded_time)?;
             time
         }
         Moment::After(seq) => {
             let size = seq.size_including().unwrap_or_default();
             same("the size at the moment", size, as_of)?;
-            same("the time that is recorded", "", named)?;
+            same("the recorded time", "", recorded_time)?;
             let what = "the entry before the moment";
-            let entry = proved(what, reply.moment.as_ref(), under)?;
+            let entry = proved(what, response.moment.as_ref(), checkpoint)?;
             same(what, seq, entry.seq)?;
             entry.time
         }
     };
-    let said_time = reply.time.as_ref().and_then(unix_us).unwrap_or_default();
-    same("the time of the moment", time.0, said_time)?;
-    Ok(Answer {
+    let claimed_time = response.time.as_ref().and_then(unix_us).unwrap_or_default();
+    same("the time of the moment", time.0, claimed_time)?;
+    Ok(AsOfResponse {
         own,
         size: as_of,
         time,
-        said: reply.outcome.ok_or(Unproven::Missing("an outcome"))?,
+        claimed: response.outcome.ok_or(Unproven::Missing("an outcome"))?,
     })
 }
 
-/// Holds what the endpoint says against what the events tell. `events` are those of the fingerprint
-/// before the moment, `state` is what they tell.
+/// Checks the endpoint's claim against the events. `events` are the fingerprint's events before the
+/// moment, and `state` is derived from them.
 pub(crate) fn outcome(
     state: &Effective,
     events: &[TrailEntry],
-    said: Outcome,
+    claimed: Outcome,
 ) -> Result<PastOutcome, Unproven> {
     let differs = |got| {
         Err(Unproven::differs(
@@ -93,7 +99,7 @@ pub(crate) fn outcome(
             got,
         ))
     };
-    match (said, state, state.miss()) {
+    match (claimed, state, state.miss()) {
         (Outcome::Active(result), Effective::Active(held), _) => value(held, events, result),
         (Outcome::Active(_), ..) => differs("active"),
         (Outcome::Miss(miss), _, Some(reason)) => {
@@ -104,24 +110,24 @@ pub(crate) fn outcome(
     }
 }
 
-fn value(held: &Held, events: &[TrailEntry], said: PastResult) -> Result<PastOutcome, Unproven> {
+fn value(held: &Held, events: &[TrailEntry], claimed: PastResult) -> Result<PastOutcome, Unproven> {
     let write = events
         .iter()
         .find(|event| event.entry.seq == held.write_seq);
     let Some(Body::Write(write)) = write.map(|event| &event.entry.body) else {
-        return Err(Unproven::Missing("the write that stood at the moment"));
+        return Err(Unproven::Missing("the write that was active at the moment"));
     };
-    same("the write", held.write_seq, Seq(said.write_seq))?;
-    same("the version", held.version, said.version)?;
-    same("the media type", &write.media_type, &said.media_type)?;
+    same("the write", held.write_seq, Seq(claimed.write_seq))?;
+    same("the version", held.version, claimed.version)?;
+    same("the media type", &write.media_type, &claimed.media_type)?;
     let output_hash = tagged(&write.output_hash);
-    same("the output hash", &output_hash, &said.output_hash)?;
+    same("the output hash", &output_hash, &claimed.output_hash)?;
     let held = held.clone();
-    let Some(bytes) = said.value else {
+    let Some(bytes) = claimed.value else {
         return Ok(PastOutcome::NotKept(held));
     };
-    let found = tagged(&sha3_256(&bytes));
-    same("the hash of the value", output_hash, found)?;
+    let actual = tagged(&sha3_256(&bytes));
+    same("the hash of the value", output_hash, actual)?;
     let media_type = held.media_type.clone();
     Ok(PastOutcome::Value(PastValue {
         bytes,

@@ -1,4 +1,4 @@
-//! Every lie about a get or a set is refused, and blamed on the endpoint that told it.
+//! Every false response to a get or a set is rejected and attributed to the endpoint that sent it.
 
 use std::time::Duration;
 
@@ -12,24 +12,24 @@ use candor_proto::audit_v1::{Acknowledgement, Proof};
 use candor_proto::cache_v1 as wire;
 use candor_proto::cache_v1::get_result::Outcome;
 
-use crate::mock::{self, Keys, Shared, World, lock};
-use crate::{HOUR, fields, is, keys, with_paris};
+use crate::mock::{self, Keys, MockCluster, Shared, lock};
+use crate::{HOUR, assert_code, fields, keys, with_paris};
 
-type Lie = fn(&mut World, &mut wire::GetResponse);
+type Lie = fn(&mut MockCluster, &mut wire::GetResponse);
 
-fn hit(reply: &mut wire::GetResponse) -> &mut wire::Hit {
-    match reply.result.as_mut().unwrap().outcome.as_mut().unwrap() {
+fn hit(response: &mut wire::GetResponse) -> &mut wire::Hit {
+    match response.result.as_mut().unwrap().outcome.as_mut().unwrap() {
         Outcome::Hit(hit) => hit,
         other => panic!("{other:?}"),
     }
 }
 
-fn write(reply: &mut wire::GetResponse) -> &mut Proof {
-    hit(reply).write.as_mut().unwrap()
+fn write(response: &mut wire::GetResponse) -> &mut Proof {
+    hit(response).write.as_mut().unwrap()
 }
 
-fn read(reply: &mut wire::GetResponse) -> &mut Proof {
-    reply
+fn read(response: &mut wire::GetResponse) -> &mut Proof {
+    response
         .result
         .as_mut()
         .unwrap()
@@ -47,31 +47,31 @@ fn flip(bytes: &mut bytes::Bytes, at: usize) {
     *bytes = changed.into();
 }
 
-/// Shows another entry of the ledger as the write.
-fn show_write(world: &World, reply: &mut wire::GetResponse, seq: u64) {
-    let size = reply.checkpoint.as_ref().unwrap().size;
-    hit(reply).write_seq = seq;
-    *write(reply) = world.proof(seq, size);
-    change_read(reply, |entry| {
+/// Substitutes another ledger entry for the write.
+fn show_write(cluster: &MockCluster, response: &mut wire::GetResponse, seq: u64) {
+    let size = response.checkpoint.as_ref().unwrap().size;
+    hit(response).write_seq = seq;
+    *write(response) = cluster.proof(seq, size);
+    change_read(response, |entry| {
         if let Body::ReadHit(read) = &mut entry.body {
             read.write_seq.0 = seq;
         }
     });
 }
 
-/// An unsealed entry is the node's word: it may say anything.
-fn change_read(reply: &mut wire::GetResponse, change: impl FnOnce(&mut Entry)) {
-    let mut entry = Entry::parse(&read(reply).entry).unwrap();
+/// Modifies the read entry. It is unsealed, so the node can put anything in it.
+fn change_read(response: &mut wire::GetResponse, change: impl FnOnce(&mut Entry)) {
+    let mut entry = Entry::parse(&read(response).entry).unwrap();
     change(&mut entry);
-    read(reply).entry = entry.encode().into();
+    read(response).entry = entry.encode().into();
 }
 
-/// Lets the node show this checkpoint instead, with paths to match.
-fn show_note(world: &World, reply: &mut wire::GetResponse, note: String) {
-    let checkpoint = reply.checkpoint.as_mut().unwrap();
+/// Substitutes another checkpoint, with matching inclusion paths.
+fn show_note(cluster: &MockCluster, response: &mut wire::GetResponse, note: String) {
+    let checkpoint = response.checkpoint.as_mut().unwrap();
     checkpoint.note = note.into();
     let size = checkpoint.size;
-    *write(reply) = world.proof(hit(reply).write_seq, size);
+    *write(response) = cluster.proof(hit(response).write_seq, size);
 }
 
 const LIES: &[(&str, Lie)] = &[
@@ -98,18 +98,18 @@ const LIES: &[(&str, Lie)] = &[
     ("a proof of another size", |_, r| write(r).size -= 1),
     ("no write", |_, r| hit(r).write = None),
     ("a write that claims no proof", |_, r| write(r).size = 0),
-    ("another prompt's write", |world, r| {
-        let other = world.entry_of("Capital of Italy?");
-        show_write(world, r, other);
+    ("another prompt's write", |cluster, r| {
+        let other = cluster.entry_of("Capital of Italy?");
+        show_write(cluster, r, other);
         hit(r).value = "Rome".into();
-        hit(r).output_hash = tagged_output(world, other);
+        hit(r).output_hash = tagged_output(cluster, other);
     }),
-    ("another tenant's write", |world, r| {
-        let other = world.other_tenants_write();
-        show_write(world, r, other);
+    ("another tenant's write", |cluster, r| {
+        let other = cluster.other_tenants_write();
+        show_write(cluster, r, other);
     }),
-    ("an entry that is no write", |world, r| {
-        show_write(world, r, 0)
+    ("an entry that is no write", |cluster, r| {
+        show_write(cluster, r, 0)
     }),
     ("a read without its request", |_, r| {
         change_read(r, |entry| {
@@ -157,12 +157,12 @@ const LIES: &[(&str, Lie)] = &[
             }
         });
     }),
-    ("a read before the write", |world, r| {
+    ("a read before the write", |cluster, r| {
         let seq = write(r).index - 1;
         change_read(r, |entry| entry.seq.0 = seq);
         read(r).index = seq;
         r.result.as_mut().unwrap().recorded.as_mut().unwrap().seq = seq;
-        assert!(seq < world.size());
+        assert!(seq < cluster.size());
     }),
     ("a read that is a miss", |_, r| {
         change_read(r, |entry| {
@@ -179,9 +179,9 @@ const LIES: &[(&str, Lie)] = &[
         let recorded = r.result.as_mut().unwrap().recorded.as_mut().unwrap();
         recorded.acknowledgement = Acknowledgement::Sealed.into();
     }),
-    ("a read with a false proof", |world, r| {
+    ("a read with a false proof", |cluster, r| {
         let size = r.checkpoint.as_ref().unwrap().size;
-        let path = world.proof(write(r).index, size).path;
+        let path = cluster.proof(write(r).index, size).path;
         let read = read(r);
         (read.size, read.path) = (size, path);
     }),
@@ -197,27 +197,27 @@ const LIES: &[(&str, Lie)] = &[
     ("a note of another size", |_, r| {
         r.checkpoint.as_mut().unwrap().size -= 1
     }),
-    ("two log signatures", |world, r| {
+    ("two log signatures", |cluster, r| {
         let mut note =
-            Note::parse(world.notes[&r.checkpoint.as_ref().unwrap().size].as_bytes()).unwrap();
+            Note::parse(cluster.notes[&r.checkpoint.as_ref().unwrap().size].as_bytes()).unwrap();
         note.signatures.remove(1);
-        show_note(world, r, note.encode());
+        show_note(cluster, r, note.encode());
     }),
-    ("one node's cosignature", |world, r| {
+    ("one node's cosignature", |cluster, r| {
         let note =
-            Note::parse(world.notes[&r.checkpoint.as_ref().unwrap().size].as_bytes()).unwrap();
-        show_note(world, r, world.keys.sign(&note.text, 1));
+            Note::parse(cluster.notes[&r.checkpoint.as_ref().unwrap().size].as_bytes()).unwrap();
+        show_note(cluster, r, cluster.keys.sign(&note.text, 1));
     }),
-    ("keys of its own", |world, r| {
+    ("keys of its own", |cluster, r| {
         let note =
-            Note::parse(world.notes[&r.checkpoint.as_ref().unwrap().size].as_bytes()).unwrap();
+            Note::parse(cluster.notes[&r.checkpoint.as_ref().unwrap().size].as_bytes()).unwrap();
         let own = Keys::new("own");
         let keyset = |keys: &Keys| candor_ledger::checkpoint::Checkpoint {
             keyset: keys.log.key_set().id(),
             ..candor_ledger::checkpoint::Checkpoint::parse(&note.text).unwrap()
         };
         let signed = own.sign(&keyset(&own).text(), 3);
-        show_note(world, r, signed);
+        show_note(cluster, r, signed);
     }),
     ("a changed signature", |_, r| {
         let note = &mut r.checkpoint.as_mut().unwrap().note;
@@ -236,15 +236,15 @@ const LIES: &[(&str, Lie)] = &[
     }),
 ];
 
-fn tagged_output(world: &World, seq: u64) -> String {
-    let Body::Write(write) = world.entry(seq).body else {
+fn tagged_output(cluster: &MockCluster, seq: u64) -> String {
+    let Body::Write(write) = cluster.entry(seq).body else {
         panic!("no write")
     };
     candor_ledger::digest::TaggedDigest::sha3(write.output_hash).to_string()
 }
 
-impl World {
-    /// The write under a prompt of this tenant.
+impl MockCluster {
+    /// Returns the sequence number of this tenant's write for a prompt.
     fn entry_of(&self, prompt: &str) -> u64 {
         let wanted = candor_client::Fields::to_fingerprint_fields(&fields(prompt)).unwrap();
         let is_it = |seq: &u64| match self.entry(*seq).body {
@@ -260,7 +260,7 @@ impl World {
             .unwrap()
     }
 
-    /// Another tenant sets the same output under the same conditions.
+    /// Sets the same output with the same fields for another tenant.
     fn set_for_other_tenant(&mut self, of: FingerprintFields) {
         let wanted = candor_client::Fields::to_fingerprint_fields(&of).unwrap();
         let millis = self.now.as_millis();
@@ -281,95 +281,101 @@ fn set_of(fields: LedgerFields, output: &[u8]) -> Operation {
         output_len: u64::try_from(output.len()).unwrap(),
         media_type: "text/plain; charset=utf-8".to_owned(),
         ttl_ms: 3_600_000,
-        told: candor_ledger::entry::Told::default(),
+        told: candor_client::Metadata::default(),
         semantic: None,
     }))
 }
 
-/// A fresh client, so that the checkpoint's note has to be shown.
-async fn fresh_client(world: &Shared) -> Client {
-    mock::client(&[world], &[mock::serve(world).await])
+/// Creates a new client, so that the node has to send the checkpoint's note.
+async fn fresh_client(cluster: &Shared) -> Client {
+    mock::client(&[cluster], &[mock::serve(cluster).await])
 }
 
 #[tokio::test]
-async fn no_lie_about_a_hit_is_believed() {
-    let (world, client) = with_paris().await;
+async fn every_forged_hit_is_rejected() {
+    let (cluster, client) = with_paris().await;
     client
         .set_attested(&fields("Capital of Italy?"), "Rome", HOUR)
         .await
         .unwrap();
-    lock(&world).set_for_other_tenant(fields("Capital of France?"));
-    lock(&world).seal();
-    let asked = fields("Capital of France?");
+    lock(&cluster).set_for_other_tenant(fields("Capital of France?"));
+    lock(&cluster).seal();
+    let request = fields("Capital of France?");
     for (what, lie) in LIES {
-        let client = fresh_client(&world).await;
-        lock(&world).lie_get = Some(Box::new(lie));
-        let error = client.get_verified::<String>(&asked).await.expect_err(what);
+        let client = fresh_client(&cluster).await;
+        lock(&cluster).lie_get = Some(Box::new(lie));
+        let error = client
+            .get_verified::<String>(&request)
+            .await
+            .expect_err(what);
         assert_eq!(error.code(), "UNPROVEN", "{what}: {error}");
-        lock(&world).lie_get = None;
-        // The endpoint is left, not the log.
-        let honest: Option<String> = client.get_verified(&asked).await.unwrap();
+        lock(&cluster).lie_get = None;
+        // The client distrusts the endpoint, not the log.
+        let honest: Option<String> = client.get_verified(&request).await.unwrap();
         assert_eq!(honest.as_deref(), Some("Paris"), "{what}");
     }
 }
 
 #[tokio::test]
-async fn a_write_is_proved_once_and_no_other_stands_for_it() {
-    let (world, client) = with_paris().await;
-    let asked = fields("Capital of France?");
+async fn a_write_is_proved_once_and_cannot_be_substituted() {
+    let (cluster, client) = with_paris().await;
+    let request = fields("Capital of France?");
     let without_write = |another: u64| {
-        let lie = move |_: &mut World, reply: &mut wire::GetResponse| {
-            hit(reply).write = None;
-            hit(reply).write_seq += another;
+        let lie = move |_: &mut MockCluster, response: &mut wire::GetResponse| {
+            hit(response).write = None;
+            hit(response).write_seq += another;
         };
-        lock(&world).lie_get = Some(Box::new(lie));
+        lock(&cluster).lie_get = Some(Box::new(lie));
     };
     without_write(0);
-    is(client.get_verified::<String>(&asked).await, "UNPROVEN");
+    assert_code(client.get_verified::<String>(&request).await, "UNPROVEN");
 
-    lock(&world).lie_get = None;
-    let client = fresh_client(&world).await;
-    let first: Option<String> = client.get_verified(&asked).await.unwrap();
+    lock(&cluster).lie_get = None;
+    let client = fresh_client(&cluster).await;
+    let first: Option<String> = client.get_verified(&request).await.unwrap();
     without_write(0);
-    let second: Option<String> = client.get_verified(&asked).await.unwrap();
+    let second: Option<String> = client.get_verified(&request).await.unwrap();
     assert_eq!((first.as_deref(), second), (Some("Paris"), first.clone()));
     without_write(1);
-    is(client.get_verified::<String>(&asked).await, "UNPROVEN");
+    assert_code(client.get_verified::<String>(&request).await, "UNPROVEN");
 }
 
 #[tokio::test]
-async fn a_liar_is_left_for_an_honest_node() {
-    let (world, _) = with_paris().await;
-    let liar = lock(&world).fork().shared();
-    lock(&liar).lie_get = Some(Box::new(|_, reply| hit(reply).value = "Lyon".into()));
-    let endpoints = [mock::serve(&liar).await, mock::serve(&world).await];
-    let client = mock::client(&[&world], &endpoints);
-    let asked = fields("Capital of France?");
+async fn the_client_fails_over_from_a_dishonest_node() {
+    let (cluster, _) = with_paris().await;
+    let liar = lock(&cluster).fork().shared();
+    lock(&liar).lie_get = Some(Box::new(|_, response| hit(response).value = "Lyon".into()));
+    let endpoints = [mock::serve(&liar).await, mock::serve(&cluster).await];
+    let client = mock::client(&[&cluster], &endpoints);
+    let request = fields("Capital of France?");
     for _ in 0..3 {
-        let value: Option<String> = client.get_verified(&asked).await.unwrap();
+        let value: Option<String> = client.get_verified(&request).await.unwrap();
         assert_eq!(value.as_deref(), Some("Paris"));
     }
     assert_eq!(lock(&liar).requests.len(), 1);
-    // Nobody would notice otherwise.
-    let [blamed] = client.blamed().try_into().unwrap();
+    // The caller would not notice the false response otherwise.
+    let [penalty] = client.endpoint_penalties().try_into().unwrap();
     assert_eq!(
-        (blamed.endpoint.as_ref(), blamed.answers),
+        (penalty.endpoint.as_ref(), penalty.answers),
         (Some(&endpoints[0]), 1)
     );
-    assert!(blamed.last.contains("the hash of the value"), "{blamed:?}");
-    // All tries of the first request had one id.
+    assert!(
+        penalty.last.contains("the hash of the value"),
+        "{penalty:?}"
+    );
+    // All attempts of the first request had the same id.
     assert_eq!(
         lock(&liar).requests[0].1,
-        lock(&world).requests.iter().rev().nth(2).unwrap().1
+        lock(&cluster).requests.iter().rev().nth(2).unwrap().1
     );
 }
 
 #[tokio::test]
-async fn a_checkpoint_is_as_young_as_asked_by_this_machines_clock() {
-    let (world, client) = with_paris().await;
-    let asked = fields("Capital of France?");
-    let endpoints = [mock::serve(&world).await];
-    let hasty = mock::builder(&[&world], &endpoints)
+async fn checkpoint_age_is_checked_against_the_local_clock() {
+    let (cluster, client) = with_paris().await;
+    let request = fields("Capital of France?");
+    let endpoints = [mock::serve(&cluster).await];
+    let hasty = mock::builder(&[&cluster], &endpoints)
         .retries_max(2)
         .build()
         .unwrap();
@@ -377,23 +383,24 @@ async fn a_checkpoint_is_as_young_as_asked_by_this_machines_clock() {
         max_age: Some(Duration::from_secs(1)),
         ..GetOptions::default()
     };
-    // The node keeps showing what it has: within the tolerance of clocks first, beyond it then.
-    let size = lock(&world).sealed_size();
-    let stick = move |world: &mut World, reply: &mut wire::GetResponse| {
-        reply.checkpoint = Some(world.checkpoint(size, 0));
-        *write(reply) = world.proof(hit(reply).write_seq, size);
-        *read(reply) = world.proof(read(reply).index, 0);
-        let recorded = reply.result.as_mut().unwrap().recorded.as_mut().unwrap();
+    // The node keeps returning the same checkpoint: first within the clock tolerance, then beyond
+    // it.
+    let size = lock(&cluster).sealed_size();
+    let stick = move |cluster: &mut MockCluster, response: &mut wire::GetResponse| {
+        response.checkpoint = Some(cluster.checkpoint(size, 0));
+        *write(response) = cluster.proof(hit(response).write_seq, size);
+        *read(response) = cluster.proof(read(response).index, 0);
+        let recorded = response.result.as_mut().unwrap().recorded.as_mut().unwrap();
         recorded.acknowledgement = Acknowledgement::Committed.into();
     };
-    lock(&world).lie_get = Some(Box::new(stick));
-    lock(&world).advance(Duration::from_secs(6));
-    client.get(&asked, options).await.unwrap();
-    lock(&world).advance(Duration::from_micros(1));
-    is(hasty.get(&asked, options).await, "STALE");
-    // Dated ahead, it would look young for long.
-    lock(&world).now.0 -= 11_000_002;
-    let problem = is(client.get(&asked, options).await, "UNPROVEN");
+    lock(&cluster).lie_get = Some(Box::new(stick));
+    lock(&cluster).advance(Duration::from_secs(6));
+    client.get(&request, options).await.unwrap();
+    lock(&cluster).advance(Duration::from_micros(1));
+    assert_code(hasty.get(&request, options).await, "STALE");
+    // A checkpoint dated in the future would appear fresh for too long.
+    lock(&cluster).now.0 -= 11_000_002;
+    let problem = assert_code(client.get(&request, options).await, "UNPROVEN");
     assert!(
         problem.to_string().contains("the time of the seal"),
         "{problem}"
@@ -401,74 +408,74 @@ async fn a_checkpoint_is_as_young_as_asked_by_this_machines_clock() {
 }
 
 #[tokio::test]
-async fn what_has_expired_is_not_taken_from_a_node_that_holds_on_to_it() {
-    let (world, client) = with_paris().await;
-    let asked = fields("Capital of France?");
-    // The node decides by a clock that stands still; the client's goes on.
-    let frozen = lock(&world).fork().shared();
+async fn an_expired_result_is_rejected_even_if_a_node_serves_it() {
+    let (cluster, client) = with_paris().await;
+    let request = fields("Capital of France?");
+    // The node's clock stands still while the client's advances.
+    let frozen = lock(&cluster).fork().shared();
     let endpoint = mock::serve(&frozen).await;
-    let client_of_frozen = mock::client(&[&world], std::slice::from_ref(&endpoint));
+    let client_of_frozen = mock::client(&[&cluster], std::slice::from_ref(&endpoint));
     let options = GetOptions {
         max_age: Some(Duration::from_secs(86_400)),
         ..GetOptions::default()
     };
-    lock(&world).advance(HOUR + Duration::from_secs(4));
-    client_of_frozen.get(&asked, options).await.unwrap();
-    lock(&world).advance(Duration::from_secs(1));
-    let problem = is(client_of_frozen.get(&asked, options).await, "UNPROVEN");
+    lock(&cluster).advance(HOUR + Duration::from_secs(4));
+    client_of_frozen.get(&request, options).await.unwrap();
+    lock(&cluster).advance(Duration::from_secs(1));
+    let problem = assert_code(client_of_frozen.get(&request, options).await, "UNPROVEN");
     assert!(problem.to_string().contains("the deadline"), "{problem}");
-    let none: Option<String> = client.get_verified(&asked).await.unwrap();
+    let none: Option<String> = client.get_verified(&request).await.unwrap();
     assert_eq!(none, None);
 }
 
 #[tokio::test]
-async fn a_result_that_does_not_name_its_input_answers_no_question() {
-    let (world, client) = with_paris().await;
-    let asked = ResultOnlyFields {
+async fn a_result_only_write_is_never_accepted_as_a_hit() {
+    let (cluster, client) = with_paris().await;
+    let request = ResultOnlyFields {
         model_version: "fraud-7".to_owned(),
         computation_type: "fraud-score".to_owned(),
         parameters: candor_client::Parameters::new(),
         hardware_class: "cpu".to_owned(),
     };
-    let set = client.set_attested(&asked, "0.2", HOUR).await.unwrap();
+    let set = client.set_attested(&request, "0.2", HOUR).await.unwrap();
     let seq = set.recorded.seq().0;
-    lock(&world).lie_get = Some(Box::new(move |world, reply| {
-        let size = world.sealed_size();
-        let Body::Write(held) = world.entry(seq).body else {
+    lock(&cluster).lie_get = Some(Box::new(move |cluster, response| {
+        let size = cluster.sealed_size();
+        let Body::Write(held) = cluster.entry(seq).body else {
             panic!("no write")
         };
-        let mut entry = Entry::parse(&read(reply).entry).unwrap();
-        let of_write = world.entry(seq);
+        let mut entry = Entry::parse(&read(response).entry).unwrap();
+        let of_write = cluster.entry(seq);
         (entry.tenant, entry.subject) = (of_write.tenant, of_write.subject);
-        entry.request_id = world.requests.last().map(|(_, id)| *id);
+        entry.request_id = cluster.requests.last().map(|(_, id)| *id);
         entry.body = Body::ReadHit(candor_ledger::entry::ReadHit {
             write_seq: candor_ledger::ids::Seq(seq),
             version: 1,
             output_hash: held.output_hash,
             semantic: None,
         });
-        read(reply).entry = entry.encode().into();
-        reply.result.as_mut().unwrap().outcome = Some(Outcome::Hit(wire::Hit {
+        read(response).entry = entry.encode().into();
+        response.result.as_mut().unwrap().outcome = Some(Outcome::Hit(wire::Hit {
             value: "0.2".into(),
             media_type: held.media_type.clone(),
             write_seq: seq,
             version: 1,
-            output_hash: tagged_output(world, seq),
-            write: Some(world.proof(seq, size)),
+            output_hash: tagged_output(cluster, seq),
+            write: Some(cluster.proof(seq, size)),
         }));
-        reply.checkpoint = Some(world.checkpoint(size, 0));
+        response.checkpoint = Some(cluster.checkpoint(size, 0));
     }));
     let found = client
         .look_up(set.fingerprint, None, GetOptions::default())
         .await;
-    let problem = is(found, "UNPROVEN");
+    let problem = assert_code(found, "UNPROVEN");
     assert!(problem.to_string().contains("the pattern"), "{problem}");
 }
 
 #[tokio::test]
-async fn no_lie_about_a_miss_is_believed() {
-    let (world, client) = with_paris().await;
-    let asked = fields("Capital of Chad?");
+async fn every_forged_miss_is_rejected() {
+    let (cluster, client) = with_paris().await;
+    let request = fields("Capital of Chad?");
     type MissLie = fn(&mut wire::Miss);
     let lies: [MissLie; 3] = [
         |miss| miss.reason = wire::MissReason::Revoked.into(),
@@ -476,25 +483,25 @@ async fn no_lie_about_a_miss_is_believed() {
         |miss| miss.successor = "model:a/b".to_owned(),
     ];
     for lie in lies {
-        lock(&world).lie_get = Some(Box::new(move |_, reply| {
-            match reply.result.as_mut().unwrap().outcome.as_mut().unwrap() {
+        lock(&cluster).lie_get = Some(Box::new(move |_, response| {
+            match response.result.as_mut().unwrap().outcome.as_mut().unwrap() {
                 Outcome::Miss(miss) => lie(miss),
                 other => panic!("{other:?}"),
             }
         }));
-        is(client.get_verified::<String>(&asked).await, "UNPROVEN");
+        assert_code(client.get_verified::<String>(&request).await, "UNPROVEN");
     }
 }
 
 #[tokio::test]
-async fn a_set_that_was_recorded_otherwise_than_sent_is_not_called_attested() {
-    let (world, client) = with_paris().await;
+async fn a_set_recorded_differently_than_sent_is_not_attested() {
+    let (cluster, client) = with_paris().await;
     type SetLie = fn(&mut wire::SetResponse);
     fn change(
-        reply: &mut wire::SetResponse,
+        response: &mut wire::SetResponse,
         change: impl FnOnce(&mut candor_ledger::entry::Write),
     ) {
-        let recorded = reply.result.as_mut().unwrap().recorded.as_mut().unwrap();
+        let recorded = response.result.as_mut().unwrap().recorded.as_mut().unwrap();
         let proof = recorded.proof.as_mut().unwrap();
         let mut entry = Entry::parse(&proof.entry).unwrap();
         let Body::Write(write) = &mut entry.body else {
@@ -502,12 +509,12 @@ async fn a_set_that_was_recorded_otherwise_than_sent_is_not_called_attested() {
         };
         change(write);
         proof.entry = entry.encode().into();
-        // Said to be committed only, so that nothing but the entry's own words is there to check.
+        // Claim that the entry is only committed, so that only its contents can be checked.
         (proof.size, proof.path) = (0, Vec::new());
         recorded.acknowledgement = Acknowledgement::Committed.into();
     }
-    fn outcome(reply: &mut wire::SetResponse) -> &mut wire::set_result::Outcome {
-        reply.result.as_mut().unwrap().outcome.as_mut().unwrap()
+    fn outcome(response: &mut wire::SetResponse) -> &mut wire::set_result::Outcome {
+        response.result.as_mut().unwrap().outcome.as_mut().unwrap()
     }
     let lies: [(&str, SetLie); 10] = [
         ("another deadline, twice", |r| {
@@ -533,7 +540,7 @@ async fn a_set_that_was_recorded_otherwise_than_sent_is_not_called_attested() {
                 }
             });
         }),
-        ("something told", |r| {
+        ("added metadata", |r| {
             change(r, |write| write.told.input_tokens = Some(1))
         }),
         ("another version", |r| change(r, |write| write.version = 7)),
@@ -549,11 +556,12 @@ async fn a_set_that_was_recorded_otherwise_than_sent_is_not_called_attested() {
         }),
     ];
     for (at, (what, lie)) in lies.into_iter().enumerate() {
-        lock(&world).lie_set = Some(Box::new(move |_, reply| lie(reply)));
-        let asked = fields(&format!("lie {at}"));
-        // Whether the liar recorded it is unknown, and the caller learns the id to find out.
+        lock(&cluster).lie_set = Some(Box::new(move |_, response| lie(response)));
+        let request = fields(&format!("lie {at}"));
+        // It is unknown whether the dishonest node recorded it, so the caller gets the id to find
+        // out.
         let error = client
-            .set_attested(&asked, "true", HOUR)
+            .set_attested(&request, "true", HOUR)
             .await
             .expect_err(what);
         let Error::OutcomeUnknown { request_id, last } = error else {
@@ -566,10 +574,12 @@ async fn a_set_that_was_recorded_otherwise_than_sent_is_not_called_attested() {
 }
 
 #[tokio::test]
-async fn an_unproven_answer_names_the_check_and_the_endpoint() {
-    let (world, client) = with_paris().await;
-    lock(&world).lie_get = Some(Box::new(|_, reply| flip(&mut write(reply).path[0], 0)));
-    let error = is(
+async fn a_verification_error_names_the_check_and_the_endpoint() {
+    let (cluster, client) = with_paris().await;
+    lock(&cluster).lie_get = Some(Box::new(|_, response| {
+        flip(&mut write(response).path[0], 0)
+    }));
+    let error = assert_code(
         client
             .get_verified::<String>(&fields("Capital of France?"))
             .await,

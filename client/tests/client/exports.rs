@@ -1,6 +1,6 @@
-//! Every name that a program may import. One that is lost breaks programs: this file then fails to
-//! compile. Add new names; never take one away.
-#![expect(unused_imports, reason = "that they exist is the test")]
+//! Imports every public name, including the former ones, so that removing one fails to compile. Add
+//! new names here, and never remove any.
+#![expect(unused_imports, reason = "the test is that they exist")]
 
 use candor_client::operator::{Operator as _, is_settled, messages};
 use candor_client::{
@@ -13,3 +13,29 @@ use candor_client::{
     SemanticFields, SetItem, SetOptions, Source, Surroundings, TIMEOUT, TenantKey, TenantKeyError,
     Then, TrailEntry, Unproven, Verified, VerifiedCheckpoint, WaitFor, find_config, prompt_hash,
 };
+use candor_client::{
+    CacheMiss, Deduplicator, EndpointPenalty, Environment, Found, Metadata, Provenance,
+    RangeBoundary, Repeats, SearchPage, is_cut_short, is_truncated,
+};
+
+#[test]
+fn the_former_method_names_still_exist() {
+    let _ = (
+        AuditTrail::contents_left,
+        Client::blamed,
+        Client::present_policy,
+        Client::recorded_as,
+        ClientBuilder::surroundings,
+        Historical::then,
+        Operator::within,
+        Repeats::find,
+        Repeats::forget,
+        SetOptions::finished,
+        Source::among,
+        Source::kept_note,
+        Source::turn,
+        Source::within,
+        <Verified>::about,
+        Surroundings::real().with_wall(|| crate::mock::START),
+    );
+}

@@ -1,4 +1,4 @@
-//! One history: rollbacks, forks, and statements that contradict each other.
+//! The client accepts only one history: it detects rollbacks, forks and contradictory statements.
 
 use std::path::Path;
 
@@ -8,76 +8,81 @@ use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 
-use crate::mock::{self, Keys, ORIGIN, Shared, World, lock};
-use crate::{HOUR, fields, is, keys, with_paris};
+use crate::mock::{self, Keys, MockCluster, ORIGIN, Shared, lock};
+use crate::{HOUR, assert_code, fields, keys, with_paris};
 
-/// Gives up soon.
-fn client_in(world: &Shared, endpoints: &[String], folder: &Path) -> Client {
-    let builder = mock::builder(&[world], endpoints).retries_max(3);
+/// Creates a client that gives up quickly.
+fn client_in(cluster: &Shared, endpoints: &[String], dir: &Path) -> Client {
+    let builder = mock::builder(&[cluster], endpoints).retries_max(3);
     builder
-        .checkpoint_file(folder.join("checkpoint.note"))
+        .checkpoint_file(dir.join("checkpoint.note"))
         .build()
         .unwrap()
 }
 
 #[tokio::test]
-async fn a_node_that_is_behind_is_left_without_alarm_and_one_alone_is_stale() {
-    let (world, client) = with_paris().await;
-    let asked = fields("Capital of France?");
-    let old = lock(&world).fork().shared();
+async fn a_lagging_node_is_skipped_and_is_stale_if_it_is_the_only_one() {
+    let (cluster, client) = with_paris().await;
+    let request = fields("Capital of France?");
+    let old = lock(&cluster).fork().shared();
     let behind = mock::serve(&old).await;
     client
         .set_attested(&fields("more"), "more", HOUR)
         .await
         .unwrap();
     let newest = client.checkpoint(None).await.unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    drop(remembering(&world, folder.path(), &newest.note().encode()));
+    let dir = tempfile::tempdir().unwrap();
+    drop(store_checkpoint(
+        &cluster,
+        dir.path(),
+        &newest.note().encode(),
+    ));
 
-    // Alone, it is stale: nothing of it is accepted, and the log is not condemned for it.
-    let client = client_in(&world, std::slice::from_ref(&behind), folder.path());
-    let error = is(client.checkpoint(None).await, "STALE");
+    // As the only endpoint it is stale: nothing is accepted from it, but the log is still trusted.
+    let client = client_in(&cluster, std::slice::from_ref(&behind), dir.path());
+    let error = assert_code(client.checkpoint(None).await, "STALE");
     assert!(
         matches!(error, Error::Stale { seen, .. } if seen < newest.size()),
         "{error}"
     );
-    // A path that it adds must be right: to tie the two with a false one is no accident.
+    // A consistency proof that it adds must be valid, because a false one is no accident.
     lock(&old).lie_checkpoint = Some(Box::new(|_, checkpoint| {
         checkpoint.consistency = vec![vec![0; 32].into()];
     }));
-    let client = client_in(&world, std::slice::from_ref(&behind), folder.path());
-    is(client.checkpoint(None).await, "UNPROVEN");
-    // Beside one that is not, it does no harm.
-    let endpoints = [behind, mock::serve(&world).await];
-    let client = client_in(&world, &endpoints, folder.path());
-    let value: Option<String> = client.get_verified(&asked).await.unwrap();
+    let client = client_in(&cluster, std::slice::from_ref(&behind), dir.path());
+    assert_code(client.checkpoint(None).await, "UNPROVEN");
+    // Next to an up-to-date node it does no harm.
+    let endpoints = [behind, mock::serve(&cluster).await];
+    let client = client_in(&cluster, &endpoints, dir.path());
+    let value: Option<String> = client.get_verified(&request).await.unwrap();
     assert_eq!(value.as_deref(), Some("Paris"));
 }
 
-/// A client's file that remembers this note.
-fn remembering(world: &Shared, folder: &Path, note: &str) -> Policy {
-    std::fs::write(folder.join("checkpoint.note"), note).unwrap();
-    lock(world).keys.policy()
+/// Writes this note to a client's checkpoint file.
+fn store_checkpoint(cluster: &Shared, dir: &Path, note: &str) -> Policy {
+    std::fs::write(dir.join("checkpoint.note"), note).unwrap();
+    lock(cluster).keys.policy()
 }
 
 #[tokio::test]
-async fn what_is_remembered_holds_across_runs_and_never_moves_back() {
-    let (world, client) = with_paris().await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("checkpoint.note");
-    let honest = mock::serve(&world).await;
-    let rolled_back = lock(&world).fork().shared();
+async fn the_stored_checkpoint_survives_restarts_and_never_moves_back() {
+    let (cluster, client) = with_paris().await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("checkpoint.note");
+    let honest = mock::serve(&cluster).await;
+    let rolled_back = lock(&cluster).fork().shared();
     let rolled_back = mock::serve(&rolled_back).await;
     client
         .set_attested(&fields("more"), "more", HOUR)
         .await
         .unwrap();
-    let asked = fields("Capital of France?");
+    let request = fields("Capital of France?");
     let size = {
-        let client = client_in(&world, &[honest], folder.path());
-        let verified: candor_client::Verified = client.get_verified(&asked).await.unwrap().unwrap();
+        let client = client_in(&cluster, &[honest], dir.path());
+        let verified: candor_client::Verified =
+            client.get_verified(&request).await.unwrap().unwrap();
         client.flush().unwrap();
-        verified.about().as_of.size
+        verified.provenance().as_of.size
     };
     let remembered = std::fs::read(&file).unwrap();
     assert!(
@@ -87,9 +92,9 @@ async fn what_is_remembered_holds_across_runs_and_never_moves_back() {
             .contains(&format!("\n{size}\n"))
     );
     {
-        // Its history ends before what is remembered, and goes on otherwise: a fork.
-        let client = client_in(&world, &[rolled_back], folder.path());
-        let refused = client.get_verified::<String>(&asked).await.unwrap_err();
+        // Its history diverges before the stored checkpoint, which makes it a fork.
+        let client = client_in(&cluster, &[rolled_back], dir.path());
+        let refused = client.get_verified::<String>(&request).await.unwrap_err();
         assert!(
             matches!(refused.code(), "STALE" | "UNPROVEN" | "MISBEHAVIOUR"),
             "{refused}"
@@ -98,14 +103,14 @@ async fn what_is_remembered_holds_across_runs_and_never_moves_back() {
     assert_eq!(std::fs::read(&file).unwrap(), remembered);
     std::fs::write(&file, &remembered[..remembered.len() - 9]).unwrap();
     let endpoint = ["http://127.0.0.1:1".to_owned()];
-    let builder = mock::builder(&[&world], &endpoint).checkpoint_file(&file);
-    is(builder.build(), "MEMORY");
+    let builder = mock::builder(&[&cluster], &endpoint).checkpoint_file(&file);
+    assert_code(builder.build(), "MEMORY");
 }
 
 #[tokio::test]
-async fn a_fork_of_greater_size_is_not_proved_whatever_path_it_shows() {
-    let (world, client) = with_paris().await;
-    let fork = lock(&world).fork().shared();
+async fn a_larger_fork_is_rejected_whatever_proof_it_sends() {
+    let (cluster, client) = with_paris().await;
+    let fork = lock(&cluster).fork().shared();
     client
         .set_attested(&fields("here"), "one way", HOUR)
         .await
@@ -121,10 +126,14 @@ async fn a_fork_of_greater_size_is_not_proved_whatever_path_it_shows() {
         .await
         .unwrap();
     assert!(lock(&fork).sealed_size() > known.size().0);
-    let folder = tempfile::tempdir().unwrap();
-    drop(remembering(&world, folder.path(), &known.note().encode()));
-    let client = client_in(&world, &[mock::serve(&fork).await], folder.path());
-    let error = is(
+    let dir = tempfile::tempdir().unwrap();
+    drop(store_checkpoint(
+        &cluster,
+        dir.path(),
+        &known.note().encode(),
+    ));
+    let client = client_in(&cluster, &[mock::serve(&fork).await], dir.path());
+    let error = assert_code(
         client.get_verified::<String>(&fields("there")).await,
         "UNPROVEN",
     );
@@ -134,8 +143,9 @@ async fn a_fork_of_greater_size_is_not_proved_whatever_path_it_shows() {
     assert!(matches!(problem, Unproven::Consistency { .. }), "{problem}");
 }
 
-/// Checks that the log was condemned, and that the file convinces somebody with the keys alone.
-async fn condemned(client: &Client, error: Error, why: &str) {
+/// Checks that the client distrusts the log, and that the proof file verifies with the public keys
+/// alone.
+async fn assert_misbehaviour(client: &Client, error: Error, why: &str) {
     let Error::Misbehaviour(found) = error else {
         panic!("{error}")
     };
@@ -152,8 +162,8 @@ async fn condemned(client: &Client, error: Error, why: &str) {
     if harmless.entry.is_none() {
         assert_eq!(harmless.check(&keys().policy()), None);
     }
-    // Nothing of this log is believed any more, not even what is true.
-    is(
+    // Nothing from this log is accepted any more, even if it is true.
+    assert_code(
         client
             .get_verified::<String>(&fields("Capital of France?"))
             .await,
@@ -161,74 +171,74 @@ async fn condemned(client: &Client, error: Error, why: &str) {
     );
 }
 
-async fn client_with_folder(world: &Shared, folder: &Path) -> Client {
-    let endpoints = [mock::serve(world).await];
-    mock::builder(&[world], &endpoints)
-        .misbehaviour_dir(folder)
+async fn client_with_dir(cluster: &Shared, dir: &Path) -> Client {
+    let endpoints = [mock::serve(cluster).await];
+    mock::builder(&[cluster], &endpoints)
+        .misbehaviour_dir(dir)
         .build()
         .unwrap()
 }
 
 #[tokio::test]
-async fn two_texts_for_one_size_are_proof_of_a_lying_log() {
-    let folder = tempfile::tempdir().unwrap();
-    let (world, _) = with_paris().await;
-    let client = client_with_folder(&world, folder.path()).await;
+async fn two_checkpoints_of_one_size_prove_misbehaviour() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _) = with_paris().await;
+    let client = client_with_dir(&cluster, dir.path()).await;
     client.checkpoint(None).await.unwrap();
-    let mut fork = lock(&world).fork();
-    for world in [&mut *lock(&world), &mut fork] {
-        world.now.0 += 1_000;
+    let mut fork = lock(&cluster).fork();
+    for cluster in [&mut *lock(&cluster), &mut fork] {
+        cluster.now.0 += 1_000;
     }
     fork.now.0 += 1;
-    let sizes = (lock(&world).seal(), fork.seal());
+    let sizes = (lock(&cluster).seal(), fork.seal());
     assert_eq!(sizes.0, sizes.1);
     client.checkpoint(None).await.unwrap();
-    lock(&world).lie_checkpoint = Some(Box::new(move |_, checkpoint| {
+    lock(&cluster).lie_checkpoint = Some(Box::new(move |_, checkpoint| {
         *checkpoint = fork.checkpoint(sizes.1, 0);
     }));
     let error = client.checkpoint(None).await.unwrap_err();
-    condemned(&client, error, "two different checkpoints").await;
+    assert_misbehaviour(&client, error, "two different checkpoints").await;
 }
 
 #[tokio::test]
-async fn a_greater_size_that_was_sealed_earlier_is_proof_of_a_lying_log() {
-    let folder = tempfile::tempdir().unwrap();
-    let (world, _) = with_paris().await;
-    let client = client_with_folder(&world, folder.path()).await;
+async fn a_larger_checkpoint_sealed_earlier_proves_misbehaviour() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _) = with_paris().await;
+    let client = client_with_dir(&cluster, dir.path()).await;
     client.checkpoint(None).await.unwrap();
-    lock(&world).lie_checkpoint = Some(Box::new(|world, checkpoint| {
-        let size = world.size();
-        world.seal();
-        let (greater, early) = (world.sealed_size(), Micros(world.now.0 - 1));
-        let text = world.checkpoint_text(greater, early);
-        checkpoint.note = world.keys.sign(&text, 2).into();
-        checkpoint.consistency = world.consistency(greater, size);
+    lock(&cluster).lie_checkpoint = Some(Box::new(|cluster, checkpoint| {
+        let size = cluster.size();
+        cluster.seal();
+        let (greater, early) = (cluster.sealed_size(), Micros(cluster.now.0 - 1));
+        let text = cluster.checkpoint_text(greater, early);
+        checkpoint.note = cluster.keys.sign(&text, 2).into();
+        checkpoint.consistency = cluster.consistency(greater, size);
         checkpoint.size = greater;
     }));
     let error = client.checkpoint(None).await.unwrap_err();
-    condemned(&client, error, "later than the greater size").await;
+    assert_misbehaviour(&client, error, "later than the greater size").await;
 }
 
 #[tokio::test]
-async fn a_checkpoint_that_differs_from_its_own_seal_is_proof_of_a_lying_log() {
-    let folder = tempfile::tempdir().unwrap();
-    let (world, _) = with_paris().await;
-    let client = client_with_folder(&world, folder.path()).await;
+async fn a_checkpoint_that_differs_from_its_seal_proves_misbehaviour() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _) = with_paris().await;
+    let client = client_with_dir(&cluster, dir.path()).await;
     let size = {
-        let mut world = lock(&world);
-        world.now.0 += 1_000;
-        let size = world.seal();
-        let text = world.checkpoint_text(size, Micros(world.now.0 + 1));
-        let note = world.keys.sign(&text, 2);
-        world.notes.insert(size, note);
+        let mut cluster = lock(&cluster);
+        cluster.now.0 += 1_000;
+        let size = cluster.seal();
+        let text = cluster.checkpoint_text(size, Micros(cluster.now.0 + 1));
+        let note = cluster.keys.sign(&text, 2);
+        cluster.notes.insert(size, note);
         size
     };
     let error = client.receipt(Seq(size - 1)).await.unwrap_err();
-    condemned(&client, error, "another time than its seal").await;
+    assert_misbehaviour(&client, error, "a different time than its seal").await;
 }
 
 #[tokio::test]
-async fn a_signed_entry_that_contradicts_itself_is_proof_of_a_lying_log() {
+async fn a_signed_entry_that_contradicts_itself_proves_misbehaviour() {
     type Nonsense = fn(&mut candor_ledger::entry::Entry);
     let write_of_another = |entry: &mut candor_ledger::entry::Entry| {
         entry.subject = candor_ledger::entry::Subject::Fingerprint(
@@ -236,21 +246,23 @@ async fn a_signed_entry_that_contradicts_itself_is_proof_of_a_lying_log() {
         );
     };
     let cases: [(&str, Nonsense); 3] = [
-        ("says it is entry", |entry| entry.seq = Seq(2)),
-        ("lies under a seal of", |entry| entry.time.0 += 5),
-        ("its fields give", write_of_another),
+        ("claims to be entry", |entry| entry.seq = Seq(2)),
+        ("but its checkpoint was sealed at", |entry| {
+            entry.time.0 += 5
+        }),
+        ("its fields hash to", write_of_another),
     ];
     for (why, nonsense) in cases {
-        let folder = tempfile::tempdir().unwrap();
-        let (world, client) = with_paris().await;
+        let dir = tempfile::tempdir().unwrap();
+        let (cluster, client) = with_paris().await;
         drop(client);
-        let client = client_with_folder(&world, folder.path()).await;
+        let client = client_with_dir(&cluster, dir.path()).await;
         let at = {
-            let mut world = lock(&world);
+            let mut cluster = lock(&cluster);
             let write =
-                (0..world.size()).find(|at| world.entry(*at).op().as_str() == "cache.write");
-            let write = world.entry(write.unwrap());
-            world.sign_nonsense(|entry| {
+                (0..cluster.size()).find(|at| cluster.entry(*at).op().as_str() == "cache.write");
+            let write = cluster.entry(write.unwrap());
+            cluster.sign_nonsense(|entry| {
                 let (seq, prev, time) = (entry.seq, entry.prev, entry.time);
                 *entry = write;
                 (entry.seq, entry.prev, entry.time) = (seq, prev, time);
@@ -258,15 +270,15 @@ async fn a_signed_entry_that_contradicts_itself_is_proof_of_a_lying_log() {
             })
         };
         let error = client.receipt(Seq(at)).await.unwrap_err();
-        condemned(&client, error, why).await;
+        assert_misbehaviour(&client, error, why).await;
     }
 }
 
 #[tokio::test]
-async fn an_old_checkpoint_from_the_callers_hand_is_held_against_the_log() {
-    let (world, client) = with_paris().await;
+async fn a_checkpoint_saved_by_the_caller_is_checked_against_the_log() {
+    let (cluster, client) = with_paris().await;
     let old = client.checkpoint(None).await.unwrap();
-    let fork = lock(&world).fork().shared();
+    let fork = lock(&cluster).fork().shared();
     client
         .set_attested(&fields("here"), "one way", HOUR)
         .await
@@ -282,23 +294,23 @@ async fn an_old_checkpoint_from_the_callers_hand_is_held_against_the_log() {
         .set_attested(&fields("there"), "another way", HOUR)
         .await
         .unwrap();
-    is(
+    assert_code(
         forked.consistency(&newest.note().encode()).await,
         "UNPROVEN",
     );
     let stranger = Keys::new("stranger");
-    let mut foreign = World::new(&stranger);
+    let mut foreign = MockCluster::new(&stranger);
     let size = foreign.seal();
     let foreign = foreign.checkpoint(size, 0).note;
     let foreign = String::from_utf8(foreign.to_vec()).unwrap();
-    is(client.consistency(&foreign).await, "UNPROVEN");
+    assert_code(client.consistency(&foreign).await, "UNPROVEN");
 }
 
 #[tokio::test]
-async fn a_pinned_root_counts_as_remembered() {
-    let (world, client) = with_paris().await;
+async fn a_pinned_root_counts_as_a_known_checkpoint() {
+    let (cluster, client) = with_paris().await;
     let pinned = client.checkpoint(None).await.unwrap();
-    let fork = lock(&world).fork().shared();
+    let fork = lock(&cluster).fork().shared();
     client
         .set_attested(&fields("here"), "one way", HOUR)
         .await
@@ -308,8 +320,8 @@ async fn a_pinned_root_counts_as_remembered() {
         let (size, root) = (checkpoint.size(), checkpoint.checkpoint().root);
         format!("{}pin {ORIGIN} {size} {root}\n", keys().policy().to_text())
     };
-    let endpoints = [mock::serve(&world).await];
-    let good = mock::builder(&[&world], &endpoints)
+    let endpoints = [mock::serve(&cluster).await];
+    let good = mock::builder(&[&cluster], &endpoints)
         .policy(pin(&pinned))
         .build()
         .unwrap();
@@ -324,9 +336,9 @@ async fn a_pinned_root_counts_as_remembered() {
         .await
         .unwrap();
     let endpoints = [mock::serve(&fork).await];
-    let pinned = mock::builder(&[&world], &endpoints)
+    let pinned = mock::builder(&[&cluster], &endpoints)
         .policy(pin(&newest))
         .build()
         .unwrap();
-    is(pinned.checkpoint(None).await, "UNPROVEN");
+    assert_code(pinned.checkpoint(None).await, "UNPROVEN");
 }

@@ -1,39 +1,43 @@
-//! What an honest cluster's client sees.
+//! The client against an honest cluster.
 
 use bytes::Bytes;
+use candor_client::Metadata;
 use candor_client::{
     ChangeOptions, Error, Fields, GetOptions, Lookup, Parameters, ResultOnlyFields, SetItem,
     SetOptions, Verified, WaitFor,
 };
-use candor_ledger::entry::{MissReason, Model, Subject, Told, Verdict};
+use candor_ledger::entry::{MissReason, Model, Subject, Verdict};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::signature::AttestKey;
 use candor_proto::ErrorCode;
 
-use crate::mock::{self, World, bytes_from, lock};
-use crate::{HOUR, fields, is, keys, with_paris};
+use crate::mock::{self, MockCluster, bytes_from, lock};
+use crate::{HOUR, assert_code, fields, keys, with_paris};
 
 fn fingerprint(fields: &impl Fields) -> Fingerprint {
     fields.to_fingerprint_fields().unwrap().fingerprint()
 }
 
 #[tokio::test]
-async fn a_value_comes_back_verified_in_the_type_the_caller_takes() {
-    let (world, client) = with_paris().await;
-    let asked = fields("Capital of France?");
-    let text: Option<String> = client.get_verified(&asked).await.unwrap();
+async fn a_verified_value_is_returned_in_the_requested_type() {
+    let (cluster, client) = with_paris().await;
+    let request = fields("Capital of France?");
+    let text: Option<String> = client.get_verified(&request).await.unwrap();
     assert_eq!(text.as_deref(), Some("Paris"));
-    let bytes: Option<Bytes> = client.get_verified(&asked).await.unwrap();
+    let bytes: Option<Bytes> = client.get_verified(&request).await.unwrap();
     assert_eq!(bytes.as_deref(), Some(b"Paris".as_slice()));
-    let verified: Verified = client.get_verified(&asked).await.unwrap().unwrap();
-    let about = verified.about();
-    assert_eq!(about.fingerprint, fingerprint(&asked));
+    let verified: Verified = client.get_verified(&request).await.unwrap().unwrap();
+    let provenance = verified.provenance();
+    assert_eq!(provenance.fingerprint, fingerprint(&request));
     assert_eq!(
-        (about.version, about.media_type.as_str()),
+        (provenance.version, provenance.media_type.as_str()),
         (1, "text/plain; charset=utf-8")
     );
-    assert_eq!(about.writer, mock::ACTOR);
-    assert!(about.as_of.size.covers(about.write_seq) && about.read_seq > about.write_seq);
+    assert_eq!(provenance.writer, mock::ACTOR);
+    assert!(
+        provenance.as_of.size.covers(provenance.write_seq)
+            && provenance.read_seq > provenance.write_seq
+    );
     let none: Option<String> = client
         .get_verified(&fields("Capital of Chad?"))
         .await
@@ -44,13 +48,13 @@ async fn a_value_comes_back_verified_in_the_type_the_caller_takes() {
         .set_attested(&fields("Noise?"), raw, HOUR)
         .await
         .unwrap();
-    is(
+    assert_code(
         client.get_verified::<String>(&fields("Noise?")).await,
         "NOT_TEXT",
     );
 
-    // One known checkpoint serves many hits: the note travelled once.
-    let gets = lock(&world)
+    // One known checkpoint serves many hits, so the note was sent only once.
+    let gets = lock(&cluster)
         .requests
         .iter()
         .filter(|(method, _)| method == "get")
@@ -60,18 +64,18 @@ async fn a_value_comes_back_verified_in_the_type_the_caller_takes() {
         wait_for: Some(WaitFor::Sealed),
         ..GetOptions::default()
     };
-    let Lookup::Hit(hit) = client.get(&asked, options).await.unwrap() else {
+    let Lookup::Hit(hit) = client.get(&request, options).await.unwrap() else {
         panic!("a miss")
     };
-    assert!(hit.about().read_sealed);
+    assert!(hit.provenance().read_sealed);
 }
 
 #[tokio::test]
-async fn a_result_lives_and_ends_by_the_rules_and_every_answer_says_so() {
-    let (world, client) = with_paris().await;
-    let (asked, options) = (fields("Capital of France?"), ChangeOptions::default());
-    let paris = fingerprint(&asked);
-    let renewed = client.set_attested(&asked, "Paris", HOUR).await.unwrap();
+async fn responses_reflect_each_stage_of_a_result_lifecycle() {
+    let (cluster, client) = with_paris().await;
+    let (request, options) = (fields("Capital of France?"), ChangeOptions::default());
+    let paris = fingerprint(&request);
+    let renewed = client.set_attested(&request, "Paris", HOUR).await.unwrap();
     assert!(renewed.renewed && renewed.version == 1);
     let receipt = renewed.recorded.receipt().unwrap();
     receipt.verify(client.policy()).unwrap();
@@ -80,7 +84,10 @@ async fn a_result_lives_and_ends_by_the_rules_and_every_answer_says_so() {
         receipt
     );
 
-    let conflict = is(client.set_attested(&asked, "Lyon", HOUR).await, "CONFLICT");
+    let conflict = assert_code(
+        client.set_attested(&request, "Lyon", HOUR).await,
+        "CONFLICT",
+    );
     assert!(matches!(&conflict, Error::Conflict { held, offered, .. } if held != offered));
     let held = client.auditlog(&paris.to_string()).await.unwrap();
     let output_hash = held.newest_write().unwrap().1.output_hash;
@@ -89,15 +96,18 @@ async fn a_result_lives_and_ends_by_the_rules_and_every_answer_says_so() {
         .await
         .unwrap();
     assert_eq!((revoked.version, revoked.output_hash), (1, output_hash));
-    let none: Option<String> = client.get_verified(&asked).await.unwrap();
+    let none: Option<String> = client.get_verified(&request).await.unwrap();
     assert_eq!(none, None);
-    let refused = is(client.set_attested(&asked, "Paris", HOUR).await, "REFUSED");
+    let refused = assert_code(
+        client.set_attested(&request, "Paris", HOUR).await,
+        "REFUSED",
+    );
     assert!(matches!(refused, Error::Refused { reason, .. } if reason == "output_revoked"));
     client
         .reinstate(paris, output_hash, "tone is fine", options)
         .await
         .unwrap();
-    let back: Option<String> = client.get_verified(&asked).await.unwrap();
+    let back: Option<String> = client.get_verified(&request).await.unwrap();
     assert_eq!(back.as_deref(), Some("Paris"));
 
     let next = fields("Capital of France, please?");
@@ -107,14 +117,17 @@ async fn a_result_lives_and_ends_by_the_rules_and_every_answer_says_so() {
         .supersede(paris, successor, "asked politely", options)
         .await
         .unwrap();
-    let Lookup::Miss(miss) = client.get(&asked, GetOptions::default()).await.unwrap() else {
+    let Lookup::Miss(miss) = client.get(&request, GetOptions::default()).await.unwrap() else {
         panic!("a superseded result was served")
     };
     assert_eq!(
         miss.reason,
         MissReason::Superseded(Subject::Fingerprint(successor))
     );
-    let refused = is(client.set_attested(&asked, "Paris", HOUR).await, "REFUSED");
+    let refused = assert_code(
+        client.set_attested(&request, "Paris", HOUR).await,
+        "REFUSED",
+    );
     let named = successor.to_string();
     assert!(matches!(refused, Error::Refused { successor: Some(s), .. } if s == named));
 
@@ -132,7 +145,7 @@ async fn a_result_lives_and_ends_by_the_rules_and_every_answer_says_so() {
     };
     assert_eq!(miss.reason, MissReason::Superseded(Subject::Model(to)));
 
-    lock(&world).now.0 += 1;
+    lock(&cluster).now.0 += 1;
     let key = AttestKey::generate(&mut bytes_from("auditor")).unwrap();
     let subject = Subject::Fingerprint(paris);
     let found = client
@@ -155,31 +168,31 @@ impl candor_client::AttestSigner for Signer {
 }
 
 #[tokio::test]
-async fn all_three_patterns_and_everything_that_is_told_are_recorded_as_sent() {
-    let world = World::new(&keys()).shared();
-    let client = mock::client(&[&world], &[mock::serve(&world).await]);
-    let told = Told {
+async fn all_three_patterns_and_all_metadata_are_recorded_as_sent() {
+    let cluster = MockCluster::new(&keys()).shared();
+    let client = mock::client(&[&cluster], &[mock::serve(&cluster).await]);
+    let metadata = Metadata {
         decision: Some("loan-4711".to_owned()),
         input_tokens: Some(12),
         latency_ms: Some(250),
         observed_model_version: Some("checkpoint-20260501".to_owned()),
         output_tokens: Some(1),
         trace_id: Some("4bf92f3577b34da6a3ce929d0e0e4736".to_owned()),
-        ..Told::default()
+        ..Metadata::default()
     };
     let options = SetOptions {
-        told: told.clone(),
+        told: metadata.clone(),
         ..SetOptions::default()
     };
     let exact = fields("2+2?").with_parameters(Parameters::new().with("seed", 7));
     client.set(&exact, "4", HOUR, options).await.unwrap();
     let hit: Verified<String> = client.get_verified(&exact).await.unwrap().unwrap();
-    assert_eq!(hit.about().input_tokens, Some(12));
+    assert_eq!(hit.provenance().input_tokens, Some(12));
     let trail = client
         .auditlog(&fingerprint(&exact).to_string())
         .await
         .unwrap();
-    assert_eq!(trail.newest_write().unwrap().1.told, told);
+    assert_eq!(trail.newest_write().unwrap().1.told, metadata);
     let other: Option<String> = client.get_verified(&fields("2+2?")).await.unwrap();
     assert_eq!(other, None);
 
@@ -205,7 +218,7 @@ async fn all_three_patterns_and_everything_that_is_told_are_recorded_as_sent() {
         .await
         .unwrap();
     assert_eq!((first.version, second.version), (1, 2));
-    is(
+    assert_code(
         client.get_verified::<String>(&result_only).await,
         "INVALID_FIELD",
     );
@@ -213,7 +226,7 @@ async fn all_three_patterns_and_everything_that_is_told_are_recorded_as_sent() {
 
 #[tokio::test]
 async fn a_batch_has_an_outcome_and_an_id_for_each_item() {
-    let (world, client) = with_paris().await;
+    let (cluster, client) = with_paris().await;
     let items = ["Paris", "Rome", "Bern"]
         .map(|city| SetItem::new(&fields(&format!("Where is {city}?")), city, HOUR).unwrap());
     let conflicting = SetItem::new(&fields("Capital of France?"), "Lyon", HOUR).unwrap();
@@ -223,15 +236,15 @@ async fn a_batch_has_an_outcome_and_an_id_for_each_item() {
     for attested in &set[..3] {
         assert!(attested.as_ref().unwrap().recorded.sealed.is_some());
     }
-    is(set.into_iter().nth(3).unwrap(), "CONFLICT");
+    assert_code(set.into_iter().nth(3).unwrap(), "CONFLICT");
     let (rome, oslo, paris) = (
         fields("Where is Rome?"),
         fields("Where is Oslo?"),
         fields("Capital of France?"),
     );
-    let asked: [&(dyn Fields + Sync); 3] = [&rome, &oslo, &paris];
+    let request: [&(dyn Fields + Sync); 3] = [&rome, &oslo, &paris];
     let found = client
-        .get_batch(&asked, GetOptions::default())
+        .get_batch(&request, GetOptions::default())
         .await
         .unwrap();
     let values = found.into_iter().map(|lookup| match lookup.unwrap() {
@@ -243,7 +256,7 @@ async fn a_batch_has_an_outcome_and_an_id_for_each_item() {
         values,
         [Some(Bytes::from("Rome")), None, Some(Bytes::from("Paris"))]
     );
-    let requests = lock(&world).requests.clone();
+    let requests = lock(&cluster).requests.clone();
     let mut ids: Vec<_> = requests.iter().map(|(_, id)| *id).collect();
     ids.sort_unstable();
     ids.dedup();
@@ -252,17 +265,17 @@ async fn a_batch_has_an_outcome_and_an_id_for_each_item() {
 
 #[tokio::test]
 async fn concurrent_callers_share_one_history() {
-    let (world, client) = with_paris().await;
+    let (cluster, client) = with_paris().await;
     let one = |at: usize| {
         let client = client.clone();
         tokio::spawn(async move {
-            let asked = fields(&format!("question {at}"));
+            let request = fields(&format!("question {at}"));
             client
-                .set_attested(&asked, format!("answer {at}"), HOUR)
+                .set_attested(&request, format!("answer {at}"), HOUR)
                 .await
                 .unwrap();
             client
-                .get_verified::<String>(&asked)
+                .get_verified::<String>(&request)
                 .await
                 .unwrap()
                 .unwrap()
@@ -273,61 +286,61 @@ async fn concurrent_callers_share_one_history() {
         assert_eq!(task.await.unwrap(), format!("answer {at}"));
     }
     let newest = client.checkpoint(None).await.unwrap();
-    assert_eq!(newest.size().0, lock(&world).sealed_size());
+    assert_eq!(newest.size().0, lock(&cluster).sealed_size());
 }
 
 #[tokio::test]
-async fn lookups_of_one_moment_travel_in_one_call_and_each_gets_its_own_answer() {
-    let (world, client) = with_paris().await;
+async fn concurrent_lookups_share_one_call_and_each_gets_its_own_result() {
+    let (cluster, client) = with_paris().await;
     let one = |at: usize| {
         let client = client.clone();
         tokio::spawn(async move {
-            let asked = match at % 2 {
+            let request = match at % 2 {
                 0 => fields("Capital of France?"),
                 _ => fields(&format!("question {at}")),
             };
-            client.get_verified::<String>(&asked).await.unwrap()
+            client.get_verified::<String>(&request).await.unwrap()
         })
     };
-    let before = lock(&world).lookups;
+    let before = lock(&cluster).lookups;
     let tasks: Vec<_> = (0..64).map(one).collect();
     for (at, task) in tasks.into_iter().enumerate() {
         let expected = (at % 2 == 0).then(|| "Paris".to_owned());
         assert_eq!(task.await.unwrap(), expected);
     }
-    assert_eq!(lock(&world).lookups, before + 1);
+    assert_eq!(lock(&cluster).lookups, before + 1);
 }
 
 #[tokio::test]
-async fn a_value_waits_for_its_seal_and_a_set_says_when_it_has_none() {
-    let (world, client) = with_paris().await;
-    lock(&world).seals = false;
-    let asked = fields("Still unsealed?");
-    let endpoints = [mock::serve(&world).await];
-    let hasty = mock::builder(&[&world], &endpoints)
+async fn an_unsealed_value_is_withheld_and_an_unsealed_set_has_no_proof() {
+    let (cluster, client) = with_paris().await;
+    lock(&cluster).seals = false;
+    let request = fields("Still unsealed?");
+    let endpoints = [mock::serve(&cluster).await];
+    let hasty = mock::builder(&[&cluster], &endpoints)
         .retries_max(2)
         .build()
         .unwrap();
-    let set = hasty.set_attested(&asked, "yes", HOUR).await.unwrap();
+    let set = hasty.set_attested(&request, "yes", HOUR).await.unwrap();
     assert!(set.recorded.sealed.is_none());
-    let hasty = mock::builder(&[&world], &endpoints)
+    let hasty = mock::builder(&[&cluster], &endpoints)
         .retries_max(2)
         .build()
         .unwrap();
-    is(hasty.get_verified::<String>(&asked).await, "WITHHELD");
-    // Also when the last try was sent too late to be taken.
+    assert_code(hasty.get_verified::<String>(&request).await, "WITHHELD");
+    // The same holds if the last attempt was sent too late to be admitted.
     let mut tries = 0;
-    lock(&world).gate = Some(Box::new(move |world, method, _| {
+    lock(&cluster).gate = Some(Box::new(move |cluster, method, _| {
         tries += usize::from(method == "get");
-        (tries > 1).then(|| world.refused(ErrorCode::DeadlinePassed))
+        (tries > 1).then(|| cluster.refused(ErrorCode::DeadlinePassed))
     }));
-    is(client.get_verified::<String>(&asked).await, "WITHHELD");
-    lock(&world).gate = None;
-    lock(&world).seal();
-    lock(&world).seals = true;
+    assert_code(client.get_verified::<String>(&request).await, "WITHHELD");
+    lock(&cluster).gate = None;
+    lock(&cluster).seal();
+    lock(&cluster).seals = true;
     let sealed = client.receipt(set.recorded.seq()).await.unwrap();
     assert_eq!(sealed.line, set.recorded.line);
     assert!(sealed.sealed.is_some());
-    let hit: Option<String> = client.get_verified(&asked).await.unwrap();
+    let hit: Option<String> = client.get_verified(&request).await.unwrap();
     assert_eq!(hit.as_deref(), Some("yes"));
 }

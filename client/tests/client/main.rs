@@ -1,4 +1,4 @@
-//! The client against a cluster that keeps the rules, and against one that lies.
+//! Tests of the client against honest and dishonest mock clusters.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -21,6 +21,7 @@ mod mock;
 mod point_in_time;
 mod privacy;
 mod range;
+mod reference;
 mod retries;
 mod trails;
 
@@ -28,17 +29,17 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use candor_client::{Client, Error, FingerprintFields};
-use mock::{Keys, Shared, World};
+use mock::{Keys, MockCluster, Shared};
 
 pub const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Keys are the slowest part: all honest worlds share one set.
+/// Returns the keys that all honest clusters share, because generating keys is slow.
 pub fn keys() -> Arc<Keys> {
     static KEYS: OnceLock<Arc<Keys>> = OnceLock::new();
     Arc::clone(KEYS.get_or_init(|| Keys::new("honest")))
 }
 
-/// Conditions that differ by the prompt.
+/// Returns fingerprint fields that differ only in the prompt.
 pub fn fields(prompt: &str) -> FingerprintFields {
     FingerprintFields {
         model_name: "gpt-4-0613".to_owned(),
@@ -51,19 +52,19 @@ pub fn fields(prompt: &str) -> FingerprintFields {
     }
 }
 
-/// A served world with one result under `fields("Capital of France?")`, and its client.
+/// Starts a cluster with one result under `fields("Capital of France?")`, and a client for it.
 pub async fn with_paris() -> (Shared, Client) {
-    let world = World::new(&keys()).shared();
-    let client = mock::client(&[&world], &[mock::serve(&world).await]);
+    let cluster = MockCluster::new(&keys()).shared();
+    let client = mock::client(&[&cluster], &[mock::serve(&cluster).await]);
     client
         .set_attested(&fields("Capital of France?"), "Paris", HOUR)
         .await
         .unwrap();
-    (world, client)
+    (cluster, client)
 }
 
-pub fn is<T: std::fmt::Debug>(outcome: Result<T, Error>, code: &str) -> Error {
-    let error = outcome.expect_err("a lie was believed");
+pub fn assert_code<T: std::fmt::Debug>(outcome: Result<T, Error>, code: &str) -> Error {
+    let error = outcome.expect_err("the call should have failed");
     assert_eq!(error.code(), code, "{error}");
     error
 }

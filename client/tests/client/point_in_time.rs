@@ -1,8 +1,8 @@
-//! Answers about the past: what is told and proved, and lies about it.
+//! Point-in-time lookups: honest responses and forged ones.
 
 use std::time::Duration;
 
-use candor_client::{ChangeOptions, Client, Moment, Then};
+use candor_client::{ChangeOptions, Client, Moment, PastOutcome};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, MissReason};
 use candor_ledger::fingerprint::Fingerprint;
@@ -11,86 +11,98 @@ use candor_ledger::time::Micros;
 use candor_proto::cache_v1::get_as_of_response::Outcome;
 use candor_proto::cache_v1::{GetAsOfResponse, MissReason as Wire, PastResult};
 
-use crate::mock::{Shared, World, lock};
-use crate::{HOUR, fields, is, with_paris};
+use crate::mock::{MockCluster, Shared, lock};
+use crate::{HOUR, assert_code, fields, with_paris};
 
-/// Paris was set, then revoked a minute later, then London was set.
-struct Scene {
-    world: Shared,
+/// A fixture in which Paris was set, revoked a minute later, and replaced by London.
+struct Fixture {
+    cluster: Shared,
     client: Client,
-    about: Fingerprint,
+    provenance: Fingerprint,
     /// The write of Paris.
     set: Seq,
     revoked: Seq,
 }
 
-async fn scene() -> Scene {
-    let (world, client) = with_paris().await;
-    let asked = fields("Capital of France?");
-    let about = client.fingerprint(&asked).unwrap();
-    lock(&world).advance(Duration::from_secs(60));
+async fn fixture() -> Fixture {
+    let (cluster, client) = with_paris().await;
+    let request = fields("Capital of France?");
+    let provenance = client.fingerprint(&request).unwrap();
+    lock(&cluster).advance(Duration::from_secs(60));
     let hash = sha3_256(b"Paris");
     let options = ChangeOptions::default();
-    let revoked = client.revoke(about, hash, "wrong", options).await.unwrap();
-    lock(&world).advance(Duration::from_secs(60));
-    client.set_attested(&asked, "London", HOUR).await.unwrap();
-    let trail = client.auditlog(&about.to_string()).await.unwrap();
-    Scene {
+    let revoked = client
+        .revoke(provenance, hash, "wrong", options)
+        .await
+        .unwrap();
+    lock(&cluster).advance(Duration::from_secs(60));
+    client.set_attested(&request, "London", HOUR).await.unwrap();
+    let trail = client.auditlog(&provenance.to_string()).await.unwrap();
+    Fixture {
         set: trail.entries[0].entry.seq,
         revoked: revoked.recorded.seq(),
-        world,
+        cluster,
         client,
-        about,
+        provenance,
     }
 }
 
 #[tokio::test]
-async fn what_was_active_once_is_shown_as_of_then_with_what_proves_it() {
-    let scene = scene().await;
-    let ask = async |moment| scene.client.get_as_of(scene.about, moment).await.unwrap();
-    let answer = ask(Moment::After(scene.set)).await;
-    let Then::Value(value) = answer.then() else {
-        panic!("{answer:?}")
+async fn a_formerly_active_value_is_returned_with_its_proof() {
+    let fixture = fixture().await;
+    let ask = async |moment| {
+        fixture
+            .client
+            .get_as_of(fixture.provenance, moment)
+            .await
+            .unwrap()
+    };
+    let lookup = ask(Moment::After(fixture.set)).await;
+    let PastOutcome::Value(value) = lookup.outcome() else {
+        panic!("{lookup:?}")
     };
     assert_eq!(value.bytes, &b"Paris"[..]);
-    assert_eq!(value.held.write_seq, scene.set);
-    let Body::ReadAsOf(read) = &answer.read().entry.body else {
-        panic!("{answer:?}")
+    assert_eq!(value.held.write_seq, fixture.set);
+    let Body::ReadAsOf(read) = &lookup.read().entry.body else {
+        panic!("{lookup:?}")
     };
-    assert_eq!((read.as_of, read.time), (answer.size(), None));
-    assert_eq!(answer.past().next, Some(scene.revoked));
-    // The model: nothing names the absent end of one.
-    assert_eq!(answer.caveats().len(), 1, "{:?}", answer.caveats());
+    assert_eq!((read.as_of, read.time), (lookup.size(), None));
+    assert_eq!(lookup.past().next, Some(fixture.revoked));
+    // The one caveat: no entry can prove that the model was not superseded.
+    assert_eq!(lookup.caveats().len(), 1, "{:?}", lookup.caveats());
 
-    let answer = ask(Moment::After(scene.revoked)).await;
-    assert_eq!(answer.then(), &Then::Nothing(MissReason::Revoked));
-    let between = lock(&scene.world).entry(scene.revoked.0).time.0 - 1;
-    let answer = ask(Moment::At(Micros(between))).await;
-    assert!(matches!(answer.then(), Then::Value(_)), "{answer:?}");
-    assert_eq!(answer.size().0, scene.revoked.0);
-    assert_eq!(answer.caveats().len(), 2, "{:?}", answer.caveats());
+    let lookup = ask(Moment::After(fixture.revoked)).await;
+    assert_eq!(lookup.outcome(), &PastOutcome::Nothing(MissReason::Revoked));
+    let between = lock(&fixture.cluster).entry(fixture.revoked.0).time.0 - 1;
+    let lookup = ask(Moment::At(Micros(between))).await;
+    assert!(
+        matches!(lookup.outcome(), PastOutcome::Value(_)),
+        "{lookup:?}"
+    );
+    assert_eq!(lookup.size().0, fixture.revoked.0);
+    assert_eq!(lookup.caveats().len(), 2, "{:?}", lookup.caveats());
 
-    // Without the bytes, what they were is told and proved all the same.
-    lock(&scene.world).values.remove(&sha3_256(b"Paris"));
-    let answer = ask(Moment::After(scene.set)).await;
-    let Then::NotKept(held) = answer.then() else {
-        panic!("{answer:?}")
+    // Without the value, its hash is still returned and proved.
+    lock(&fixture.cluster).values.remove(&sha3_256(b"Paris"));
+    let lookup = ask(Moment::After(fixture.set)).await;
+    let PastOutcome::NotKept(held) = lookup.outcome() else {
+        panic!("{lookup:?}")
     };
     assert_eq!(held.output_hash, sha3_256(b"Paris"));
 }
 
-fn result(reply: &mut GetAsOfResponse) -> &mut PastResult {
-    match &mut reply.outcome {
+fn result(response: &mut GetAsOfResponse) -> &mut PastResult {
+    match &mut response.outcome {
         Some(Outcome::Active(result)) => result,
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test]
-async fn no_lie_about_the_past_is_believed() {
-    type Lie = fn(&mut World, &mut GetAsOfResponse);
-    let nothing: Lie = |_, reply| {
-        reply.outcome = Some(Outcome::Miss(candor_proto::cache_v1::Miss {
+async fn every_forged_point_in_time_response_is_rejected() {
+    type Lie = fn(&mut MockCluster, &mut GetAsOfResponse);
+    let nothing: Lie = |_, response| {
+        response.outcome = Some(Outcome::Miss(candor_proto::cache_v1::Miss {
             reason: Wire::Absent.into(),
             successor: String::new(),
         }));
@@ -113,37 +125,37 @@ async fn no_lie_about_the_past_is_believed() {
         ("another size", |_, r| r.size += 1),
         ("another time", |_, r| r.time.as_mut().unwrap().seconds += 1),
         ("no entry of then", |_, r| r.moment = None),
-        ("another entry of then", |world, r| {
+        ("another entry of then", |cluster, r| {
             let under = r.checkpoint.as_ref().unwrap().size;
-            r.moment = Some(world.proof(r.size, under));
+            r.moment = Some(cluster.proof(r.size, under));
         }),
-        ("an earlier question's entry", |world, r| {
+        ("an earlier question's entry", |cluster, r| {
             let under = r.checkpoint.as_ref().unwrap().size;
             let own = r.recorded.as_mut().unwrap();
             own.seq = r.size - 1;
-            own.proof = Some(world.proof(r.size - 1, under));
+            own.proof = Some(cluster.proof(r.size - 1, under));
         }),
     ];
     for (what, lie) in lies {
-        let scene = scene().await;
-        lock(&scene.world).lie_past = Some(Box::new(lie));
-        let told = scene
+        let fixture = fixture().await;
+        lock(&fixture.cluster).lie_past = Some(Box::new(lie));
+        let outcome = fixture
             .client
-            .get_as_of(scene.about, Moment::After(scene.set));
-        let error = told.await.expect_err(what);
+            .get_as_of(fixture.provenance, Moment::After(fixture.set));
+        let error = outcome.await.expect_err(what);
         assert_eq!(error.code(), "UNPROVEN", "{what}: {error}");
     }
 }
 
 #[tokio::test]
-async fn a_result_that_was_not_active_then_is_not_believed_though_its_bytes_are_right() {
-    let scene = scene().await;
-    let ask = async |moment| scene.client.get_as_of(scene.about, moment).await;
-    // What was revoked by then, served nevertheless.
+async fn a_result_that_was_not_active_then_is_rejected_despite_correct_bytes() {
+    let fixture = fixture().await;
+    let ask = async |moment| fixture.client.get_as_of(fixture.provenance, moment).await;
+    // Serve a result that had been revoked by then.
     let hash = sha3_256(b"Paris");
-    lock(&scene.world).lie_past = Some(Box::new(move |world, reply| {
-        reply.outcome = Some(Outcome::Active(PastResult {
-            value: Some(world.values[&hash].clone().into()),
+    lock(&fixture.cluster).lie_past = Some(Box::new(move |cluster, response| {
+        response.outcome = Some(Outcome::Active(PastResult {
+            value: Some(cluster.values[&hash].clone().into()),
             media_type: "text/plain; charset=utf-8".to_owned(),
             write_seq: 1,
             version: 1,
@@ -151,5 +163,5 @@ async fn a_result_that_was_not_active_then_is_not_believed_though_its_bytes_are_
             write: None,
         }));
     }));
-    is(ask(Moment::After(scene.revoked)).await, "UNPROVEN");
+    assert_code(ask(Moment::After(fixture.revoked)).await, "UNPROVEN");
 }

@@ -1,34 +1,35 @@
-//! With a tenant key: the caller sees no difference, everybody else sees nothing.
+//! A tenant key changes nothing for the caller, and hides inputs and outputs from everyone else.
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+use candor_client::Metadata;
 use candor_client::{
     Client, Error, GetOptions, Lookup, OpenError, Parameters, SetItem, SetOptions, TenantKey,
     Verified,
 };
 use candor_ledger::digest::{TaggedDigest, sha3_256, sha256_parts};
-use candor_ledger::entry::{Body, Entry, Told, Write};
+use candor_ledger::entry::{Body, Entry, Write};
 
-use crate::mock::{self, Shared, World, bytes_from, lock};
-use crate::{HOUR, fields, is, keys};
+use crate::mock::{self, MockCluster, Shared, bytes_from, lock};
+use crate::{HOUR, assert_code, fields, keys};
 
 fn key(seed: &str) -> TenantKey {
     TenantKey::generate(mock::TENANT, &mut bytes_from(seed)).unwrap()
 }
 
-fn keyed_client(world: &Shared, served: &str, seed: &str) -> Client {
-    let builder = mock::builder(&[world], &[served.to_owned()]);
+fn keyed_client(cluster: &Shared, served: &str, seed: &str) -> Client {
+    let builder = mock::builder(&[cluster], &[served.to_owned()]);
     builder.tenant_key(key(seed)).build().unwrap()
 }
 
-fn writes(world: &Shared) -> Vec<Write> {
+fn writes(cluster: &Shared) -> Vec<Write> {
     let written = |line: &Vec<u8>| match Entry::parse(line).unwrap().body {
         Body::Write(write) => Some(*write),
         _ => None,
     };
-    lock(world).entries.iter().filter_map(written).collect()
+    lock(cluster).entries.iter().filter_map(written).collect()
 }
 
-/// What somebody who has guessed the input would look for.
+/// Returns the encodings and digests that someone who guessed the input would search for.
 fn functions_of(input: &str) -> Vec<Vec<u8>> {
     let input = input.as_bytes();
     let mut found = vec![input.to_vec()];
@@ -42,27 +43,30 @@ fn functions_of(input: &str) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn an_answer_that_was_cut_short_says_so_with_and_without_a_tenant_key() {
-    let world = World::new(&keys()).shared();
-    let served = mock::serve(&world).await;
-    let plain = mock::client(&[&world], std::slice::from_ref(&served));
-    for client in [plain, keyed_client(&world, &served, "tenant")] {
-        let options = SetOptions::default().finished("length").unwrap();
-        let cut = fields("Tell me all");
-        client.set(&cut, "First,", HOUR, options).await.unwrap();
-        let read: Verified<String> = client.get_verified(&cut).await.unwrap().unwrap();
+async fn truncation_is_reported_with_and_without_a_tenant_key() {
+    let cluster = MockCluster::new(&keys()).shared();
+    let served = mock::serve(&cluster).await;
+    let plain = mock::client(&[&cluster], std::slice::from_ref(&served));
+    for client in [plain, keyed_client(&cluster, &served, "tenant")] {
+        let options = SetOptions::default().with_finish_reason("length").unwrap();
+        let truncated = fields("Tell me all");
+        client
+            .set(&truncated, "First,", HOUR, options)
+            .await
+            .unwrap();
+        let read: Verified<String> = client.get_verified(&truncated).await.unwrap().unwrap();
         let reason = read.finish_reason().unwrap();
         assert_eq!(reason, "length");
-        assert!(candor_client::is_cut_short(&reason));
+        assert!(candor_client::is_truncated(&reason));
         assert!(
-            read.about()
+            read.provenance()
                 .media_type
                 .starts_with("text/plain; charset=utf-8;")
         );
 
-        // A whole response needs no word beside it, and other text has none.
-        let whole = r#"{"type":"message","stop_reason":"end_turn","content":[]}"#;
-        for (prompt, output, reason) in [("b", whole, Some("end_turn")), ("c", "Paris", None)] {
+        // A complete provider response includes its finish reason. Other text has none.
+        let complete = r#"{"type":"message","stop_reason":"end_turn","content":[]}"#;
+        for (prompt, output, reason) in [("b", complete, Some("end_turn")), ("c", "Paris", None)] {
             client
                 .set_attested(&fields(prompt), output, HOUR)
                 .await
@@ -71,7 +75,7 @@ async fn an_answer_that_was_cut_short_says_so_with_and_without_a_tenant_key() {
             assert_eq!(read.finish_reason().as_deref(), reason);
         }
     }
-    let recorded: Vec<_> = writes(&world)
+    let recorded: Vec<_> = writes(&cluster)
         .into_iter()
         .map(|write| write.media_type)
         .collect();
@@ -79,7 +83,10 @@ async fn an_answer_that_was_cut_short_says_so_with_and_without_a_tenant_key() {
     assert!(!recorded[3].contains("length"), "{recorded:?}");
     for bad in ["", "a b", "a;b"] {
         assert_eq!(
-            SetOptions::default().finished(bad).unwrap_err().field,
+            SetOptions::default()
+                .with_finish_reason(bad)
+                .unwrap_err()
+                .field,
             "finish_reason"
         );
     }
@@ -87,32 +94,35 @@ async fn an_answer_that_was_cut_short_says_so_with_and_without_a_tenant_key() {
 
 #[tokio::test]
 async fn a_tenant_key_leaves_nothing_guessable_and_changes_nothing_for_the_caller() {
-    let world = World::new(&keys()).shared();
-    let served = mock::serve(&world).await;
-    let client = keyed_client(&world, &served, "tenant");
+    let cluster = MockCluster::new(&keys()).shared();
+    let served = mock::serve(&cluster).await;
+    let client = keyed_client(&cluster, &served, "tenant");
     let inputs = ["Capital of France?", "be brief", "[the context]", "mallory"];
-    let asked = || {
-        let mut asked = fields(inputs[0]);
-        asked.system_prompt_hash = hex::encode(sha3_256(inputs[1].as_bytes()));
+    let request = || {
+        let mut request = fields(inputs[0]);
+        request.system_prompt_hash = hex::encode(sha3_256(inputs[1].as_bytes()));
         let context = Parameters::new().with_digest_of("context", inputs[2].as_bytes());
-        asked.with_parameters(context.with("seed", 7))
+        request.with_parameters(context.with("seed", 7))
     };
     let options = SetOptions {
-        told: Told {
+        told: Metadata {
             person: Some(TaggedDigest::sha3(sha3_256(inputs[3].as_bytes()))),
-            ..Told::default()
+            ..Metadata::default()
         },
         ..SetOptions::default()
     };
-    client.set(&asked(), "Paris", HOUR, options).await.unwrap();
-    let read: Verified<String> = client.get_verified(&asked()).await.unwrap().unwrap();
+    client
+        .set(&request(), "Paris", HOUR, options)
+        .await
+        .unwrap();
+    let read: Verified<String> = client.get_verified(&request()).await.unwrap().unwrap();
     assert_eq!(read.value(), "Paris");
-    assert_eq!(read.about().media_type, "text/plain; charset=utf-8");
+    assert_eq!(read.provenance().media_type, "text/plain; charset=utf-8");
     assert_eq!(
-        read.about().fingerprint,
-        client.fingerprint(&asked()).unwrap()
+        read.provenance().fingerprint,
+        client.fingerprint(&request()).unwrap()
     );
-    let semantic = asked().semantic(hex::encode(sha3_256(b"France's capital?")), "0.97");
+    let semantic = request().semantic(hex::encode(sha3_256(b"France's capital?")), "0.97");
     client.set_attested(&semantic, "Paris", HOUR).await.unwrap();
     let items = vec![SetItem::new(&fields("2 + 2?"), "4", HOUR).unwrap()];
     for set in client.set_batch(items, None, None).await.unwrap() {
@@ -129,17 +139,17 @@ async fn a_tenant_key_leaves_nothing_guessable_and_changes_nothing_for_the_calle
         assert_eq!(hit.value(), value.as_bytes());
     }
 
-    let outputs: Vec<_> = writes(&world)
+    let outputs: Vec<_> = writes(&cluster)
         .iter()
         .map(|write| write.output_hash)
         .collect();
     assert_eq!(outputs[0], outputs[1], "equal outputs compare equal");
     assert_ne!(outputs[0], outputs[2]);
-    let world = lock(&world);
-    let haystack: Vec<&[u8]> = world
+    let cluster = lock(&cluster);
+    let haystack: Vec<&[u8]> = cluster
         .entries
         .iter()
-        .chain(world.values.values())
+        .chain(cluster.values.values())
         .map(Vec::as_slice)
         .collect();
     for input in [&inputs[..], &["France's capital?", "Paris", "2 + 2?"]].concat() {
@@ -152,21 +162,21 @@ async fn a_tenant_key_leaves_nothing_guessable_and_changes_nothing_for_the_calle
 }
 
 #[tokio::test]
-async fn what_another_key_or_none_wrote_never_reaches_a_reader() {
-    let world = World::new(&keys()).shared();
-    let served = mock::serve(&world).await;
-    let plain = mock::client(&[&world], std::slice::from_ref(&served));
+async fn values_written_with_another_key_or_none_are_never_returned() {
+    let cluster = MockCluster::new(&keys()).shared();
+    let served = mock::serve(&cluster).await;
+    let plain = mock::client(&[&cluster], std::slice::from_ref(&served));
     let (ours, theirs) = (
-        keyed_client(&world, &served, "ours"),
-        keyed_client(&world, &served, "theirs"),
+        keyed_client(&cluster, &served, "ours"),
+        keyed_client(&cluster, &served, "theirs"),
     );
-    let asked = fields("Capital of France?");
-    ours.set_attested(&asked, "Paris", HOUR).await.unwrap();
-    assert_eq!(theirs.get_verified::<String>(&asked).await.unwrap(), None);
-    assert_eq!(plain.get_verified::<String>(&asked).await.unwrap(), None);
+    let request = fields("Capital of France?");
+    ours.set_attested(&request, "Paris", HOUR).await.unwrap();
+    assert_eq!(theirs.get_verified::<String>(&request).await.unwrap(), None);
+    assert_eq!(plain.get_verified::<String>(&request).await.unwrap(), None);
 
-    // By the fingerprint in the ledger anybody may ask; only the key opens.
-    let fingerprint = ours.fingerprint(&asked).unwrap();
+    // Anyone can look up the fingerprint from the ledger, but only the key decrypts the value.
+    let fingerprint = ours.fingerprint(&request).unwrap();
     let look_up = |client: Client| async move {
         client
             .look_up(fingerprint, None, GetOptions::default())
@@ -176,12 +186,12 @@ async fn what_another_key_or_none_wrote_never_reaches_a_reader() {
         panic!("a miss")
     };
     assert!(
-        hit.about()
+        hit.provenance()
             .media_type
             .starts_with("application/vnd.candor.aes-siv")
     );
     assert_ne!(hit.value(), b"Paris".as_slice());
-    let error = is(look_up(theirs).await, "NOT_OPENED");
+    let error = assert_code(look_up(theirs).await, "NOT_OPENED");
     assert!(matches!(
         error,
         Error::NotOpened {
@@ -190,15 +200,15 @@ async fn what_another_key_or_none_wrote_never_reaches_a_reader() {
         }
     ));
 
-    // Somebody may write but has no key: pseudonyms can be copied from the ledger.
-    let copied = writes(&world).remove(0).fields;
+    // A writer without the key can still copy pseudonyms from the ledger.
+    let copied = writes(&cluster).remove(0).fields;
     let output_hash = sha3_256(hit.value());
     let change = candor_client::ChangeOptions::default();
     ours.revoke(fingerprint, output_hash, "wrong", change)
         .await
         .unwrap();
     plain.set_attested(&copied, "Lyon", HOUR).await.unwrap();
-    let error = is(ours.get_verified::<String>(&asked).await, "NOT_OPENED");
+    let error = assert_code(ours.get_verified::<String>(&request).await, "NOT_OPENED");
     assert!(matches!(
         error,
         Error::NotOpened {

@@ -1,4 +1,4 @@
-//! Lifecycles: whole, in order, and nothing slipped in.
+//! Lifecycles are complete, in order, and contain no foreign entries.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use candor_ledger::entry::{State, Subject};
 use candor_ledger::evidence::Evidence;
 use candor_proto::audit_v1::ListLifecycleResponse;
 
-use crate::mock::{self, Shared, World, lock};
-use crate::{HOUR, fields, is, with_paris};
+use crate::mock::{self, MockCluster, Shared, lock};
+use crate::{HOUR, assert_code, fields, with_paris};
 
 fn subject() -> String {
     let fields = fields("Capital of France?")
@@ -18,28 +18,31 @@ fn subject() -> String {
     fields.fingerprint().to_string()
 }
 
-/// A write, a conflict and six reads, the last two not sealed; two events a page.
+/// Creates a write, a conflict and six reads, the last two unsealed, with two events per page.
 async fn busy() -> (Shared, Client) {
-    let (world, client) = with_paris().await;
-    let asked = fields("Capital of France?");
-    is(client.set_attested(&asked, "Lyon", HOUR).await, "CONFLICT");
+    let (cluster, client) = with_paris().await;
+    let request = fields("Capital of France?");
+    assert_code(
+        client.set_attested(&request, "Lyon", HOUR).await,
+        "CONFLICT",
+    );
     for _ in 0..4 {
-        client.get_verified::<String>(&asked).await.unwrap();
+        client.get_verified::<String>(&request).await.unwrap();
     }
     client
         .set_attested(&fields("Capital of Italy?"), "Rome", HOUR)
         .await
         .unwrap();
     for _ in 0..2 {
-        client.get_verified::<String>(&asked).await.unwrap();
+        client.get_verified::<String>(&request).await.unwrap();
     }
-    lock(&world).page = 2;
-    (world, client)
+    lock(&cluster).page = 2;
+    (cluster, client)
 }
 
 #[tokio::test]
-async fn a_lifecycle_is_read_whole_over_pages_and_says_what_is_not_sealed() {
-    let (world, client) = busy().await;
+async fn a_lifecycle_is_read_across_pages_and_marks_unsealed_events() {
+    let (cluster, client) = busy().await;
     let trail = client.auditlog(&subject()).await.unwrap();
     let sealed: Vec<_> = trail
         .entries
@@ -56,14 +59,14 @@ async fn a_lifecycle_is_read_whole_over_pages_and_says_what_is_not_sealed() {
             trail.subject
         );
     }
-    is(client.auditlog("00000000").await, "UNKNOWN_FINGERPRINT");
-    is(client.auditlog("what?").await, "INVALID_FIELD");
+    assert_code(client.auditlog("00000000").await, "UNKNOWN_FINGERPRINT");
+    assert_code(client.auditlog("what?").await, "INVALID_FIELD");
 
-    // The sealed part is evidence for anybody with the keys, and the value with it.
+    // The sealed events and the value are evidence for anyone with the public keys.
     let evidence = trail.evidence(&[b"Paris"]).unwrap();
     let evidence = Evidence::parse(evidence.render().as_bytes()).unwrap();
     assert_eq!((evidence.entries.len(), evidence.values.len()), (6, 1));
-    let policy = lock(&world).keys.policy();
+    let policy = lock(&cluster).keys.policy();
     let question = candor_ledger::verify::Question::default();
     let report = candor_ledger::verify::verify_evidence(&evidence, &policy, &question);
     assert_eq!(
@@ -74,7 +77,7 @@ async fn a_lifecycle_is_read_whole_over_pages_and_says_what_is_not_sealed() {
 }
 
 #[tokio::test]
-async fn a_report_tells_a_lay_reader_what_happened_and_what_is_proved() {
+async fn a_report_explains_the_events_and_what_is_proved() {
     let (_, client) = busy().await;
     let report: ComplianceReport = client.compliance_report(&subject()).await.unwrap();
     assert_eq!(report.state, State::Active);
@@ -84,9 +87,9 @@ async fn a_report_tells_a_lay_reader_what_happened_and_what_is_proved() {
     for part in [
         "model version: checkpoint-20260501",
         "temperature: 0.7",
-        "a different result was offered",
+        "offered a different result",
         "tamper-evident: proved for the sealed events. 6 of 8",
-        "nodes 1, 2 recomputed it",
+        "nodes 1, 2 recomputed the checkpoint",
         "complete: not proved",
         "nobody outside the operator has witnessed this",
     ] {
@@ -95,34 +98,41 @@ async fn a_report_tells_a_lay_reader_what_happened_and_what_is_proved() {
 }
 
 #[tokio::test]
-async fn every_event_of_a_report_is_a_whole_sentence() {
+async fn every_event_in_a_report_is_a_complete_sentence() {
     let (_, client) = with_paris().await;
-    let asked = fields("Capital of France?");
-    let fingerprint = client.fingerprint(&asked).unwrap();
-    client.get_verified::<String>(&asked).await.unwrap();
-    is(client.set_attested(&asked, "Lyon", HOUR).await, "CONFLICT");
+    let request = fields("Capital of France?");
+    let fingerprint = client.fingerprint(&request).unwrap();
+    client.get_verified::<String>(&request).await.unwrap();
+    assert_code(
+        client.set_attested(&request, "Lyon", HOUR).await,
+        "CONFLICT",
+    );
     let options = ChangeOptions::default;
     let paris = sha3_256(b"Paris");
     let revoked = client.revoke(fingerprint, paris, "it's \"old\"", options());
     revoked.await.unwrap();
     assert!(
         client
-            .get_verified::<String>(&asked)
+            .get_verified::<String>(&request)
             .await
             .unwrap()
             .is_none()
     );
-    is(client.set_attested(&asked, "Paris", HOUR).await, "REFUSED");
-    let back = client.reinstate(fingerprint, paris, "settled", options());
-    back.await.unwrap();
+    assert_code(
+        client.set_attested(&request, "Paris", HOUR).await,
+        "REFUSED",
+    );
+    let reinstated = client.reinstate(fingerprint, paris, "settled", options());
+    reinstated.await.unwrap();
     let events = |report: ComplianceReport| -> Vec<String> {
         let text = report.to_string();
         let lines = text
             .lines()
-            .skip_while(|line| !line.starts_with("What happened"));
+            .skip_while(|line| !line.starts_with("Events, oldest first"));
         let lines = lines.skip(1).take_while(|line| !line.is_empty());
-        let told = lines.map(|line| line.trim().split_once("Z  ").unwrap().1.to_owned());
-        told.map(|line| line.replace(" (not yet sealed)", ""))
+        let sentences = lines.map(|line| line.trim().split_once("Z  ").unwrap().1.to_owned());
+        sentences
+            .map(|line| line.replace(" (not yet sealed)", ""))
             .collect()
     };
     let report = client.compliance_report(&fingerprint.to_string()).await;
@@ -130,32 +140,32 @@ async fn every_event_of_a_report_is_a_whole_sentence() {
         events(report.unwrap()),
         [
             "service-a recorded a result (version 1, 5 bytes)",
-            "service-a was given the result (version 1)",
-            "a different result was offered by service-a under the same conditions and not accepted",
-            "service-a revoked the result (version 1), because: it's \"old\"",
-            "service-a asked for the result and was given none: it was revoked",
+            "service-a received the result (version 1)",
+            "service-a offered a different result under the same conditions, which was rejected",
+            "service-a revoked the result (version 1); reason: it's \"old\"",
+            "service-a requested the result and received none: it was revoked",
             "service-a asked to record a result, which was refused: that output is revoked",
-            "service-a reinstated the result (version 1), because: settled",
+            "service-a reinstated the result (version 1); reason: settled",
         ]
     );
-    // Of the log itself there is a report too, without a word about results.
+    // The log itself also has a report, which does not mention results.
     let report = client.compliance_report("ledger").await.unwrap();
     assert!(!report.to_string().contains("result"), "{report}");
-    let told = events(report);
-    assert_eq!(told[0], "the ledger began, with 3 nodes");
-    assert_eq!(told[1], "the log signed all entries up to this one");
+    let sentences = events(report);
+    assert_eq!(sentences[0], "the ledger was initialized with 3 nodes");
+    assert_eq!(sentences[1], "the log signed all entries up to this one");
 }
 
 #[tokio::test]
 async fn the_log_s_own_lifecycle_is_read_and_is_evidence() {
-    let (world, client) = busy().await;
+    let (cluster, client) = busy().await;
     let trail = client.auditlog("ledger").await.unwrap();
     assert_eq!(
         (trail.subject.clone(), &*trail.tenant),
         (Subject::Ledger, "")
     );
     let evidence = trail.evidence(&[]).unwrap();
-    let policy = lock(&world).keys.policy();
+    let policy = lock(&cluster).keys.policy();
     let question = candor_ledger::verify::Question::default();
     let report = candor_ledger::verify::verify_evidence(&evidence, &policy, &question);
     let outcome = candor_ledger::verify::Outcome::Proved;
@@ -163,7 +173,7 @@ async fn the_log_s_own_lifecycle_is_read_and_is_evidence() {
 }
 
 #[tokio::test]
-async fn a_value_that_no_write_names_never_gets_into_evidence() {
+async fn a_value_that_matches_no_write_is_never_included_in_evidence() {
     let (_, client) = with_paris().await;
     let trail = client.auditlog(&subject()).await.unwrap();
     let refused = trail.evidence(&[b"Paris", b"Rome"]).unwrap_err();
@@ -171,7 +181,7 @@ async fn a_value_that_no_write_names_never_gets_into_evidence() {
 }
 
 #[tokio::test]
-async fn a_text_that_begins_no_fingerprint_is_refused_before_it_is_sent() {
+async fn an_invalid_fingerprint_prefix_is_rejected_before_it_is_sent() {
     let (_, client) = with_paris().await;
     for (text, named) in [
         ("", "is empty"),
@@ -187,18 +197,18 @@ async fn a_text_that_begins_no_fingerprint_is_refused_before_it_is_sent() {
 }
 
 #[tokio::test]
-async fn no_lie_about_a_lifecycle_is_believed() {
-    type Lie = fn(&World, &mut ListLifecycleResponse);
+async fn every_forged_lifecycle_is_rejected() {
+    type Lie = fn(&MockCluster, &mut ListLifecycleResponse);
     let lies: [(&str, Lie); 11] = [
-        ("another subject's lifecycle", |world, page| {
+        ("another subject's lifecycle", |cluster, page| {
             let other = fields("Capital of Italy?").to_fingerprint_fields().unwrap();
             let other = Subject::Fingerprint(other.fingerprint());
             let size = page.checkpoint.as_ref().unwrap().size;
-            let about = |seq: &u64| world.entry(*seq).subject == other;
+            let provenance = |seq: &u64| cluster.entry(*seq).subject == other;
             page.entries = (0..size)
                 .rev()
-                .filter(about)
-                .map(|seq| world.proof(seq, size))
+                .filter(provenance)
+                .map(|seq| cluster.proof(seq, size))
                 .collect();
             page.next_page_token.clear();
         }),
@@ -207,23 +217,23 @@ async fn no_lie_about_a_lifecycle_is_believed() {
         ("an event twice", |_, page| {
             page.entries.push(page.entries[1].clone())
         }),
-        ("the first event hidden", |world, page| {
+        ("the first event hidden", |cluster, page| {
             if page.next_page_token.is_empty() {
                 page.entries.pop();
             }
-            assert!(world.size() > 0);
+            assert!(cluster.size() > 0);
         }),
         ("the oldest page hidden", |_, page| {
             page.next_page_token.clear()
         }),
-        ("another subject's event", |world, page| {
+        ("another subject's event", |cluster, page| {
             let size = page.checkpoint.as_ref().unwrap().size;
-            page.entries[1] = world.proof(0, size);
+            page.entries[1] = cluster.proof(0, size);
         }),
-        ("a sealed event said not to be", |world, page| {
+        ("a sealed event said not to be", |cluster, page| {
             let proof = page.entries.iter_mut().find(|proof| proof.size > 0);
             if let Some(proof) = proof {
-                *proof = world.proof(proof.index, 0);
+                *proof = cluster.proof(proof.index, 0);
             }
         }),
         ("a changed event", |_, page| {
@@ -235,22 +245,22 @@ async fn no_lie_about_a_lifecycle_is_believed() {
         ("another subject in name", |_, page| {
             page.subject = "decision:x".to_owned()
         }),
-        ("another checkpoint on a later page", |world, page| {
+        ("another checkpoint on a later page", |cluster, page| {
             if page.checkpoint.as_ref().unwrap().note.is_empty() {
-                page.checkpoint = Some(world.checkpoint(world.sealed_size(), 0));
+                page.checkpoint = Some(cluster.checkpoint(cluster.sealed_size(), 0));
                 page.checkpoint.as_mut().unwrap().size = 1;
             }
         }),
     ];
     for (what, lie) in lies {
-        let (world, _) = busy().await;
-        let client = mock::client(&[&world], &[mock::serve(&world).await]);
+        let (cluster, _) = busy().await;
+        let client = mock::client(&[&cluster], &[mock::serve(&cluster).await]);
         let honest: AuditTrail = client.auditlog(&subject()).await.unwrap();
-        lock(&world).lie_list = Some(Box::new(move |world, page| lie(world, page)));
+        lock(&cluster).lie_list = Some(Box::new(move |cluster, page| lie(cluster, page)));
         let error = client.auditlog(&subject()).await.expect_err(what);
         assert_eq!(error.code(), "UNPROVEN", "{what}: {error}");
-        lock(&world).lie_list = None;
-        lock(&world).advance(Duration::from_millis(1));
+        lock(&cluster).lie_list = None;
+        lock(&cluster).advance(Duration::from_millis(1));
         let again = client.auditlog(&subject()).await.unwrap();
         assert_eq!(again.entries.len(), honest.entries.len());
     }

@@ -13,12 +13,12 @@ fn key(body: &str) -> String {
     fields.unwrap().fingerprint().to_string()
 }
 
-fn refused(body: &str) -> String {
+fn error_of(body: &str) -> String {
     let fields = FieldsWithParameters::of_request(body, "1", HARDWARE_UNDISCLOSED);
     fields.unwrap_err().to_string()
 }
 
-/// One request for each API.
+/// One sample request per API.
 fn requests() -> [Value; 4] {
     let weather = json!({"name": "weather", "input_schema": {"properties": {"cache_control": {}}}});
     [
@@ -41,7 +41,7 @@ fn requests() -> [Value; 4] {
 }
 
 #[test]
-fn requests_that_differ_only_in_max_tokens_never_share_an_answer() {
+fn requests_that_differ_only_in_max_tokens_have_different_fingerprints() {
     let body = |max_tokens: u64| {
         let mut body = requests()[0].clone();
         body["max_tokens"] = max_tokens.into();
@@ -52,9 +52,9 @@ fn requests_that_differ_only_in_max_tokens_never_share_an_answer() {
 }
 
 #[test]
-fn every_member_counts_whether_known_or_not() {
+fn every_field_counts_whether_known_or_not() {
     for request in requests() {
-        let whole = key(&request.to_string());
+        let original = key(&request.to_string());
         for name in request.as_object().unwrap().keys() {
             for other in [json!(null), json!("other"), json!(0.125), json!([1])] {
                 let mut changed = request.clone();
@@ -63,15 +63,15 @@ fn every_member_counts_whether_known_or_not() {
                 let changed = FieldsWithParameters::of_request(&body, "1", HARDWARE_UNDISCLOSED);
                 if let Ok(fields) = changed {
                     let changed = fields.to_fingerprint_fields().unwrap().fingerprint();
-                    assert_ne!(changed.to_string(), whole, "{name}: {body}");
+                    assert_ne!(changed.to_string(), original, "{name}: {body}");
                 }
             }
         }
         let mut more = request.clone();
         more["next_years_setting"] = json!(1);
-        assert_ne!(key(&more.to_string()), whole);
+        assert_ne!(key(&more.to_string()), original);
     }
-    // The same text in other places is another question.
+    // The same text in a different field is a different request.
     let of = |rest: &str| key(&format!(r#"{{"model":"m",{rest}}}"#));
     let keys = [
         r#""prompt":"[1]""#,
@@ -95,15 +95,15 @@ fn every_member_counts_whether_known_or_not() {
 }
 
 #[test]
-fn spellings_and_what_has_no_effect_do_not_count() {
+fn formatting_and_ignored_fields_do_not_change_the_fingerprint() {
     let plain = r#"{"model":"m","max_tokens":2048,"temperature":0,"messages":[{"role":"user","content":"é"}]}"#;
     let other = r#" { "messages": [{"content": "\u00e9", "role": "user"}], "temperature": 0.0,
         "max_tokens": 2048.0, "model": "m" }"#;
     assert_eq!(key(plain), key(other));
     for request in requests() {
-        let whole = key(&request.to_string());
+        let original = key(&request.to_string());
         let mut same = request.clone();
-        for name in WITHOUT_EFFECT {
+        for name in IGNORED_FIELDS {
             same[name] = json!({"any": 1});
         }
         same["cache_control"] = json!({"type": "ephemeral"});
@@ -117,9 +117,9 @@ fn spellings_and_what_has_no_effect_do_not_count() {
                 marked.insert("cache_control".to_owned(), json!({"type": "ephemeral"}));
             }
         }
-        assert_eq!(key(&same.to_string()), whole);
+        assert_eq!(key(&same.to_string()), original);
     }
-    // A tool's argument of that name is none of the marks.
+    // A tool argument with that name is not a cache marker.
     let mut tool = requests()[3].clone();
     tool["tools"][0]["input_schema"]["properties"] = json!({});
     assert_ne!(key(&tool.to_string()), key(&requests()[3].to_string()));
@@ -127,12 +127,12 @@ fn spellings_and_what_has_no_effect_do_not_count() {
 
 #[test]
 fn the_fields_are_those_that_a_caller_would_fill_in() {
-    let found = fields(&requests()[0].to_string());
-    assert_eq!(found.fields.model_name, "gpt-4-0613");
-    assert_eq!(found.fields.temperature, "0.7");
-    assert_eq!(found.fields.top_p, "");
-    assert_eq!(found.fields.hardware_class, "undisclosed");
-    let parameters = found.parameters.to_text();
+    let derived = fields(&requests()[0].to_string());
+    assert_eq!(derived.fields.model_name, "gpt-4-0613");
+    assert_eq!(derived.fields.temperature, "0.7");
+    assert_eq!(derived.fields.top_p, "");
+    assert_eq!(derived.fields.hardware_class, "undisclosed");
+    let parameters = derived.parameters.to_text();
     for part in [
         r#""max_tokens":200"#,
         r#""min_p":"0.05""#,
@@ -147,22 +147,22 @@ fn the_fields_are_those_that_a_caller_would_fill_in() {
 }
 
 #[test]
-fn a_body_without_one_meaning_is_refused_by_name() {
-    for (body, problem) in [
-        ("", "not usable JSON"),
+fn an_invalid_or_ambiguous_body_is_rejected_with_the_reason() {
+    for (body, expected) in [
+        ("", "not valid JSON"),
         ("[]", "not a JSON object"),
         (r#"{"prompt":"x"}"#, "`model`"),
         (r#"{"model":"m"}"#, "no prompt"),
         (
             r#"{"model":"m","prompt":"x","n":1,"n":2}"#,
-            "`n` stands there twice",
+            "duplicate key `n`",
         ),
         (
             r#"{"model":"m","prompt":"x","seed":18446744073709551616}"#,
             "64 bits",
         ),
     ] {
-        let refused = refused(body);
-        assert!(refused.contains(problem), "{refused}");
+        let error_of = error_of(body);
+        assert!(error_of.contains(expected), "{error_of}");
     }
 }

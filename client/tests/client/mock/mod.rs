@@ -1,11 +1,11 @@
-//! A cluster in one struct: the real rules over an in-memory ledger, really signed, served over a
-//! real socket; and hooks that make it lie.
+//! A mock cluster in one struct: the real rules over an in-memory ledger, with real signatures,
+//! served over a real socket. Hooks let a test forge its responses.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use candor_client::{Client, ClientBuilder, Surroundings};
+use candor_client::{Client, ClientBuilder, Environment};
 use candor_ledger::checkpoint::{Checkpoint, assemble_note};
 use candor_ledger::digest::{ChainHash, sha3_256, sha3_256_parts};
 use candor_ledger::entry::{Body, ClusterId, Entry, Genesis, LogKeys, Member, Params};
@@ -32,26 +32,26 @@ pub const ORIGIN: &str = "log.example/audit";
 pub const TENANT: &str = "acme";
 pub const ACTOR: &str = "service-a";
 
-/// When every test begins: 2025-05-14T10:00:00Z.
+/// The start time of every test: 2025-05-14T10:00:00Z.
 pub const START: Micros = Micros(1_747_216_800_000_000);
 
-/// Keys of the log and its three nodes; made once, cloned by forks.
+/// The keys of the log and its three nodes. Forks share them.
 pub struct Keys {
     pub log: SigningKeys,
     pub nodes: Vec<CosignerKey>,
 }
 
-/// What a request meets on its way in.
-pub type Gate = Box<dyn FnMut(&mut World, &str, Option<&Request>) -> Option<Status> + Send>;
-pub type GetLie = Box<dyn FnMut(&mut World, &mut cache_v1::GetResponse) + Send>;
-pub type SetLie = Box<dyn FnMut(&mut World, &mut cache_v1::SetResponse) + Send>;
-pub type ListLie = Box<dyn FnMut(&mut World, &mut audit_v1::ListLifecycleResponse) + Send>;
-pub type PastLie = Box<dyn FnMut(&mut World, &mut cache_v1::GetAsOfResponse) + Send>;
-pub type RangeLie = Box<dyn FnMut(&mut World, &mut audit_v1::ListRangeResponse) + Send>;
-pub type CheckpointLie = Box<dyn FnMut(&mut World, &mut CheckpointProof) + Send>;
+/// A hook that can fail an incoming request.
+pub type Gate = Box<dyn FnMut(&mut MockCluster, &str, Option<&Request>) -> Option<Status> + Send>;
+pub type GetLie = Box<dyn FnMut(&mut MockCluster, &mut cache_v1::GetResponse) + Send>;
+pub type SetLie = Box<dyn FnMut(&mut MockCluster, &mut cache_v1::SetResponse) + Send>;
+pub type ListLie = Box<dyn FnMut(&mut MockCluster, &mut audit_v1::ListLifecycleResponse) + Send>;
+pub type PastLie = Box<dyn FnMut(&mut MockCluster, &mut cache_v1::GetAsOfResponse) + Send>;
+pub type RangeLie = Box<dyn FnMut(&mut MockCluster, &mut audit_v1::ListRangeResponse) + Send>;
+pub type CheckpointLie = Box<dyn FnMut(&mut MockCluster, &mut CheckpointProof) + Send>;
 
-/// The cluster.
-pub struct World {
+/// The state of the mock cluster.
+pub struct MockCluster {
     pub keys: Arc<Keys>,
     pub now: Micros,
     pub state: MemoryState,
@@ -59,12 +59,12 @@ pub struct World {
     pub tree: MemoryNodes,
     pub notes: BTreeMap<u64, String>,
     pub values: BTreeMap<[u8; 32], Vec<u8>>,
-    /// Seals by itself when a reply needs it.
+    /// Whether to seal automatically when a response needs it.
     pub seals: bool,
-    /// Entries of a page of a lifecycle.
+    /// Entries per lifecycle page.
     pub page: usize,
     pub requests: Vec<(String, RequestId)>,
-    /// Calls that brought lookups.
+    /// Number of calls that contained lookups.
     pub lookups: usize,
     pub gate: Option<Gate>,
     pub lie_get: Option<GetLie>,
@@ -75,11 +75,11 @@ pub struct World {
     pub lie_range: Option<RangeLie>,
 }
 
-/// A world that a server and a test share.
-pub type Shared = Arc<Mutex<World>>;
+/// A cluster shared between a server and a test.
+pub type Shared = Arc<Mutex<MockCluster>>;
 
-pub fn lock(world: &Shared) -> MutexGuard<'_, World> {
-    world.lock().unwrap()
+pub fn lock(cluster: &Shared) -> MutexGuard<'_, MockCluster> {
+    cluster.lock().unwrap()
 }
 
 pub fn bytes_from(seed: &str) -> impl FnMut(&mut [u8]) + use<> {
@@ -139,7 +139,7 @@ impl Keys {
         }
     }
 
-    /// A note over this text by all keys, with the cosignatures of so many nodes.
+    /// Signs a checkpoint with all log keys and the first `nodes` cosigners.
     pub fn sign(&self, text: &str, nodes: usize) -> String {
         let log_lines = self
             .log
@@ -157,13 +157,13 @@ impl Keys {
     }
 }
 
-impl World {
-    /// A ledger with its genesis, sealed.
+impl MockCluster {
+    /// Creates a ledger with a sealed genesis.
     pub fn new(keys: &Arc<Keys>) -> Self {
-        let mut world = Self::empty(Arc::clone(keys));
+        let mut cluster = Self::empty(Arc::clone(keys));
         let genesis = Item::Genesis(Box::new(keys.genesis()));
-        world.apply(&[genesis], true);
-        world
+        cluster.apply(&[genesis], true);
+        cluster
     }
 
     fn empty(keys: Arc<Keys>) -> Self {
@@ -189,7 +189,7 @@ impl World {
         }
     }
 
-    /// The same ledger, free to go another way from here.
+    /// Copies the ledger, so that the copy can diverge.
     pub fn fork(&self) -> Self {
         let mut fork = Self::empty(Arc::clone(&self.keys));
         fork.now = self.now;
@@ -217,7 +217,7 @@ impl World {
         self.now.0 += u64::try_from(by.as_micros()).unwrap();
     }
 
-    /// Decides items by the real rules.
+    /// Applies items using the real rules.
     pub fn apply(&mut self, items: &[Item], closes: bool) -> Ruling {
         let stamp = Stamp {
             time: self.now,
@@ -256,14 +256,14 @@ impl World {
         self.sealed_size()
     }
 
-    /// A line that no rule has seen.
+    /// Appends a line, bypassing the rules.
     pub fn append(&mut self, line: Vec<u8>) -> u64 {
         self.tree.push(leaf_hash(&line));
         self.entries.push(line);
         self.size() - 1
     }
 
-    /// What the log states about itself at a size.
+    /// Returns the checkpoint text for a size.
     pub fn checkpoint_text(&self, size: u64, sealed: Micros) -> String {
         let last = &self.entries[usize::try_from(size - 1).unwrap()];
         Checkpoint {
@@ -277,7 +277,7 @@ impl World {
         .text()
     }
 
-    /// An entry, changed, under a seal that the rules never saw: the log signs nonsense.
+    /// Modifies an entry and seals it, bypassing the rules, so that the log signs an invalid entry.
     pub fn sign_nonsense(&mut self, change: impl FnOnce(&mut Entry)) -> u64 {
         let last = self.entries.last().unwrap().clone();
         let mut entry = Entry::parse(&last).unwrap();
@@ -311,7 +311,7 @@ impl World {
         Entry::parse(&self.entries[usize::try_from(seq).unwrap()]).unwrap()
     }
 
-    /// An entry, with its path when this checkpoint covers it.
+    /// Returns an entry, with its inclusion path if this checkpoint covers it.
     pub fn proof(&self, seq: u64, size: u64) -> Proof {
         let covered = seq < size;
         let path = if covered {
@@ -330,19 +330,19 @@ impl World {
         }
     }
 
-    /// A page of a range as a tenant's auditor is shown it.
-    pub fn range(&self, asked: &audit_v1::ListRangeRequest) -> audit_v1::ListRangeResponse {
-        let page = match asked.page_size {
+    /// Returns a page of a range as a tenant's auditor sees it.
+    pub fn range(&self, request: &audit_v1::ListRangeRequest) -> audit_v1::ListRangeResponse {
+        let page = match request.page_size {
             0 => u64::try_from(self.page).unwrap(),
             page => page.into(),
         };
-        let until = asked.end.min(asked.start + page);
+        let until = request.end.min(request.start + page);
         let mut frontier = Frontier::new();
         let mut items = Vec::new();
         for seq in 0..until {
             let line = &self.entries[usize::try_from(seq).unwrap()];
             let leaf = leaf_hash(line);
-            if seq < asked.start {
+            if seq < request.start {
                 frontier.push(leaf);
                 continue;
             }
@@ -358,7 +358,7 @@ impl World {
         audit_v1::ListRangeResponse {
             items,
             frontier: frontier.nodes().iter().map(bytes).collect(),
-            path: self.consistency(until, asked.size),
+            path: self.consistency(until, request.size),
         }
     }
 
@@ -376,7 +376,7 @@ impl World {
         }
     }
 
-    /// The path between two sizes, in either order, as far as this ledger holds them.
+    /// Returns the consistency proof between two sizes, in either order, if this ledger has both.
     pub fn consistency(&self, one: u64, other: u64) -> Vec<bytes::Bytes> {
         let (old, new) = (one.min(other), one.max(other));
         if old == 0 || new > self.size() {
@@ -389,22 +389,22 @@ impl World {
     }
 }
 
-/// A client of these endpoints whose clock is the first world's.
-pub fn client(worlds: &[&Shared], endpoints: &[String]) -> Client {
-    builder(worlds, endpoints).build().unwrap()
+/// Creates a client for these endpoints that uses the first cluster's clock.
+pub fn client(clusters: &[&Shared], endpoints: &[String]) -> Client {
+    builder(clusters, endpoints).build().unwrap()
 }
 
-pub fn builder(worlds: &[&Shared], endpoints: &[String]) -> ClientBuilder {
-    let world = Arc::clone(worlds[0]);
-    let policy = lock(&world).keys.policy().to_text();
-    let around = Surroundings::real().with_wall(move || lock(&world).now);
+pub fn builder(clusters: &[&Shared], endpoints: &[String]) -> ClientBuilder {
+    let cluster = Arc::clone(clusters[0]);
+    let policy = lock(&cluster).keys.policy().to_text();
+    let around = Environment::real().with_clock(move || lock(&cluster).now);
     let builder = Client::builder()
         .tenant(TENANT)
         .token("token")
         .policy(policy)
-        // A machine that is busy with other things shall fail no test.
+        // A busy machine must not fail a test.
         .timeout(Duration::from_secs(120))
         .attempt_timeout(Duration::from_secs(60))
-        .surroundings(around);
+        .environment(around);
     endpoints.iter().fold(builder, ClientBuilder::endpoint)
 }

@@ -1,4 +1,4 @@
-//! Questions about the past.
+//! Point-in-time lookups of the mock cluster.
 
 use candor_ledger::entry::{Body, Entry, ReadAsOf, Subject};
 use candor_ledger::fingerprint::Fingerprint;
@@ -11,17 +11,17 @@ use candor_proto::{timestamp, unix_us};
 use tonic::Status;
 
 use super::service::{miss_of, tagged};
-use super::{ACTOR, TENANT, World};
+use super::{ACTOR, MockCluster, TENANT};
 
-impl World {
-    /// Told by a plain look through all entries.
+impl MockCluster {
+    /// Serves the lookup by scanning all entries.
     pub(super) fn get_as_of(
         &mut self,
-        asked: &cache::GetAsOfRequest,
+        message: &cache::GetAsOfRequest,
     ) -> Result<cache::GetAsOfResponse, Status> {
-        let fingerprint = Fingerprint::parse(&asked.fingerprint).unwrap();
+        let fingerprint = Fingerprint::parse(&message.fingerprint).unwrap();
         let entries: Vec<_> = (0..self.size()).map(|seq| self.entry(seq)).collect();
-        let (size, named) = match asked.as_of.unwrap() {
+        let (size, named) = match message.as_of.unwrap() {
             AsOf::Size(size) => (size, None),
             AsOf::Time(time) => {
                 let time = Micros(unix_us(&time).unwrap());
@@ -36,7 +36,7 @@ impl World {
         let request = Request {
             tenant: TENANT.to_owned(),
             actor: ACTOR.to_owned(),
-            request_id: RequestId::parse(&asked.request_id).unwrap(),
+            request_id: RequestId::parse(&message.request_id).unwrap(),
             operation: Operation::ReadAsOf(rules::ReadAsOf {
                 fingerprint,
                 moment,
@@ -67,19 +67,19 @@ impl World {
             }
             (None, other) => panic!("{other:?}"),
         };
-        let mut reply = cache::GetAsOfResponse {
+        let mut response = cache::GetAsOfResponse {
             recorded: Some(self.recorded(read.seq.0, under, &subject, false)),
             size,
             time: Some(timestamp(time.0)),
             outcome: Some(outcome),
             moment: named.is_none().then(|| self.proof(size - 1, under)),
-            checkpoint: Some(self.checkpoint(under, asked.known_size)),
+            checkpoint: Some(self.checkpoint(under, message.known_size)),
         };
         if let Some(mut lie) = self.lie_past.take() {
-            lie(self, &mut reply);
+            lie(self, &mut response);
             self.lie_past = Some(lie);
         }
-        Ok(reply)
+        Ok(response)
     }
 }
 

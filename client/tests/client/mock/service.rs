@@ -1,11 +1,12 @@
-//! The cluster's two services, as a node would answer, and then as the test wants it.
+//! The mock cluster's gRPC services. They respond like a node, and then apply the test's hooks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use candor_client::Metadata;
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::entry::{MissReason, Model, SemanticMatch, State, Subject, Told, Verdict};
+use candor_ledger::entry::{MissReason, Model, SemanticMatch, State, Subject, Verdict};
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::{RequestId, TreeSize};
 use candor_ledger::rules::{self, Answer, Answered, Operation, Outcome, Request};
@@ -19,32 +20,33 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request as Rpc, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use super::{ACTOR, Shared, TENANT, World, lock};
+use super::{ACTOR, MockCluster, Shared, TENANT, lock};
 
 const LEN_MAX: usize = 64 << 20;
 
-/// Serves a world on a free port until the runtime ends; returns where.
-pub async fn serve(world: &Shared) -> String {
-    serve_node(world, None).await
+/// Serves a cluster on a free port until the runtime ends, and returns the address.
+pub async fn serve(cluster: &Shared) -> String {
+    serve_node(cluster, None).await
 }
 
-/// The same by a node that has another one answer, which it names; and how many gets it was sent.
-pub async fn serve_follower(world: &Shared, leader: &str) -> (String, Arc<AtomicUsize>) {
+/// Serves a cluster as a follower that reports `leader`. Also returns a counter of the gets that it
+/// received.
+pub async fn serve_follower(cluster: &Shared, leader: &str) -> (String, Arc<AtomicUsize>) {
     let gets = Arc::new(AtomicUsize::new(0));
     let leader = leader.trim_start_matches("http://").to_owned();
     let follower = Follower {
         leader,
         gets: Arc::clone(&gets),
     };
-    (serve_node(world, Some(follower)).await, gets)
+    (serve_node(cluster, Some(follower)).await, gets)
 }
 
-async fn serve_node(world: &Shared, follower: Option<Follower>) -> String {
+async fn serve_node(cluster: &Shared, follower: Option<Follower>) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let cache =
-        CacheServiceServer::new(Node(world.clone(), follower)).max_decoding_message_size(LEN_MAX);
-    let audit = AuditServiceServer::new(Node(world.clone(), None));
+        CacheServiceServer::new(Node(cluster.clone(), follower)).max_decoding_message_size(LEN_MAX);
+    let audit = AuditServiceServer::new(Node(cluster.clone(), None));
     let server = tonic::transport::Server::builder()
         .add_service(cache)
         .add_service(audit);
@@ -59,8 +61,8 @@ struct Follower {
     gets: Arc<AtomicUsize>,
 }
 
-impl World {
-    /// A status as nodes make it.
+impl MockCluster {
+    /// Builds an error status like a node does.
     pub fn refused(&self, code: ErrorCode) -> Status {
         self.refused_with(code, &[])
     }
@@ -73,7 +75,7 @@ impl World {
             .map(|(key, fact)| (key.to_owned(), fact.to_owned()))
             .collect();
         let details = ErrorDetails::with_error_info(code.as_str(), error_domain::CANDOR, facts);
-        Status::with_error_details(code.grpc(), "as the test wants it", details)
+        Status::with_error_details(code.grpc(), "injected by the test", details)
     }
 
     pub(super) fn enter(&mut self, method: &str, request: Option<&Request>) -> Result<(), Status> {
@@ -88,12 +90,12 @@ impl World {
         refused.map_or(Ok(()), Err)
     }
 
-    /// The checkpoint a reply is proved under: the known one when it covers and is young, else the
-    /// newest, else a new one.
+    /// Chooses the checkpoint for a response: the known one if it is large and recent enough, else
+    /// the latest, else a new one.
     fn choose(&mut self, known: u64, covers: u64, max_age_ms: u64) -> Option<u64> {
-        let young = |world: &Self, size: u64| {
-            let sealed = world.entry(size - 1).time.plus_millis(max_age_ms);
-            covers < size && sealed >= world.now
+        let young = |cluster: &Self, size: u64| {
+            let sealed = cluster.entry(size - 1).time.plus_millis(max_age_ms);
+            covers < size && sealed >= cluster.now
         };
         if self.notes.contains_key(&known) && young(self, known) {
             return Some(known);
@@ -143,7 +145,7 @@ impl World {
         self.enter("get", Some(&request))?;
         let subject = Subject::Fingerprint(fingerprint);
         let wait = get.wait_for() == Acknowledgement::Sealed;
-        let mut reply = match self.request(request) {
+        let mut response = match self.request(request) {
             Outcome::Hit(hit) => {
                 let covers = if wait { hit.seq } else { hit.held.write_seq };
                 let size = self.choose(get.known_size, covers.0, get.max_age_ms);
@@ -191,10 +193,10 @@ impl World {
             },
         };
         if let Some(mut lie) = self.lie_get.take() {
-            lie(self, &mut reply);
+            lie(self, &mut response);
             self.lie_get = Some(lie);
         }
-        Ok(reply)
+        Ok(response)
     }
 
     fn set(&mut self, set: &cache::SetRequest) -> Result<cache::SetResponse, Status> {
@@ -211,7 +213,7 @@ impl World {
             output_len: u64::try_from(item.output.len()).unwrap(),
             media_type: item.media_type,
             ttl_ms: item.ttl_ms,
-            told: told_of(item.told.unwrap()),
+            told: metadata_of(item.told.unwrap()),
             semantic: item.semantic_match.as_ref().map(semantic_of),
         }));
         let waits = (set.wait_for(), set.known_size);
@@ -240,7 +242,7 @@ impl World {
             }),
             other => cache::set_result::Outcome::Refused(refused_of(other)),
         };
-        let mut reply = cache::SetResponse {
+        let mut response = cache::SetResponse {
             result: Some(cache::SetResult {
                 recorded: Some(recorded),
                 outcome: Some(outcome),
@@ -248,13 +250,13 @@ impl World {
             checkpoint,
         };
         if let Some(mut lie) = self.lie_set.take() {
-            lie(self, &mut reply);
+            lie(self, &mut response);
             self.lie_set = Some(lie);
         }
-        Ok(reply)
+        Ok(response)
     }
 
-    /// Decides a state-changing request and waits for what was asked.
+    /// Applies a state-changing request and waits for the requested stage.
     fn change(
         &mut self,
         method: &str,
@@ -317,7 +319,7 @@ impl World {
             entries.push(self.proof(seq, size));
             next = self.entry(seq).subject_prev.map(|seq| seq.0);
         }
-        let mut reply = audit::ListLifecycleResponse {
+        let mut response = audit::ListLifecycleResponse {
             subject: subject.to_string(),
             entries,
             checkpoint: Some(self.checkpoint(size, list.known_size)),
@@ -326,10 +328,10 @@ impl World {
                 .unwrap_or_default(),
         };
         if let Some(mut lie) = self.lie_list.take() {
-            lie(self, &mut reply);
+            lie(self, &mut response);
             self.lie_list = Some(lie);
         }
-        Ok(reply)
+        Ok(response)
     }
 
     fn one(&self, seq: u64, known: u64) -> (audit::Proof, Option<CheckpointProof>) {
@@ -376,10 +378,10 @@ fn fields_of(fields: cache::set_item::Fields) -> FingerprintFields {
     fields
 }
 
-fn told_of(told: cache::Told) -> Told {
+fn metadata_of(told: cache::Told) -> Metadata {
     let text = |text: String| Some(text).filter(|text| !text.is_empty());
     let digest = |text: String| TaggedDigest::parse(&text).ok();
-    Told {
+    Metadata {
         decision: text(told.decision),
         input_tokens: told.input_tokens,
         latency_ms: told.latency_ms,
@@ -434,36 +436,37 @@ impl CacheService for Node {
         rpc: Rpc<cache::GetRequest>,
     ) -> Result<Response<cache::GetResponse>, Status> {
         lock(&self.0).lookups += 1;
-        let mut reply = lock(&self.0).get(rpc.get_ref()).map(Response::new)?;
+        let mut response = lock(&self.0).get(rpc.get_ref()).map(Response::new)?;
         if let Some(Follower { leader, gets }) = &self.1 {
             gets.fetch_add(1, Ordering::Relaxed);
             let leader = leader.parse().unwrap();
-            reply.metadata_mut().insert(header::LEADER, leader);
+            response.metadata_mut().insert(header::LEADER, leader);
         }
-        Ok(reply)
+        Ok(response)
     }
 
     async fn batch_get(
         &self,
         rpc: Rpc<cache::BatchGetRequest>,
     ) -> Result<Response<cache::BatchGetResponse>, Status> {
-        let mut world = lock(&self.0);
-        world.lookups += 1;
+        let mut cluster = lock(&self.0);
+        cluster.lookups += 1;
         let batch = rpc.into_inner();
-        // Decided first, then read under one checkpoint: known is 0, so that the note is there.
-        world.seal();
-        let mut reply = cache::BatchGetResponse::default();
+        // Apply all items first, then read them against one checkpoint. `known` is 0 so that the
+        // note is included.
+        cluster.seal();
+        let mut response = cache::BatchGetResponse::default();
         for item in batch.items {
-            let one = world.get(&cache::GetRequest {
+            let one = cluster.get(&cache::GetRequest {
                 item: Some(item),
                 wait_for: batch.wait_for,
                 known_size: batch.known_size,
                 max_age_ms: batch.max_age_ms,
             })?;
-            reply.checkpoint = one.checkpoint.or(reply.checkpoint);
-            reply.results.push(one.result.unwrap());
+            response.checkpoint = one.checkpoint.or(response.checkpoint);
+            response.results.push(one.result.unwrap());
         }
-        Ok(Response::new(reply))
+        Ok(Response::new(response))
     }
 
     async fn get_as_of(
@@ -484,15 +487,15 @@ impl CacheService for Node {
         &self,
         rpc: Rpc<cache::BatchSetRequest>,
     ) -> Result<Response<cache::BatchSetResponse>, Status> {
-        let mut world = lock(&self.0);
-        let mut reply = cache::BatchSetResponse::default();
+        let mut cluster = lock(&self.0);
+        let mut response = cache::BatchSetResponse::default();
         for item in rpc.into_inner().items {
-            let one = world.set(&cache::SetRequest {
+            let one = cluster.set(&cache::SetRequest {
                 item: Some(item),
                 wait_for: Acknowledgement::Committed.into(),
                 known_size: 0,
             });
-            reply.results.push(match one {
+            response.results.push(match one {
                 Ok(one) => one.result.unwrap(),
                 Err(status) => cache::SetResult {
                     recorded: None,
@@ -500,8 +503,8 @@ impl CacheService for Node {
                 },
             });
         }
-        world.seal();
-        Ok(Response::new(reply))
+        cluster.seal();
+        Ok(Response::new(response))
     }
 
     async fn supersede(
@@ -517,9 +520,9 @@ impl CacheService for Node {
             successor: Fingerprint::parse(&rpc.successor).unwrap(),
             reason: rpc.reason,
         });
-        let mut world = lock(&self.0);
+        let mut cluster = lock(&self.0);
         let (answered, recorded, checkpoint) =
-            world.change("supersede", &rpc.request_id, &subject, operation, waits)?;
+            cluster.change("supersede", &rpc.request_id, &subject, operation, waits)?;
         let outcome = match answered.answer {
             Answer::Superseded { version } => {
                 cache::supersede_response::Outcome::Superseded(cache::Superseded {
@@ -545,9 +548,9 @@ impl CacheService for Node {
         let revoke = revoke_of(&rpc.fingerprint, &rpc.output_hash, rpc.reason);
         let subject = Subject::Fingerprint(revoke.fingerprint);
         let operation = Operation::Revoke(revoke);
-        let mut world = lock(&self.0);
+        let mut cluster = lock(&self.0);
         let (answered, recorded, checkpoint) =
-            world.change("revoke", &rpc.request_id, &subject, operation, waits)?;
+            cluster.change("revoke", &rpc.request_id, &subject, operation, waits)?;
         let outcome = match answered.answer {
             Answer::Revoked { version } => {
                 cache::revoke_response::Outcome::Revoked(cache::Revoked {
@@ -573,9 +576,9 @@ impl CacheService for Node {
         let revoke = revoke_of(&rpc.fingerprint, &rpc.output_hash, rpc.reason);
         let subject = Subject::Fingerprint(revoke.fingerprint);
         let operation = Operation::Reinstate(revoke);
-        let mut world = lock(&self.0);
+        let mut cluster = lock(&self.0);
         let (answered, recorded, checkpoint) =
-            world.change("reinstate", &rpc.request_id, &subject, operation, waits)?;
+            cluster.change("reinstate", &rpc.request_id, &subject, operation, waits)?;
         let outcome = match answered.answer {
             Answer::Reinstated { version, .. } => {
                 cache::reinstate_response::Outcome::Reinstated(cache::Reinstated {
@@ -611,8 +614,8 @@ impl CacheService for Node {
         };
         let subject = Subject::Model(supersede.from.clone());
         let operation = Operation::ModelSupersede(Box::new(supersede));
-        let mut world = lock(&self.0);
-        let (answered, recorded, checkpoint) = world.change(
+        let mut cluster = lock(&self.0);
+        let (answered, recorded, checkpoint) = cluster.change(
             "supersede_model",
             &rpc.request_id,
             &subject,
@@ -675,9 +678,9 @@ impl AuditService for Node {
             auditor: rpc.auditor_key.as_ref().try_into().unwrap(),
             signature: rpc.signature.as_ref().try_into().unwrap(),
         }));
-        let mut world = lock(&self.0);
+        let mut cluster = lock(&self.0);
         let (answered, recorded, checkpoint) =
-            world.change("attest", &rpc.request_id, &subject, operation, waits)?;
+            cluster.change("attest", &rpc.request_id, &subject, operation, waits)?;
         let refused = match answered.answer {
             Answer::Attested => None,
             other => Some(refused_of(other)),
@@ -704,24 +707,24 @@ impl AuditService for Node {
         &self,
         rpc: Rpc<audit::GetReceiptRequest>,
     ) -> Result<Response<audit::GetReceiptResponse>, Status> {
-        let (rpc, mut world) = (rpc.into_inner(), lock(&self.0));
-        world.enter("receipt", None)?;
+        let (rpc, mut cluster) = (rpc.into_inner(), lock(&self.0));
+        cluster.enter("receipt", None)?;
         let seq = match rpc.entry.unwrap() {
             audit::get_receipt_request::Entry::Seq(seq) => seq,
             audit::get_receipt_request::Entry::RequestId(id) => {
                 let made_by = |seq: &u64| {
-                    world
+                    cluster
                         .entry(*seq)
                         .request_id
                         .is_some_and(|found| found.to_string() == id)
                 };
-                let found = (0..world.size()).find(made_by);
-                found.ok_or_else(|| world.refused(ErrorCode::UnknownRequest))?
+                let found = (0..cluster.size()).find(made_by);
+                found.ok_or_else(|| cluster.refused(ErrorCode::UnknownRequest))?
             }
         };
-        let (proof, checkpoint) = world.one(seq, rpc.known_size);
+        let (proof, checkpoint) = cluster.one(seq, rpc.known_size);
         if checkpoint.is_none() {
-            return Err(world.refused(ErrorCode::NotSealed));
+            return Err(cluster.refused(ErrorCode::NotSealed));
         }
         Ok(Response::new(audit::GetReceiptResponse {
             proof: Some(proof),
@@ -740,8 +743,9 @@ impl AuditService for Node {
         &self,
         rpc: Rpc<audit::ResolveFingerprintRequest>,
     ) -> Result<Response<audit::ResolveFingerprintResponse>, Status> {
-        let world = lock(&self.0);
-        let found = rules::resolve_prefix(&world.state, TENANT, &rpc.get_ref().prefix, 17).unwrap();
+        let cluster = lock(&self.0);
+        let found =
+            rules::resolve_prefix(&cluster.state, TENANT, &rpc.get_ref().prefix, 17).unwrap();
         Ok(Response::new(audit::ResolveFingerprintResponse {
             more: found.len() > 16,
             candidates: found.iter().take(16).map(ToString::to_string).collect(),
@@ -752,12 +756,12 @@ impl AuditService for Node {
         &self,
         rpc: Rpc<audit::GetCheckpointRequest>,
     ) -> Result<Response<audit::GetCheckpointResponse>, Status> {
-        let mut world = lock(&self.0);
-        let mut checkpoint = world.checkpoint(world.sealed_size(), 0);
-        checkpoint.consistency = world.consistency(checkpoint.size, rpc.get_ref().known_size);
-        if let Some(mut lie) = world.lie_checkpoint.take() {
-            lie(&mut world, &mut checkpoint);
-            world.lie_checkpoint = Some(lie);
+        let mut cluster = lock(&self.0);
+        let mut checkpoint = cluster.checkpoint(cluster.sealed_size(), 0);
+        checkpoint.consistency = cluster.consistency(checkpoint.size, rpc.get_ref().known_size);
+        if let Some(mut lie) = cluster.lie_checkpoint.take() {
+            lie(&mut cluster, &mut checkpoint);
+            cluster.lie_checkpoint = Some(lie);
         }
         Ok(Response::new(audit::GetCheckpointResponse {
             checkpoint: Some(checkpoint),
@@ -776,34 +780,34 @@ impl AuditService for Node {
         &self,
         rpc: Rpc<audit::ListRangeRequest>,
     ) -> Result<Response<audit::ListRangeResponse>, Status> {
-        let mut world = lock(&self.0);
-        world.enter("range", None)?;
-        let mut reply = world.range(rpc.get_ref());
-        if let Some(mut lie) = world.lie_range.take() {
-            lie(&mut world, &mut reply);
-            world.lie_range = Some(lie);
+        let mut cluster = lock(&self.0);
+        cluster.enter("range", None)?;
+        let mut response = cluster.range(rpc.get_ref());
+        if let Some(mut lie) = cluster.lie_range.take() {
+            lie(&mut cluster, &mut response);
+            cluster.lie_range = Some(lie);
         }
-        Ok(Response::new(reply))
+        Ok(Response::new(response))
     }
 
     async fn list_entries(
         &self,
         _: Rpc<audit::ListEntriesRequest>,
     ) -> Result<Response<audit::ListEntriesResponse>, Status> {
-        Err(Status::unimplemented("no client asks for it"))
+        Err(Status::unimplemented("the client never calls this"))
     }
 
     async fn list_checkpoints(
         &self,
         _: Rpc<audit::ListCheckpointsRequest>,
     ) -> Result<Response<audit::ListCheckpointsResponse>, Status> {
-        Err(Status::unimplemented("no client asks for it"))
+        Err(Status::unimplemented("the client never calls this"))
     }
 
     async fn get_values(
         &self,
         _: Rpc<audit::GetValuesRequest>,
     ) -> Result<Response<audit::GetValuesResponse>, Status> {
-        Err(Status::unimplemented("no client asks for it"))
+        Err(Status::unimplemented("the client never calls this"))
     }
 }
