@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use candor_ledger::entry::{Attestation, Entry, Op, Subject, Verdict};
+use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::{RequestId, Seq};
 use candor_ledger::receipt::Receipt;
-use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as Wanted;
@@ -175,7 +175,7 @@ impl Client {
             field: "fingerprint",
             problem: match prefix.trim() {
                 "" => format!("is empty: {EXPECTED_DIGITS}"),
-                other => format!("is `{}`: {EXPECTED_DIGITS}", shown(other)),
+                other => format!("is `{}`: {EXPECTED_DIGITS}", escaped(other)),
             },
         })?;
         let send = |channel: NodeChannel, _| {

@@ -208,7 +208,7 @@ impl Connection {
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let file = ConfigFile::read(path)?;
         let resolve = |name: Option<PathBuf>| name.map(|name| resolve_path(path, &name));
-        let tls = TlsFiles::given(
+        let tls = TlsFiles::from_optional(
             resolve(file.ca_file),
             resolve(file.certificate_file),
             resolve(file.key_file),

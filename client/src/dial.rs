@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use candor_proto::gathered::Gathered;
+use candor_proto::coalesce::CoalescingStream;
 use candor_proto::tls::{News, Tls, host_of};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 pub(crate) fn dial_plain(endpoint: &Endpoint) -> Channel {
     endpoint.connect_with_connector_lazy(tower::service_fn(async |uri: Uri| {
         let stream = connect(address_of(&uri)).await?;
-        std::io::Result::Ok(TokioIo::new(Gathered::requests(stream)))
+        std::io::Result::Ok(TokioIo::new(CoalescingStream::client(stream)))
     }))
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn dial_tls(tls: &Arc<Tls>, endpoint: &Endpoint) -> Channel {
             let address = address_of(&uri);
             let stream = connect(address).await?;
             let secured = tls.connect(host_of(address), stream).await?;
-            std::io::Result::Ok(TokioIo::new(Gathered::requests(secured)))
+            std::io::Result::Ok(TokioIo::new(CoalescingStream::client(secured)))
         }
     }))
 }

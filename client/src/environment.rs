@@ -119,7 +119,7 @@ const KEY_VARIABLE: &str = "CANDOR_KEY_FILE";
 pub fn tls_from_environment() -> Result<Option<TlsFiles>, TlsError> {
     let names = [CA_VARIABLE, CERTIFICATE_VARIABLE, KEY_VARIABLE];
     let [ca, certificate, key] = names.map(|name| variable(name).map(PathBuf::from));
-    TlsFiles::given(ca, certificate, key)
+    TlsFiles::from_optional(ca, certificate, key)
 }
 
 /// Reads an environment variable, treating an empty value as unset.

@@ -10,7 +10,7 @@ use candor_ledger::succession::Succession;
 use candor_proto::audit_v1::{ListEntriesRequest, ListEntriesResponse};
 use candor_proto::cluster_v1 as wire;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
-use candor_proto::whole::Whole;
+use candor_proto::unary::UnaryChannel;
 use tonic::{Response, Status};
 
 use crate::environment::Environment;
@@ -284,7 +284,7 @@ impl Operator {
         &self,
         message: M,
         send: impl AsyncFnOnce(
-            ClusterServiceClient<Whole>,
+            ClusterServiceClient<UnaryChannel>,
             tonic::Request<M>,
         ) -> Result<Response<R>, Status>,
     ) -> Result<R, Error> {

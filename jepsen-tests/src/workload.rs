@@ -150,7 +150,7 @@ impl Workload for NamedResults {
         match client.get(&fields, GetOptions::default()).await? {
             Lookup::Hit(verified) => {
                 ensure!(verified.value()[..] == *output, "wrong value");
-                acknowledge(Some(verified.about().request_id), RequestKind::Get)
+                acknowledge(Some(verified.provenance().request_id), RequestKind::Get)
             }
             Lookup::Miss(missed) => bail!("an acknowledged set is missing: {missed:?}"),
         }

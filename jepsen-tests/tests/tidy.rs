@@ -8,11 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+#[path = "tidy/links.rs"]
+mod links;
 #[path = "tidy/modules.rs"]
 mod modules;
 
 /// The workspace crates that each workspace crate may have as normal dependencies.
-const DIRECTION: [(&str, &[&str]); 15] = [
+const DIRECTION: [(&str, &[&str]); 16] = [
+    ("candor-mock-upstream", &[]),
     ("candor-proto", &[]),
     ("candor-verify", &[]),
     ("candor-ledger", &["candor-verify"]),
@@ -28,7 +31,12 @@ const DIRECTION: [(&str, &[&str]); 15] = [
     ),
     (
         "candor-gateway",
-        &["candor-client", "candor-ledger", "candor-records"],
+        &[
+            "candor-client",
+            "candor-ledger",
+            "candor-mock-upstream",
+            "candor-records",
+        ],
     ),
     (
         "candor-python",
@@ -46,6 +54,7 @@ const DIRECTION: [(&str, &[&str]); 15] = [
             "candor-gateway",
             "candor-ledger",
             "candor-local",
+            "candor-mock-upstream",
             "candor-node",
             "candor-records",
         ],
@@ -58,9 +67,9 @@ const DIRECTION: [(&str, &[&str]); 15] = [
         "candor-jepsen",
         &[
             "candor-client",
-            "candor-gateway",
             "candor-ledger",
             "candor-local",
+            "candor-mock-upstream",
             "candor-node",
             "candor-proto",
         ],

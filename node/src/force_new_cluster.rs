@@ -13,9 +13,9 @@ use crate::cluster::keys::{Keys, KeysError};
 use crate::cluster::monitors::recovery::RemovedMembers;
 use crate::cluster::peers::address_text;
 use crate::cluster::restore::UnfinishedRestore;
-use crate::commit::consensus::{LogPos, Peer, end_log_alone, last_on_disk};
+use crate::commit::consensus::{LogPos, Peer, force_single_member, last_on_disk};
 use crate::config::{Config, KeysInMemory};
-use crate::data::fold::Fold;
+use crate::data::shared_state::SharedState;
 use crate::data::state::{self, StateError};
 use crate::data::store::{Ledger, StoreError};
 use crate::data::wal::{self, Recovered, Wal, WalError};
@@ -104,8 +104,8 @@ impl<E: Env> Survivor<E> {
         let (engine, limits) = state::engine_in(env.disk(), &config.state);
         let reader = opened.ledger.reader();
         let (state, _) = state::open(engine.as_ref(), limits, &reader, &opened.marker)?;
-        let log =
-            rules::log(&*Fold::new(state, engine).read())?.ok_or(ForceNewClusterError::Empty)?;
+        let log = rules::log(&*SharedState::new(state, engine).read())?
+            .ok_or(ForceNewClusterError::Empty)?;
         let (wal, recovered) = Wal::open(&env, "raft", wal::Limits::default())?;
         let (peer, client) = config.advertised();
         Ok(Self {
@@ -174,7 +174,7 @@ impl<E: Env> Survivor<E> {
             return Err(ForceNewClusterError::UsedNumber { node, node_max });
         }
         let own = (self.node.0, self.peer.clone());
-        end_log_alone(&self.wal, &mut self.recovered, self.applied, own).await?;
+        force_single_member(&self.wal, &mut self.recovered, self.applied, own).await?;
         self.wal.close().await;
         RemovedMembers(self.others()).store(self.env.disk())?;
         Ok(UnfinishedRestore::end(self.env.disk())?)

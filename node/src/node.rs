@@ -36,14 +36,14 @@ use crate::commit::applied::{Applying, Replica};
 use crate::commit::apply::{ApplyError, LedgerMachine};
 use crate::commit::clock::ClockView;
 use crate::commit::clock_step::{Reading, StepGuard};
-use crate::commit::consensus::{Consensus, Glass, Health, Settings, StartError};
+use crate::commit::consensus::{Consensus, Health, Inspector, Settings, StartError};
+use crate::commit::marker_queue::MarkerQueue;
 use crate::commit::markers::{MarkerRequest, Markers};
-use crate::commit::offers::Offers;
 use crate::commit::proposer::{self, Inputs, Proposer, Readiness};
 use crate::commit::sealer::{Sealer, Signer};
-use crate::commit::shelf::Shelf;
+use crate::commit::snapshots::SnapshotRegistry;
 use crate::config::Config;
-use crate::data::fold::Fold;
+use crate::data::shared_state::SharedState;
 use crate::data::state::{self, StateError};
 use crate::data::storage::Storage;
 use crate::data::store::{Ledger, Marker, MarkerWriter, Repairer, StoreError};
@@ -137,7 +137,7 @@ pub async fn run_with_inspector<E: Env>(
     config: Config,
     tokens: Tokens,
     stop: impl Future<Output = ()> + Send,
-    inspect: impl Fn(Glass) + Send + Sync,
+    inspect: impl Fn(Inspector) + Send + Sync,
 ) -> Result<(), NodeError> {
     // Only one process may use the data directory.
     let _lock = env.disk().lock("lock").map_err(NodeError::Folder)?;
@@ -175,7 +175,7 @@ async fn run_once<E: Env>(
     config: Config,
     tokens: Tokens,
     stop: impl Future<Output = ()> + Send,
-    inspect: &(impl Fn(Glass) + Send + Sync),
+    inspect: &(impl Fn(Inspector) + Send + Sync),
 ) -> Result<ExitReason, NodeError> {
     let route = Route {
         tls: load_tls(&config)?,
@@ -228,10 +228,10 @@ struct RecoveredData<E: Env> {
     marker: Marker,
     marker_writer: MarkerWriter<E::Disk>,
     /// The state derived from the ledger.
-    state: Fold,
+    state: SharedState,
     /// The commands after the marker, and possibly some before it.
     log: (Wal<E::Disk>, Recovered),
-    shelf: Shelf,
+    shelf: SnapshotRegistry,
     invitation: Invitation,
     /// The remaining steps of a restore.
     redo: Option<Redo>,
@@ -269,7 +269,7 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<RecoveredData<E>, N
         let settled = snapshot::install::finish(env, &wal, &mut recovered, &manifest);
         settled.await.map_err(NodeError::Folder)?;
     }
-    let shelf = Shelf::load(env.disk(), marker.last_applied, marker.size);
+    let shelf = SnapshotRegistry::load(env.disk(), marker.last_applied, marker.size);
     Ok(RecoveredData {
         shelf: shelf.map_err(NodeError::Folder)?,
         invitation: Invitation::load(env.disk()).map_err(NodeError::Folder)?,
@@ -281,7 +281,7 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<RecoveredData<E>, N
         ledger,
         marker,
         marker_writer: opened.markers,
-        state: Fold::new(state, engine),
+        state: SharedState::new(state, engine),
         log: (wal, recovered),
     })
 }
@@ -306,7 +306,7 @@ async fn join<E: Env>(
     (config, route): (Config, Route),
     data: RecoveredData<E>,
     readiness: Readiness,
-    inspect: &(impl Fn(Glass) + Send + Sync),
+    inspect: &(impl Fn(Inspector) + Send + Sync),
 ) -> Result<Running<E>, NodeError> {
     let (wal, recovered) = data.log;
     let introductions = load_handshake_state(&env, data.identity, data.genesis.as_ref(), &wal)?;
@@ -315,7 +315,7 @@ async fn join<E: Env>(
     let (genesis, _) = watch::channel(data.genesis.map(|stored| stored.body));
     let (reader, repairer) = (data.ledger.reader(), data.ledger.repairer());
     let (applied, applying) = watch::channel(Applying::default());
-    let offers = Offers::default();
+    let offers = MarkerQueue::default();
     let machine = LedgerMachine::new(
         data.ledger,
         data.state.clone(),
@@ -459,7 +459,7 @@ fn start_sealer<E: Env>(
 fn start_markers<E: Env>(
     cluster: &Arc<Cluster<E>>,
     readiness: &Readiness,
-    offers: Offers,
+    offers: MarkerQueue,
     requests: mpsc::Receiver<MarkerRequest>,
     writer: MarkerWriter<E::Disk>,
 ) -> Task {

@@ -15,7 +15,7 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use candor_ledger::entry::ENTRY_LEN_MAX;
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 
 use crate::read::ReadError;
 
@@ -61,7 +61,7 @@ impl LedgerDir {
                 (Some(_), "offsets") => (),
                 _ => folder
                     .unknown_files
-                    .push(format!("entries/{}", shown(&name))),
+                    .push(format!("entries/{}", escaped(&name))),
             }
         }
         // If this directory is missing, each of its files is reported as missing later.
@@ -75,7 +75,9 @@ impl LedgerDir {
                 Some((Some(level), Some(first))) => {
                     folder.tree_files.insert((level, first));
                 }
-                _ => folder.unknown_files.push(format!("tree/{}", shown(&name))),
+                _ => folder
+                    .unknown_files
+                    .push(format!("tree/{}", escaped(&name))),
             }
         }
         if folder.root.join("checkpoints").is_dir() {
@@ -84,7 +86,7 @@ impl LedgerDir {
                     Some(size) => folder.checkpoints.push(size),
                     None => folder
                         .unknown_files
-                        .push(format!("checkpoints/{}", shown(&name))),
+                        .push(format!("checkpoints/{}", escaped(&name))),
                 }
             }
         }

@@ -5,7 +5,8 @@ use std::io;
 use std::path::Path;
 
 use candor_ledger::digest::sha3_256;
-use candor_ledger::export::check::{ExportCheck, ExportQuestion, ExportReport};
+use candor_ledger::escape::escaped;
+use candor_ledger::export::check::{ExpectedExport, ExportCheck, ExportReport};
 use candor_ledger::export::{
     CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, EXPORT_LEN_MAX, Export,
     GENESIS_FILE, MEMBERS_FILE,
@@ -13,7 +14,6 @@ use candor_ledger::export::{
 use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::policy::POLICY_LEN_MAX;
 use candor_ledger::receipt::{RECEIPT_LEN_MAX, Receipt};
-use candor_ledger::shown::shown;
 use candor_ledger::text::{self, TextError};
 use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 
@@ -130,8 +130,8 @@ fn read_lines(path: &Path, check: &mut ExportCheck<'_>) -> Result<(), ReadError>
     Ok(())
 }
 
-fn expectations(args: &ExportArgs) -> ExportQuestion {
-    ExportQuestion {
+fn expectations(args: &ExportArgs) -> ExpectedExport {
+    ExpectedExport {
         origin: args.origin.clone(),
         tenant: args.tenant.clone(),
         from: args.from,
@@ -170,7 +170,7 @@ fn note_unknown_files(dir: &Path, check: &mut ExportCheck<'_>) -> Result<(), Rea
         let is_expected = [EXPORT_FILE, ENTRIES_FILE, MEMBERS_FILE].contains(&&*name)
             || DIGESTED_FILES.contains(&&*name);
         if !is_expected {
-            unknown_files.push(shown(&name).to_string());
+            unknown_files.push(escaped(&name).to_string());
         }
     }
     if !unknown_files.is_empty() {

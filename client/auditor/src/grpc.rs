@@ -8,7 +8,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use candor_client::{Error, Source, Surroundings, TlsFiles};
+use candor_client::{Environment, Error, Source, TlsFiles};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
 use tokio::runtime::Runtime;
@@ -82,7 +82,7 @@ const NEWEST: &str = "the newest checkpoint";
 /// Verifies the checkpoint at the current size, if the log still retains it.
 fn verify_checkpoint(node: &Node, replay: &mut Replay<'_>) -> Result<(), ReadError> {
     let size = replay.size();
-    if let Some(note) = node.call(node.source.kept_note(size))? {
+    if let Some(note) = node.call(node.source.stored_note(size))? {
         replay.push_checkpoint(&format!("the checkpoint of size {size}"), &note);
     }
     Ok(())
@@ -105,7 +105,7 @@ impl Node {
             .build()
             .map_err(|error| read_failed(&error))?;
         let uri = address.replacen("grpc", "http", 1);
-        let environment = Surroundings::real();
+        let environment = Environment::real();
         let environment = match tls {
             Some(files) => environment
                 .with_tls(files)
@@ -114,7 +114,7 @@ impl Node {
         };
         let source = {
             let _guard = runtime.enter();
-            Source::within(environment, &uri, token, TIMEOUT)
+            Source::with_environment(environment, &uri, token, TIMEOUT)
                 .map_err(|error| read_failed(&error))?
         };
         Ok(Self {

@@ -5,10 +5,10 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use candor_ledger::entry::Params;
+use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::replay::{LedgerReport, Mode, ReadEntry, Replay};
-use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
 use candor_ledger::verify::{Fault, Finding};
@@ -47,7 +47,7 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
     if let Some(since) = &args.since {
         let note = read::text(since, NOTE_LEN_MAX)?;
         replay.since(
-            &shown(&since.display().to_string()).to_string(),
+            &escaped(&since.display().to_string()).to_string(),
             note.as_bytes(),
         );
     }
@@ -377,7 +377,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
     }
 
     fn report_unreadable(&mut self, name: &str, error: &dyn std::error::Error) {
-        let message = shown(&error.to_string()).to_string();
+        let message = escaped(&error.to_string()).to_string();
         let finding = Finding::new(Fault::NotUnderstood, "not-readable", name, message);
         self.replay.report(finding);
     }

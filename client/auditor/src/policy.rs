@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
-use candor_ledger::shown::shown;
 use serde_json::json;
 
 use crate::CommandResult;
@@ -37,10 +37,10 @@ fn check_text(path: &Path, policy: &Policy) -> String {
     let mut page = TextReport::default();
     page.line(
         "policy",
-        format_args!("{} is valid", shown(&path.display().to_string())),
+        format_args!("{} is valid", escaped(&path.display().to_string())),
     );
     for keys in policy.keysets() {
-        page.line("log", shown(keys.origin()));
+        page.line("log", escaped(keys.origin()));
         page.line(
             "key set",
             format_args!("sha3-256:{}", hex::encode(keys.id())),
@@ -51,7 +51,7 @@ fn check_text(path: &Path, policy: &Policy) -> String {
         );
     }
     for pin in policy.pins() {
-        let (origin, size, root) = (shown(&pin.origin), pin.size, pin.root);
+        let (origin, size, root) = (escaped(&pin.origin), pin.size, pin.root);
         page.line(
             "pin",
             format_args!("{origin} at size {size} has root {root}"),

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read, Write as _};
 use std::path::Path;
 
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 
 /// An unreadable or malformed input. No verdict is reached about its contents.
 #[derive(Debug, thiserror::Error)]
@@ -19,8 +19,8 @@ type Cause = Box<dyn std::error::Error>;
 impl ReadError {
     pub(crate) fn new(path: &Path, cause: impl Into<Cause>) -> Self {
         Self {
-            path: shown(&path.display().to_string()).to_string(),
-            cause: shown(&cause.into().to_string()).to_string(),
+            path: escaped(&path.display().to_string()).to_string(),
+            cause: escaped(&cause.into().to_string()).to_string(),
         }
     }
 }

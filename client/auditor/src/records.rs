@@ -6,10 +6,10 @@ use std::ops::Range;
 
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Body, Entry, Op, Subject};
+use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::replay::{ReadEntry, RecordText};
-use candor_ledger::shown::shown;
-use candor_records::{Verdict, check_text, follows};
+use candor_records::{Verdict, check_model_event, check_text};
 use serde_json::{Value, json};
 
 use crate::args::Output;
@@ -48,7 +48,7 @@ impl Checked {
             Body::RecordAdd(_) => Some(Self::of_record(&RecordText::of(entry)?, || step(entry))),
             Body::Erase(erase) => {
                 let digest = TaggedDigest::sha3(erase.digest);
-                let (reason, approver) = (shown(&erase.reason), shown(&erase.approver));
+                let (reason, approver) = (escaped(&erase.reason), escaped(&erase.approver));
                 let description = format!("{digest}, approved by {approver}, reason: {reason}");
                 Some(Self::Erasure(description))
             }
@@ -158,7 +158,7 @@ impl Records {
 
     fn add_model_event(&mut self, seq: Seq, (events, step): (ModelKey, String)) {
         let events = self.model_events.entry(events).or_default();
-        match follows(events.iter().map(String::as_str), &step) {
+        match check_model_event(events.iter().map(String::as_str), &step) {
             Ok(()) => self.valid += 1,
             Err(error) => self.invalid.push(seq, error),
         }

@@ -6,10 +6,10 @@
 
 use std::fmt::{self, Write as _};
 
+use candor_ledger::escape::escaped;
 use candor_ledger::export::check::ExportReport;
 use candor_ledger::ids::Seq;
 use candor_ledger::replay::LedgerReport;
-use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Finding, Judgement, NoteReport, Outcome, Report, Tests};
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ const LABEL_WIDTH: usize = 14;
 /// Renders the report on an evidence file as text.
 pub(crate) fn evidence_text(report: &Report, trust: &TrustSummary, records: &str) -> String {
     let mut page = TextReport::default();
-    page.line("log", shown(&report.origin));
+    page.line("log", escaped(&report.origin));
     page.line("subject", about(&report.tenant, &report.subject));
     page.line("as of", format_args!("size {}", report.size));
     page.trust(trust);
@@ -80,7 +80,10 @@ pub(crate) fn ledger_text(
     records: &str,
 ) -> String {
     let mut page = TextReport::default();
-    page.line("log", shown(report.origin.as_deref().unwrap_or("unknown")));
+    page.line(
+        "log",
+        escaped(report.origin.as_deref().unwrap_or("unknown")),
+    );
     match report.size.last() {
         Some(last) => page.line(
             "range",
@@ -142,7 +145,7 @@ pub(crate) fn ledger_json(report: &LedgerReport, trust: &TrustSummary, records: 
 /// Renders the report on an export as text.
 pub(crate) fn export_text(report: &ExportReport, id: &str, trust: &TrustSummary) -> String {
     let mut page = TextReport::default();
-    page.line("log", shown(&report.origin));
+    page.line("log", escaped(&report.origin));
     page.line("export", format_args!("sha3-256:{id}"));
     let (from, to) = (report.from, report.to);
     page.line(
@@ -162,7 +165,7 @@ pub(crate) fn export_text(report: &ExportReport, id: &str, trust: &TrustSummary)
             hidden => format!(
                 "{} of tenant {} and of the log itself; {hidden} others as hashes only",
                 entries(report.shown),
-                shown(&report.tenant)
+                escaped(&report.tenant)
             ),
         },
     );
@@ -244,7 +247,7 @@ impl TextReport {
         let verdict = note.judgement.verdict.in_words();
         self.line(
             "checkpoint",
-            format_args!("size {size}{sealed} ({}): {verdict}", shown(&note.place)),
+            format_args!("size {size}{sealed} ({}): {verdict}", escaped(&note.place)),
         );
         for reason in &note.judgement.reasons {
             self.line("", reason);
@@ -317,7 +320,7 @@ impl TextReport {
 
     fn names(&mut self, label: &str, names: &[String]) {
         if !names.is_empty() {
-            let names: Vec<String> = names.iter().map(|name| shown(name).to_string()).collect();
+            let names: Vec<String> = names.iter().map(|name| escaped(name).to_string()).collect();
             self.line("", format_args!("{label} {}", names.join(", ")));
         }
     }
@@ -377,7 +380,7 @@ fn named_tests(tests: &Tests) -> [(&'static str, &Judgement); 3] {
 
 fn about(tenant: &str, subject: &str) -> String {
     if tenant.is_empty() {
-        return format!("{} (the log itself)", shown(subject));
+        return format!("{} (the log itself)", escaped(subject));
     }
-    format!("{} of tenant {}", shown(subject), shown(tenant))
+    format!("{} of tenant {}", escaped(subject), escaped(tenant))
 }

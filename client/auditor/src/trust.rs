@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use candor_ledger::escape::escaped;
 use candor_ledger::policy::{POLICY_LEN_MAX, Policy};
-use candor_ledger::shown::shown;
 use candor_ledger::signature::Algorithm;
 use serde_json::{Value, json};
 
@@ -69,10 +69,10 @@ impl TrustSummary {
             let label = if lines.is_empty() { "trusted keys" } else { "" };
             lines.push((
                 label,
-                format!("key set sha3-256:{} of {}", keys.id, shown(&keys.origin)),
+                format!("key set sha3-256:{} of {}", keys.id, escaped(&keys.origin)),
             ));
         }
-        let source = shown(&self.source);
+        let source = escaped(&self.source);
         lines.push(("", format!("as specified by your trust policy `{source}`")));
         lines.push((
             "",

@@ -3,7 +3,7 @@
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence};
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::verify::{Question, verify_evidence};
+use candor_ledger::verify::{ExpectedEvidence, verify_evidence};
 
 use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
@@ -40,8 +40,8 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     Ok(report.outcome.exit_code())
 }
 
-fn expectations(args: &VerifyArgs) -> Question {
-    Question {
+fn expectations(args: &VerifyArgs) -> ExpectedEvidence {
+    ExpectedEvidence {
         origin: args.origin.clone(),
         tenant: args.tenant.clone(),
         subject: args.subject.as_deref().map(full_subject),

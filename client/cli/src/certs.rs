@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use clap::Subcommand;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -151,7 +151,7 @@ fn parse_node(text: &str) -> Result<NodeHosts, String> {
 fn file_name(name: &str) -> anyhow::Result<&str> {
     let is_plain = !name.is_empty() && !name.starts_with('.') && !name.contains(['/', '\\', '\0']);
     if !is_plain {
-        bail!("`{}` is not a valid directory name", shown(name));
+        bail!("`{}` is not a valid directory name", escaped(name));
     }
     Ok(name)
 }

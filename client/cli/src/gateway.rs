@@ -84,7 +84,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
                 Cache::Deterministic => CacheMode::Deterministic,
                 Cache::All => CacheMode::All,
             };
-            Config::of_upstream(upstream, cache)
+            Config::for_upstream(upstream, cache)
         }
         (None, None) => {
             let message =
@@ -114,7 +114,8 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
 }
 
 fn status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
-    let backlog = Journal::left_in(folder).with_context(|| format!("`{}`", folder.display()))?;
+    let backlog =
+        Journal::read_backlog(folder).with_context(|| format!("`{}`", folder.display()))?;
     let open = backlog.open.iter().map(|(call, start)| {
         let start: serde_json::Value = serde_json::from_str(start).unwrap_or_default();
         (call, start)

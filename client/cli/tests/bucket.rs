@@ -123,7 +123,7 @@ impl Store {
 async fn a_backup_in_a_bucket_is_created_restored_and_checked_for_corruption() {
     let program = env!("CARGO_BIN_EXE_candor");
     let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
-    let cluster = setup.found().await.unwrap();
+    let cluster = setup.bootstrap().await.unwrap();
     let root = cluster.root();
     let client = fs::read_to_string(root.join("client.toml")).unwrap();
     let client = client.replace("service-a.token", "backup.token");

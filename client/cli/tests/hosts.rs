@@ -59,10 +59,7 @@ impl Network {
                  ip -n {at} addr add 10.77.0.{address}/24 dev eth0; ip -n {at} link set eth0 up"
             ));
         }
-        let made = shell(
-            Path::new("/"),
-            &lines.join("\n"),
-        );
+        let made = shell(Path::new("/"), &lines.join("\n"));
         assert!(made.status.success(), "{}", output_text(&made));
         network
     }
@@ -264,7 +261,10 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
         network.run(OPERATOR, &issue.replace("node-4", &this));
         network.start(id, start);
         sleep(Duration::from_secs(1));
-        network.until(&add.replace("node-4", &this), &format!("node {id} is now a voter"));
+        network.until(
+            &add.replace("node-4", &this),
+            &format!("node {id} is now a voter"),
+        );
     };
     join(4);
     join(5);

@@ -88,7 +88,7 @@ fn sighup_reloads_the_tokens_and_the_log_filter() {
     };
     fs::remove_file(folder.join("tokens")).unwrap();
     signal("HUP");
-    wait_until("a failed reload", || logged("nothing was read again"));
+    wait_until("a failed reload", || logged("reload failed"));
     assert!(is_known(&old), "the previous tokens are still valid");
 
     let new = token();
@@ -119,7 +119,7 @@ fn a_node_loads_its_configured_log_keys_waits_quietly_and_reports_readiness() {
 
     let (code, text) = health();
     assert!(
-        code == Some(1) && text.contains("no answer at 127.0.0.1:"),
+        code == Some(1) && text.contains("the node at 127.0.0.1:"),
         "{text}"
     );
     let _node = start(folder);

@@ -12,8 +12,8 @@ use candor_client::{
     ChangeOptions, Client, FieldsWithParameters, HARDWARE_UNDISCLOSED, NewRecord, Search,
 };
 use candor_ledger::entry::Subject;
-use candor_local::folders::files_below;
-use candor_local::{Cluster, PATIENCE, Setup};
+use candor_local::directories::list_files;
+use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 use common::{Installed, candor, output_text};
 
@@ -29,7 +29,7 @@ const HOUR: Duration = Duration::from_hours(1);
 async fn cluster() -> Cluster {
     let program = env!("CARGO_BIN_EXE_candor");
     let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
-    let cluster = setup.found().await.unwrap();
+    let cluster = setup.bootstrap().await.unwrap();
     let client = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
     let backup = client.replace("service-a.token", "backup.token");
     fs::write(cluster.root().join("backup.toml"), backup).unwrap();
@@ -112,17 +112,14 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
     let timeline = run(root, "record show loan-17 --contents --evidence loan.json");
     let parts = [
         "declined, by model credit-risk 4.2.0",
-        "u-4 decided otherwise: approved",
+        "u-4 overrode the decision: approved",
         "reason: Income was proved by letter.",
         "paid-out, in core-banking",
-        "trained on: loans-2025q4",
+        "training data: loans-2025q4",
         "actor: risk-board",
     ];
     assert_contains(&timeline, &parts);
-    assert_contains(
-        &verify_evidence(root, "loan.json"),
-        &["3 records by their schema"],
-    );
+    assert_contains(&verify_evidence(root, "loan.json"), &["3 records valid"]);
 
     // The same timeline as HTML, with a script in it that must be escaped.
     fs::write(root.join("note.txt"), "<script>alert(1)</script>").unwrap();
@@ -132,17 +129,14 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
     );
     run(root, "record show loan-17 --contents --html loan.html");
     let page = fs::read_to_string(root.join("loan.html")).unwrap();
-    assert_contains(&page, &["u-4 decided otherwise: approved", "alert(1)"]);
+    assert_contains(&page, &["u-4 overrode the decision: approved", "alert(1)"]);
     assert!(!page.contains("<script"), "{page}");
     let (_, evidence) = page.split_once("base64,").unwrap();
     let evidence = STANDARD
         .decode(evidence.split('"').next().unwrap())
         .unwrap();
     fs::write(root.join("page.json"), evidence).unwrap();
-    assert_contains(
-        &verify_evidence(root, "page.json"),
-        &["4 records by their schema"],
-    );
+    assert_contains(&verify_evidence(root, "page.json"), &["4 records valid"]);
 }
 
 /// Covers each step's inputs, its policy and its outcome.
@@ -173,18 +167,15 @@ async fn every_step_of_an_agent_run_is_shown_by_its_id_and_proved_to_outsiders()
     let timeline = run(root, "record show run-3 --contents --evidence run.json");
     let parts = [
         "ask-for-papers, by model small 7",
-        "  claims-helper began",
-        "    asked model small 7",
+        "  claims-helper started",
+        "    called model small 7",
         "prompt: What does claim 81 lack?",
-        "      used look-up",
+        "      called tool look-up",
         "context: The claim and its papers.",
         "letter-sent, in mail",
     ];
     assert_contains(&timeline, &parts);
-    assert_contains(
-        &verify_evidence(root, "run.json"),
-        &["6 records by their schema"],
-    );
+    assert_contains(&verify_evidence(root, "run.json"), &["6 records valid"]);
 }
 
 /// Returns the same table of decisions in several file formats and encodings.
@@ -248,7 +239,7 @@ async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates(
         "line 2: ",
         "--dates day-first",
         "line 3: ",
-        "`high` is no number",
+        "invalid number `high`",
     ] {
         assert!(text.contains(part), "no `{part}` in {text}");
     }
@@ -275,7 +266,7 @@ async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates(
     }
     let timeline = run(root, "record show pay-1 --contents");
     for part in [
-        "trained on: cards-2025",
+        "training data: cards-2025",
         "also possible: confidence 0.2, prediction passed",
         "features: amount 120.5",
         "override reason: He was abroad",
@@ -287,7 +278,7 @@ async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates(
 
 /// Returns a file below `folder` that contains `text`, if there is one.
 fn find_text(folder: &Path, text: &str) -> Option<String> {
-    let found = files_below(folder).unwrap().into_iter().find(|file| {
+    let found = list_files(folder).unwrap().into_iter().find(|file| {
         // A file may be deleted during the search.
         let bytes = fs::read(folder.join(file)).unwrap_or_default();
         bytes
@@ -310,7 +301,7 @@ async fn write_until_erased(cluster: &Cluster, client: &Client, text: &str) {
         let mut nodes = cluster.nodes();
         nodes.find_map(|node| find_text(&cluster.folder(node), text))
     };
-    let deadline = tokio::time::Instant::now() + 2 * PATIENCE;
+    let deadline = tokio::time::Instant::now() + 2 * WAIT_TIMEOUT;
     let mut seed = 100;
     while let Some(file) = remaining_file() {
         let is_late = tokio::time::Instant::now() > deadline;
@@ -407,7 +398,7 @@ async fn erased_values_are_on_no_node_and_in_no_backup_and_old_proofs_stay_valid
     let timeline = run(&root, "record show loan-9 --contents --evidence after.json");
     assert_contains(
         &timeline,
-        &["prompt: erased, as dpo approved, because: gdpr-17"],
+        &["prompt: erased with the approval of dpo; reason: gdpr-17"],
     );
     verify_evidence(&root, "before.json");
     assert_contains(&verify_evidence(&root, "after.json"), &["erased"]);

@@ -60,7 +60,7 @@ fn wait_until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_ledger() {
     let setup = Setup::plain(env!("CARGO_BIN_EXE_candor"));
-    let mut cluster = setup.found().await.unwrap();
+    let mut cluster = setup.bootstrap().await.unwrap();
     let path = cluster.root().to_owned();
     let acked = || fs::read_to_string(path.join("acked")).unwrap_or_default();
 

@@ -82,7 +82,7 @@ const COMMANDS: &str = "
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_read_regardless_of_editor_changes_or_the_error_names_the_cause() {
     let programs = Installed::copy();
-    let cluster = Setup::plain(env!("CARGO_BIN_EXE_candor")).found().await;
+    let cluster = Setup::plain(env!("CARGO_BIN_EXE_candor")).bootstrap().await;
     let cluster = cluster.unwrap();
     let root = cluster.root();
     let run = |line: &str| {

@@ -167,7 +167,7 @@ async fn check(replica: &Replica) -> anyhow::Result<String> {
         }
     }
     let summary = summary.join("; ");
-    if let Some(blamed) = replica.client.blamed().first() {
+    if let Some(blamed) = replica.client.endpoint_penalties().first() {
         let endpoint = blamed.endpoint.as_deref().unwrap_or("unknown endpoint");
         bail!(
             "{summary}; however, a node returned a response that failed verification \

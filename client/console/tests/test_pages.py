@@ -267,9 +267,9 @@ class Pages(unittest.TestCase):
         page.keyboard.type("Her income was proved by letter.")
         tab_to("Record review")
         page.keyboard.press("Enter")
-        page.get_by_text("u-4 decided otherwise: approved").wait_for()
+        page.get_by_text("u-4 overrode the decision: approved").wait_for()
         output = run(CANDOR, "record", "show", self.case, "--contents")
-        self.assertIn("u-4 decided otherwise: approved", output)
+        self.assertIn("u-4 overrode the decision: approved", output)
         self.assertIn("Her income was proved by letter.", output)
 
     def test_former_routes_serve_the_same_pages(self) -> None:
@@ -457,7 +457,7 @@ class Pages(unittest.TestCase):
         output = run(*erase)
         self.assertIn("records erased: 2; skipped because of a legal hold: 1", output)
         self.assertRegex(output, r"removed the first \d+ entries from this replica")
-        for at, expected in ((0, "as dpo approved, because: retention:short"), (1, "Nobody needs")):
+        for at, expected in ((0, "with the approval of dpo; reason: retention:short"), (1, "Nobody needs")):
             self.assertIn(expected, run(CANDOR, "record", "show", f"{case}-{at}", "--contents"))
         self.assertRegex(run(*console, "check"), r"excluding the first \d+")
         run(CANDOR, "record", "add", f"{case}-1", *hold, "action=lift")

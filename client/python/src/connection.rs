@@ -6,8 +6,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use candor_client::{
-    ChangeOptions, Client, ClientBuilder, Config, Error, FieldsWithParameters, GetOptions, Lookup,
-    NewRecord, Search, Surroundings, TlsFiles, WaitFor,
+    ChangeOptions, Client, ClientBuilder, Config, Environment, Error, FieldsWithParameters,
+    GetOptions, Lookup, NewRecord, Search, TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
@@ -111,7 +111,7 @@ impl Connection {
             Ok(match lookup {
                 Lookup::Miss(_) => None,
                 Lookup::Hit(verified) => Some(Value {
-                    media_type: verified.about().media_type.clone(),
+                    media_type: verified.provenance().media_type.clone(),
                     value: verified.into_value(),
                 }),
             })
@@ -274,12 +274,12 @@ impl Connection {
             let runtime = process::handle()?;
             let _guard = runtime.enter();
             // Read from the OS: a userspace generator would repeat its output after a fork.
-            let environment = Surroundings::real().with_random(|bytes| {
+            let environment = Environment::real().with_random(|bytes| {
                 SysRng
                     .try_fill_bytes(bytes)
                     .expect("invariant: the OS provides random bytes");
             });
-            let mut builder = ClientBuilder::from(self.settings.clone()).surroundings(environment);
+            let mut builder = ClientBuilder::from(self.settings.clone()).environment(environment);
             if let Some(files) = &self.tls {
                 builder = builder.tls(files.clone());
             }
@@ -378,7 +378,7 @@ fn parse_subject(text: &str) -> Result<Subject, Error> {
     let subject = if text.starts_with("fingerprint:") {
         Subject::parse(text).map_err(|error| error.to_string())
     } else {
-        candor_records::subject(text)
+        candor_records::parse_subject(text)
     };
     subject.map_err(|error| field_error("subject", format!("is invalid: {error}")))
 }

@@ -102,7 +102,7 @@ impl AuditTrail {
 /// One page of search results, newest first.
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct SearchPage {
-    page: sdk::Found,
+    page: sdk::SearchPage,
 }
 
 #[pymethods]
@@ -144,8 +144,8 @@ impl From<sdk::AuditTrail> for AuditTrail {
     }
 }
 
-impl From<sdk::Found> for SearchPage {
-    fn from(page: sdk::Found) -> Self {
+impl From<sdk::SearchPage> for SearchPage {
+    fn from(page: sdk::SearchPage) -> Self {
         Self { page }
     }
 }

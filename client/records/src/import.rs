@@ -1,7 +1,7 @@
 //! Converts rows from spreadsheets and other systems into records.
 
 use candor_ledger::entry::{Model, Subject};
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use serde_json::{Map, Value};
 
 use crate::mapping::{ValueType, find_field, rank, to_snake_case};
@@ -97,7 +97,7 @@ pub fn parse_subject(text: &str) -> Result<Subject, String> {
     }
     if text.is_empty() || text == "ledger" || has_prefix(["fingerprint:", "sha3-256:"]) {
         let expected = "expected a decision id, `decision:<id>` or `model:<name>/<version>`";
-        return Err(format!("invalid subject `{}`: {expected}", shown(text)));
+        return Err(format!("invalid subject `{}`: {expected}", escaped(text)));
     }
     let subject = Subject::Decision(text.to_owned());
     // Parse it again to reject characters that an id cannot contain.

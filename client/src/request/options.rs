@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Optional metadata about an output, such as token counts, latency and trace id.
-pub use candor_ledger::entry::Told as Metadata;
+pub use candor_ledger::entry::Metadata;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;

@@ -5,8 +5,8 @@ use askama::Template;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_ledger::entry::Subject;
+use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceError;
-use candor_ledger::shown::shown;
 
 use crate::response::story::{Chapter, Step, Story};
 
@@ -93,7 +93,7 @@ impl Story {
             }
         });
         let page = Page {
-            title: shown(&name).to_string(),
+            title: escaped(&name).to_string(),
             style: Self::STYLE,
             origin: self.trail.origin.clone(),
             as_of: checkpoint.map(|checkpoint| {
@@ -127,7 +127,7 @@ fn statements(verdict: &str) -> Vec<String> {
 
 /// Escapes control characters that could change how the surrounding text is displayed.
 fn escape_chapter(chapter: Chapter) -> Chapter {
-    let escape = |text: &str| shown(text).to_string();
+    let escape = |text: &str| escaped(text).to_string();
     let steps = chapter.steps.into_iter().map(|step| Step {
         headline: escape(&step.headline),
         details: step

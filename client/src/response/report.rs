@@ -6,8 +6,8 @@ use candor_ledger::entry::{
     Body, Entry, MemberChange, MissReason, Op, RecordAdd, Refusal, State, Subject, SupersedeBy,
     Verdict,
 };
+use candor_ledger::escape::{Escaped, escaped};
 use candor_ledger::fingerprint::FingerprintFields;
-use candor_ledger::shown::{Shown, shown};
 use candor_ledger::time::Micros;
 
 use crate::request::record::KEY_ROLE;
@@ -108,12 +108,12 @@ fn next_state(state: State, entry: &Entry, expiry: Micros) -> State {
 impl fmt::Display for ComplianceReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let trail = &self.trail;
-        writeln!(f, "Report on {}", shown(&trail.subject.to_string()))?;
+        writeln!(f, "Report on {}", escaped(&trail.subject.to_string()))?;
         let owner = match trail.tenant.as_str() {
             "" => "Tenant: none (these are the log's own entries)".to_owned(),
-            tenant => format!("Tenant: {}", shown(tenant)),
+            tenant => format!("Tenant: {}", escaped(tenant)),
         };
-        writeln!(f, "Log: {}   {owner}", shown(&trail.origin))?;
+        writeln!(f, "Log: {}   {owner}", escaped(&trail.origin))?;
         if matches!(trail.subject, Subject::Fingerprint(_)) {
             self.write_conditions(f)?;
             self.write_result(f)?;
@@ -141,7 +141,7 @@ impl ComplianceReport {
         writeln!(f, "  pattern: {}", conditions.pattern())?;
         for (name, value) in conditions.fields() {
             let value = if value.is_empty() { "(none)" } else { value };
-            writeln!(f, "  {}: {}", name.replace('_', " "), shown(value))?;
+            writeln!(f, "  {}: {}", name.replace('_', " "), escaped(value))?;
         }
         Ok(())
     }
@@ -236,7 +236,7 @@ pub(crate) fn seconds(time: Micros) -> String {
 
 /// Describes an event in one sentence without a full stop. Text from the entry is escaped.
 fn describe_event(entry: &Entry) -> String {
-    let actor = shown(&entry.actor);
+    let actor = escaped(&entry.actor);
     match &entry.body {
         Body::Write(write) => {
             let (version, bytes) = (write.version, write.output_len);
@@ -267,22 +267,22 @@ fn describe_event(entry: &Entry) -> String {
                 successor, reason, ..
             } => format!(
                 "{actor} superseded the result with that of {successor}; reason: {}",
-                shown(reason)
+                escaped(reason)
             ),
             SupersedeBy::Model { successor, .. } => format!(
                 "the result was superseded, along with all results of its model, by model {}",
-                shown(&successor.to_string())
+                escaped(&successor.to_string())
             ),
         },
         Body::Revoke(revoked) => format!(
             "{actor} revoked the result (version {}); reason: {}",
             revoked.version,
-            shown(&revoked.reason)
+            escaped(&revoked.reason)
         ),
         Body::Reinstate(reinstated) => format!(
             "{actor} reinstated the result (version {}); reason: {}",
             reinstated.version,
-            shown(&reinstated.reason)
+            escaped(&reinstated.reason)
         ),
         Body::Expire(_) => "the result expired".to_owned(),
         Body::Verify(attestation) => format!(
@@ -296,26 +296,26 @@ fn describe_event(entry: &Entry) -> String {
         ),
         Body::ModelSupersede(supersede) => format!(
             "{actor} superseded the model with {}; reason: {}",
-            shown(&supersede.to.to_string()),
-            shown(&supersede.reason)
+            escaped(&supersede.to.to_string()),
+            escaped(&supersede.reason)
         ),
         Body::RecordAdd(record) => describe_record(&actor, record),
         Body::RecordRead(read) => format!(
             "{actor} read the {} of entry {}",
-            shown(&read.role),
+            escaped(&read.role),
             read.seq
         ),
         Body::Erase(erase) => format!(
             "{actor} erased content on all nodes, approved by {}; reason: {}",
-            shown(&erase.approver),
-            shown(&erase.reason)
+            escaped(&erase.approver),
+            escaped(&erase.reason)
         ),
         other => describe_log_event(&actor, other),
     }
 }
 
 /// Describes a record, with one field per line.
-fn describe_record(actor: &Shown<'_>, record: &RecordAdd) -> String {
+fn describe_record(actor: &Escaped<'_>, record: &RecordAdd) -> String {
     let description = match record.kind.as_str() {
         "access" => "a disclosure",
         "decision" => "a decision",
@@ -325,21 +325,21 @@ fn describe_record(actor: &Shown<'_>, record: &RecordAdd) -> String {
         "outcome" => "an outcome",
         "review" => "a human review",
         "tool" => "a tool call",
-        other => return format_record(actor, &format!("`{}`", shown(other)), record),
+        other => return format_record(actor, &format!("`{}`", escaped(other)), record),
     };
     format_record(actor, description, record)
 }
 
-fn format_record(actor: &Shown<'_>, description: &str, record: &RecordAdd) -> String {
+fn format_record(actor: &Escaped<'_>, description: &str, record: &RecordAdd) -> String {
     let members = record.record.iter().map(|(name, value)| {
         let value = value
             .as_str()
             .map_or_else(|| value.to_text(), str::to_owned);
         let name = name.replace('_', " ");
-        format!("{}: {}", shown(&name), shown(&value))
+        format!("{}: {}", escaped(&name), escaped(&value))
     });
     let roles = record.content.keys().filter(|role| *role != KEY_ROLE);
-    let roles: Vec<_> = roles.map(|role| shown(role).to_string()).collect();
+    let roles: Vec<_> = roles.map(|role| escaped(role).to_string()).collect();
     let content = (!roles.is_empty()).then(|| format!("contents: {}", roles.join(", ")));
     let lines = [format!("{actor} recorded {description}")].into_iter();
     let lines: Vec<_> = lines.chain(members).chain(content).collect();
@@ -347,7 +347,7 @@ fn format_record(actor: &Shown<'_>, description: &str, record: &RecordAdd) -> St
 }
 
 /// Describes an event that concerns the log itself.
-fn describe_log_event(actor: &Shown<'_>, body: &Body) -> String {
+fn describe_log_event(actor: &Escaped<'_>, body: &Body) -> String {
     match body {
         Body::Genesis(genesis) => format!(
             "the ledger was initialized with {} nodes",
@@ -362,7 +362,7 @@ fn describe_log_event(actor: &Shown<'_>, body: &Body) -> String {
         }
         Body::Keys(change) => format!(
             "{actor} rotated the log's keys; reason: {}",
-            shown(&change.reason)
+            escaped(&change.reason)
         ),
         Body::Params(_) => format!("{actor} changed the log's limits"),
         Body::Rules(change) => {
@@ -384,7 +384,7 @@ fn describe_miss(reason: &MissReason) -> String {
         MissReason::Superseded(successor) => {
             format!(
                 "it had been superseded by {}",
-                shown(&successor.to_string())
+                escaped(&successor.to_string())
             )
         }
     }
@@ -404,7 +404,7 @@ fn describe_operation(op: Op) -> String {
 }
 
 fn describe_refusal(refusal: &Refusal) -> String {
-    let named = |subject: &Subject| shown(&subject.to_string()).to_string();
+    let named = |subject: &Subject| escaped(&subject.to_string()).to_string();
     match refusal {
         Refusal::Absent => "nothing is recorded for this subject yet".to_owned(),
         Refusal::ModelSuperseded { successor, .. } => {
@@ -415,8 +415,8 @@ fn describe_refusal(refusal: &Refusal) -> String {
             observed_model_version,
         } => format!(
             "the model version was declared as {}, but the provider reported {}",
-            shown(model_version),
-            shown(observed_model_version)
+            escaped(model_version),
+            escaped(observed_model_version)
         ),
         Refusal::NotRevoked { .. } => "that output is not revoked".to_owned(),
         Refusal::OutputErased { .. } => "that output was erased".to_owned(),

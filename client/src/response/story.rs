@@ -5,8 +5,8 @@ use std::fmt;
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Body, Entry, Erase, RecordAdd, Subject};
+use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 
@@ -264,18 +264,18 @@ impl fmt::Display for Story {
             Subject::Decision(id) => format!("decision {id}"),
             other => other.to_string(),
         };
-        writeln!(f, "Timeline of {}", shown(&subject))?;
+        writeln!(f, "Timeline of {}", escaped(&subject))?;
         for Chapter { heading, steps } in self.chapters() {
             writeln!(f, "\n{heading}")?;
             for step in steps {
-                let (indent, headline) = ("  ".repeat(step.depth), shown(&step.headline));
+                let (indent, headline) = ("  ".repeat(step.depth), escaped(&step.headline));
                 writeln!(
                     f,
                     "  {}  {indent}{headline}   (entry {})",
                     step.time, step.seq
                 )?;
                 for (name, value) in &step.details {
-                    writeln!(f, "{:24}{indent}{}: {}", "", shown(name), shown(value))?;
+                    writeln!(f, "{:24}{indent}{}: {}", "", escaped(name), escaped(value))?;
                 }
             }
         }

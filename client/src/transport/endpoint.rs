@@ -10,7 +10,7 @@ use candor_proto::cache_v1::cache_service_client::CacheServiceClient;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
 use candor_proto::tls::host_of;
-use candor_proto::whole::Whole;
+use candor_proto::unary::UnaryChannel;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
@@ -178,25 +178,25 @@ impl Endpoints {
 }
 
 impl NodeChannel {
-    pub(crate) fn cache(&self) -> CacheServiceClient<Whole> {
-        CacheServiceClient::new(Whole(self.channel.clone()))
+    pub(crate) fn cache(&self) -> CacheServiceClient<UnaryChannel> {
+        CacheServiceClient::new(UnaryChannel(self.channel.clone()))
             .max_decoding_message_size(RESPONSE_LEN_MAX)
             .max_encoding_message_size(RESPONSE_LEN_MAX)
     }
 
-    pub(crate) fn records(&self) -> RecordServiceClient<Whole> {
-        RecordServiceClient::new(Whole(self.channel.clone()))
+    pub(crate) fn records(&self) -> RecordServiceClient<UnaryChannel> {
+        RecordServiceClient::new(UnaryChannel(self.channel.clone()))
             .max_decoding_message_size(RESPONSE_LEN_MAX)
             .max_encoding_message_size(RESPONSE_LEN_MAX)
     }
 
-    pub(crate) fn audit(&self) -> AuditServiceClient<Whole> {
-        AuditServiceClient::new(Whole(self.channel.clone()))
+    pub(crate) fn audit(&self) -> AuditServiceClient<UnaryChannel> {
+        AuditServiceClient::new(UnaryChannel(self.channel.clone()))
             .max_decoding_message_size(RESPONSE_LEN_MAX)
     }
 
-    pub(crate) fn cluster(&self) -> ClusterServiceClient<Whole> {
-        ClusterServiceClient::new(Whole(self.channel.clone()))
+    pub(crate) fn cluster(&self) -> ClusterServiceClient<UnaryChannel> {
+        ClusterServiceClient::new(UnaryChannel(self.channel.clone()))
     }
 
     /// Announces this checkpoint to the node instead, if one is given.

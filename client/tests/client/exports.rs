@@ -4,38 +4,39 @@
 
 use candor_client::operator::{Operator as _, is_settled, messages};
 use candor_client::{
-    ATTEMPT_TIMEOUT, About, AsOf, AttestSigner, Attested, AuditTrail, Blamed, CONFIG_VARIABLE,
+    ATTEMPT_TIMEOUT, AsOf, AttestSigner, Attested, AuditTrail, Blamed, CONFIG_VARIABLE,
     ChangeOptions, Client, ClientBuilder, ComplianceReport, Config, ConfigError,
-    ContradictingEntry, Counts, DEV_CONFIG, Error, Fault, Fields, FieldsWithParameters,
-    FingerprintFields, FromOutput, GetOptions, HARDWARE_UNDISCLOSED, Historical, HistoricalValue,
-    Located, Lookup, MAX_AGE, Misbehaviour, Missed, Moment, OpenError, Operator, ParameterValue,
-    Parameters, PastTrail, RangeItem, RangeReader, Recorded, ResultOnlyFields, Revoked, Sealed,
-    SemanticFields, SetItem, SetOptions, Source, Surroundings, TIMEOUT, TenantKey, TenantKeyError,
-    Then, TrailEntry, Unproven, Verified, VerifiedCheckpoint, WaitFor, find_config, prompt_hash,
+    ContradictingEntry, Counts, DEV_CONFIG, Environment, Error, Fault, Fields,
+    FieldsWithParameters, FingerprintFields, FromOutput, GetOptions, HARDWARE_UNDISCLOSED,
+    Historical, HistoricalValue, Located, Lookup, MAX_AGE, Misbehaviour, Missed, Moment, OpenError,
+    Operator, ParameterValue, Parameters, PastTrail, Provenance, RangeItem, RangeReader, Recorded,
+    ResultOnlyFields, Revoked, Sealed, SemanticFields, SetItem, SetOptions, Source, TIMEOUT,
+    TenantKey, TenantKeyError, Then, TrailEntry, Unproven, Verified, VerifiedCheckpoint, WaitFor,
+    find_config, prompt_hash,
 };
 use candor_client::{
     CacheMiss, Deduplicator, EndpointPenalty, Environment, Found, Metadata, Provenance,
-    RangeBoundary, Repeats, SearchPage, is_cut_short, is_truncated,
+    RangeBoundary, SearchPage, is_truncated,
 };
 
 #[test]
 fn the_former_method_names_still_exist() {
     let _ = (
-        AuditTrail::contents_left,
+        AuditTrail::remaining_contents,
         Client::blamed,
-        Client::present_policy,
-        Client::recorded_as,
+        Client::current_policy,
+        Client::ledger_fields,
         ClientBuilder::surroundings,
         Historical::then,
-        Operator::within,
-        Repeats::find,
-        Repeats::forget,
+        Operator::with_environment,
+        Deduplicator::find,
+        Deduplicator::forget,
         SetOptions::finished,
-        Source::among,
-        Source::kept_note,
+        Source::with_endpoints,
+        Source::stored_note,
         Source::turn,
-        Source::within,
+        Source::with_environment,
         <Verified>::about,
-        Surroundings::real().with_wall(|| crate::mock::START),
+        Environment::real().with_clock(|| crate::mock::START),
     );
 }

@@ -67,7 +67,7 @@ async fn a_lifecycle_is_read_across_pages_and_marks_unsealed_events() {
     let evidence = Evidence::parse(evidence.render().as_bytes()).unwrap();
     assert_eq!((evidence.entries.len(), evidence.values.len()), (6, 1));
     let policy = lock(&cluster).keys.policy();
-    let question = candor_ledger::verify::Question::default();
+    let question = candor_ledger::verify::ExpectedEvidence::default();
     let report = candor_ledger::verify::verify_evidence(&evidence, &policy, &question);
     assert_eq!(
         report.outcome,
@@ -166,7 +166,7 @@ async fn the_log_s_own_lifecycle_is_read_and_is_evidence() {
     );
     let evidence = trail.evidence(&[]).unwrap();
     let policy = lock(&cluster).keys.policy();
-    let question = candor_ledger::verify::Question::default();
+    let question = candor_ledger::verify::ExpectedEvidence::default();
     let report = candor_ledger::verify::verify_evidence(&evidence, &policy, &question);
     let outcome = candor_ledger::verify::Outcome::Proved;
     assert_eq!(report.outcome, outcome, "{report:?}");

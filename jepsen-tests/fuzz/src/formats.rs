@@ -10,7 +10,7 @@ use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::replay::ReadEntry;
-use candor_ledger::verify::{Outcome, Question, verify_evidence};
+use candor_ledger::verify::{ExpectedEvidence, Outcome, verify_evidence};
 
 /// The policy of the ledger that the seeds come from.
 static POLICY: LazyLock<Policy> =
@@ -51,7 +51,8 @@ pub fn evidence(bytes: &[u8]) -> bool {
     };
     let again = Evidence::parse(evidence.render().as_bytes());
     assert_eq!(again.as_ref(), Ok(&evidence));
-    if verify_evidence(&evidence, &POLICY, &Question::default()).outcome == Outcome::Proved {
+    if verify_evidence(&evidence, &POLICY, &ExpectedEvidence::default()).outcome == Outcome::Proved
+    {
         let is_genuine = |entry| GENUINE.entries.contains(entry);
         assert!(evidence.entries.iter().all(is_genuine));
     }

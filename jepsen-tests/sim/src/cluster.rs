@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_client::operator::is_settled;
-use candor_client::{Client, Operator, Surroundings};
+use candor_client::{Client, Environment, Operator};
 use candor_jepsen::harness::bootstrap;
 use candor_jepsen::recording::{
     ClientPlan, Clients, Leaders, Membership, Recorder, TIMEOUT, TRY_TIMEOUT, execute_change,
@@ -314,7 +314,7 @@ impl ClientHost {
                 .tenant(TENANT)
                 .token(TOKEN)
                 .policy(policy)
-                .surroundings(
+                .environment(
                     self.client_environment(&format!("client {number}"), self.calls.clone()),
                 )
                 .timeout(TIMEOUT)
@@ -336,7 +336,7 @@ impl ClientHost {
 
     fn operator(&self, node: u64, timeout: Duration) -> anyhow::Result<Operator> {
         let environment = self.client_environment(&format!("operator of {node}"), None);
-        Ok(Operator::within(
+        Ok(Operator::with_environment(
             environment,
             &uri(node),
             Some(OPERATOR_TOKEN),
@@ -344,11 +344,11 @@ impl ClientHost {
         )?)
     }
 
-    fn client_environment(&self, stream_name: &str, calls: Option<Arc<Calls>>) -> Surroundings {
+    fn client_environment(&self, stream_name: &str, calls: Option<Arc<Calls>>) -> Environment {
         let clock = self.clock.clone();
         let rng: Mutex<Rng> = Mutex::new(stream(self.swarm.seed, stream_name));
-        Surroundings::real()
-            .with_wall(move || clock.wall())
+        Environment::real()
+            .with_clock(move || clock.wall())
             .with_random(move |bytes| lock(&rng).fill_bytes(bytes))
             .with_dial(move |endpoint| dial(endpoint, calls.clone()))
     }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use candor_ledger::time::Micros;
-use candor_node::consensus::{Glass, Look};
+use candor_node::consensus::{Inspector, Look};
 use candor_node::env::sim::SimDisk;
 use candor_node::env::{Env, Listener, Task};
 use futures::FutureExt as _;
@@ -58,7 +58,7 @@ struct ClockError {
 
 enum RaftView {
     Nothing,
-    Open(Glass),
+    Open(Inspector),
     /// The last snapshot before the process exited.
     Last(Box<Look>),
 }
@@ -95,7 +95,7 @@ impl Host {
     }
 
     /// Registers the inspector of a newly started Raft instance.
-    pub(crate) fn show(&self, inspector: Glass) {
+    pub(crate) fn show(&self, inspector: Inspector) {
         let mut view = lock(&self.world.view);
         *view = (view.0 + 1, RaftView::Open(inspector));
     }

@@ -14,7 +14,7 @@ use candor_ledger::signature::SigningKeys;
 use candor_node::config::Config;
 use candor_node::env::Disk as _;
 use candor_node::env::sim::SimDisk;
-use candor_node::node::run_behind_glass;
+use candor_node::node::run_with_inspector;
 use candor_node::principal::Tokens;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -382,7 +382,7 @@ impl World {
                 let inspected = host.clone();
                 let show = move |inspector| inspected.show(inspector);
                 let stop = std::future::pending();
-                let run = run_behind_glass(host.clone(), config, tokens, stop, show);
+                let run = run_with_inspector(host.clone(), config, tokens, stop, show);
                 let why = match run.await {
                     Ok(()) => "it stopped".to_owned(),
                     Err(error) => format!("{error:#}"),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::{Cluster, Setup};
 use anyhow::{Context as _, ensure};
-use candor_gateway::{Repeated, repeat};
+use candor_mock_upstream::MockResponse;
 use clap::Args;
 use serde_json::json;
 use tempfile::TempDir;
@@ -43,14 +43,14 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let candor = candor.unwrap_or_else(|| own.with_file_name("candor"));
     let cluster = Setup::new(&own).default_timers().bootstrap().await?;
     let (folder, model) = (tempfile::tempdir()?, free_address()?);
-    let response = Repeated {
+    let response = MockResponse {
         prompt: String::new(),
         output: "It will rain in the afternoon, so take an umbrella.".to_owned(),
         model: MODEL.to_owned(),
         latency: Duration::from_millis(arguments.model_ms),
         tokens: (12, 11),
     };
-    let repeating = tokio::spawn(repeat(model, vec![response]));
+    let upstream_task = tokio::spawn(candor_mock_upstream::serve(model, vec![response]));
     let mut proxies = vec![gateway(&candor, &cluster, &folder, model)?];
     if let Some(program) = &arguments.litellm {
         proxies.push(litellm(program, &folder, model)?);
@@ -90,7 +90,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         ));
     }
     let measured = arguments.measure.run(&systems).await;
-    repeating.abort();
+    upstream_task.abort();
     measured
 }
 

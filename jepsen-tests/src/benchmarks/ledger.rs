@@ -10,7 +10,7 @@ use candor_client::Fields as _;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::checkpoint::assemble_note;
 use candor_ledger::digest::{TaggedDigest, sha3_256, sha3_256_parts};
-use candor_ledger::entry::{ClusterId, Content, Genesis, LogKeys, Member, Subject, Told};
+use candor_ledger::entry::{ClusterId, Content, Genesis, LogKeys, Member, Metadata, Subject};
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::ids::{NodeId, RequestId, TreeSize};
 use candor_ledger::policy::Policy;
@@ -222,7 +222,7 @@ fn set(subject: u64) -> anyhow::Result<Operation> {
         output_len: 1_024,
         media_type: "text/plain; charset=utf-8".to_owned(),
         ttl_ms: TTL_MS,
-        told: Told::default(),
+        told: Metadata::default(),
         semantic: None,
     })))
 }

@@ -22,8 +22,8 @@ use candor_ledger::ids::{NodeId, RequestId, TreeSize};
 use candor_ledger::rules::{self, Get, Item, Operation, Params, RULES_V1, Request, Stamp, decide};
 use candor_ledger::time::Micros;
 use candor_node::config::{StateEngine, StateSection};
+use candor_node::data::shared_state::SharedState;
 use candor_node::env::real::RealDisk;
-use candor_node::fold::Fold;
 use candor_node::state::{self, Cut};
 use candor_node::store::{Ledger, MarkerDraft, MarkerWriter, Opened};
 use clap::{Args, ValueEnum};
@@ -172,7 +172,7 @@ pub(crate) fn grow_by(
     (mut ledger, markers, fold): Parts,
     subjects: Range<u64>,
     mut million: impl FnMut(u64) -> anyhow::Result<()>,
-) -> anyhow::Result<Fold> {
+) -> anyhow::Result<SharedState> {
     let newest = markers.newest().clone();
     let draft = |ledger: &Ledger<RealDisk>| {
         let membership = newest.membership.clone();
@@ -194,7 +194,7 @@ pub(crate) fn grow_by(
         }
         next = until;
         command += 1;
-        if command.is_multiple_of(MARKER_EVERY) || fold.read().wants_cut() {
+        if command.is_multiple_of(MARKER_EVERY) || fold.read().needs_flush() {
             sender.send((draft(&ledger), fold.cut()))?;
             while fold.read().is_full() {
                 std::thread::sleep(Duration::from_millis(1));
@@ -219,7 +219,7 @@ fn open(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(crate) type Parts = (Ledger<RealDisk>, MarkerWriter<RealDisk>, Fold);
+pub(crate) type Parts = (Ledger<RealDisk>, MarkerWriter<RealDisk>, SharedState);
 
 impl Arguments {
     fn open(&self, folder: &Path) -> anyhow::Result<Parts> {
@@ -257,7 +257,7 @@ pub(crate) fn open_all(folder: &Path, config: &StateSection) -> anyhow::Result<P
         started.elapsed(),
         rss_mib()?
     );
-    Ok((ledger, markers, Fold::new(state, engine)))
+    Ok((ledger, markers, SharedState::new(state, engine)))
 }
 
 type Lane = std::thread::JoinHandle<anyhow::Result<()>>;
@@ -265,7 +265,7 @@ type Lane = std::thread::JoinHandle<anyhow::Result<()>>;
 /// Spawns a thread that writes markers and persists the state in the background, as a node does.
 fn marker_lane(
     mut markers: MarkerWriter<RealDisk>,
-    fold: Fold,
+    fold: SharedState,
 ) -> (mpsc::Sender<(MarkerDraft, Cut)>, Lane) {
     let (sender, receiver) = mpsc::channel();
     let lane = std::thread::spawn(move || {
@@ -280,7 +280,7 @@ fn marker_lane(
 
 fn apply(
     ledger: &mut Ledger<RealDisk>,
-    fold: &Fold,
+    fold: &SharedState,
     stamp: &Stamp,
     subjects: Range<u64>,
 ) -> anyhow::Result<()> {
@@ -304,7 +304,7 @@ fn apply(
 
 /// Measures `decide` with one operation per command, on cold, hot and new subjects.
 pub(crate) fn latencies(
-    fold: &Fold,
+    fold: &SharedState,
     subjects: u64,
     fingerprint_of: impl Fn(u64) -> anyhow::Result<Fingerprint>,
 ) -> anyhow::Result<()> {

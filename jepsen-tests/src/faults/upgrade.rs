@@ -189,7 +189,7 @@ impl Workload for Results {
                 result.value()[..] == *name.as_bytes(),
                 "wrong value for `{name}`"
             );
-            let (id, at) = (result.about().request_id, Instant::now());
+            let (id, at) = (result.provenance().request_id, Instant::now());
             turn.answers.push(Response { id, at, name });
         }
         Ok(())

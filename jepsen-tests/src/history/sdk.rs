@@ -1,6 +1,6 @@
 //! Converts the SDK's results to history events.
 
-use candor_client::{About, Attested, Error, Lookup, Missed, Recorded, Revoked};
+use candor_client::{Attested, Error, Lookup, Missed, Provenance, Recorded, Revoked};
 use candor_ledger::digest::sha3_256;
 
 use super::{Class, EventKind, F, OpError, OpResult, Response, Tries, class_of, hex_of, key_of};
@@ -19,7 +19,7 @@ impl Completion {
     /// Converts the result of a tenant's lookup.
     pub fn of_get(tenant: &str, outcome: Result<Lookup, Error>) -> Self {
         Self::of(F::Get, tenant, outcome, |lookup| match lookup {
-            Lookup::Hit(hit) => (hit_answer(hit.value(), hit.about()), None),
+            Lookup::Hit(hit) => (hit_answer(hit.value(), hit.provenance()), None),
             Lookup::Miss(missed) => (miss_answer(tenant, &missed), None),
         })
     }
@@ -131,7 +131,7 @@ fn of_error(f: F, tenant: &str, error: &Error) -> EventKind {
     }
 }
 
-fn hit_answer(value: &[u8], about: &About) -> Response {
+fn hit_answer(value: &[u8], about: &Provenance) -> Response {
     let result = OpResult::Hit {
         output: hex::encode(sha3_256(value)),
         version: about.version,

@@ -156,7 +156,9 @@ impl Thread {
                 self.process += self.shared.concurrency;
             }
         }
-        self.shared.recorder.blamed(self.client.blamed());
+        self.shared
+            .recorder
+            .blamed(self.client.endpoint_penalties());
         Ok(())
     }
 

@@ -180,7 +180,7 @@ impl SustainedWorkload {
             match response {
                 Ok(Lookup::Hit(result)) => {
                     ensure!(result.value()[..] == value(name), "wrong value");
-                    all.push(result.about().request_id);
+                    all.push(result.provenance().request_id);
                     self.gets.fetch_add(1, Ordering::Relaxed);
                 }
                 Ok(Lookup::Miss(missed)) => bail!("a sealed set is missing: {missed:?}"),
@@ -200,7 +200,7 @@ impl SustainedWorkload {
             match response {
                 Ok(Lookup::Hit(result)) => bail!(
                     "unexpected hit for a result that was never set: {:?}",
-                    result.about()
+                    result.provenance()
                 ),
                 Ok(Lookup::Miss(missed)) => {
                     let id = missed.entry.request_id;

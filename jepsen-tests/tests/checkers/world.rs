@@ -10,7 +10,7 @@ use candor_client::Fields as _;
 use candor_jepsen::history::{Invocation, OpResult, Response};
 use candor_jepsen::workload;
 use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Subject, Told};
+use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Metadata, Subject};
 use candor_ledger::fingerprint::{Fingerprint, FingerprintFields};
 use candor_ledger::ids::{NodeId, RequestId};
 use candor_ledger::rules::{
@@ -166,7 +166,7 @@ impl World {
                 output_len: 6,
                 media_type: "text/plain".to_owned(),
                 ttl_ms: *ttl_ms,
-                told: Told::default(),
+                told: Metadata::default(),
                 semantic: None,
             })),
             Invocation::Revoke { key, output } => Operation::Revoke(revoke(key, output)),

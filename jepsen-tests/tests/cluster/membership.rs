@@ -169,7 +169,7 @@ async fn clients_and_auditors_who_know_only_the_first_members_follow_to_the_last
     set(&client, number).await;
     let last: Vec<u64> = replaced.iter().map(|(_, new)| *new).collect();
     // The client updates only as far as needed, and two of its members may still be enough.
-    let followed = client.present_policy();
+    let followed = client.current_policy();
     assert!(nodes(&followed).iter().any(|node| last.contains(node)));
     assert_eq!(client.policy(), &initial);
     // A member that was just removed may still respond, but cannot prove who succeeded it.
@@ -177,14 +177,14 @@ async fn clients_and_auditors_who_know_only_the_first_members_follow_to_the_last
         let mut old = replaced.iter().map(|(old, _)| cluster.client_address(*old));
         old.any(|address| endpoint.ends_with(address))
     };
-    let blamed = client.blamed();
+    let blamed = client.endpoint_penalties();
     let only_removed = |item: &Blamed| item.endpoint.as_deref().is_some_and(removed);
     assert!(blamed.iter().all(only_removed), "{blamed:?}");
     drop(client);
 
     // A restarted client needs no update, and a client without saved state starts from the first
     // members.
-    assert_eq!(remembering(&cluster).present_policy(), followed);
+    assert_eq!(remembering(&cluster).current_policy(), followed);
     get(&patient_client(&cluster, 1), number).await;
     let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
     let present = leader.policy_from(&initial).await.unwrap().unwrap();

@@ -51,7 +51,7 @@ pub(crate) async fn replay(source: &Source, policy: &Policy) -> (Outcome, TreeSi
             }
             assert!(replay.push_entry(&line, &mut |_, _, _| ()));
             if replay.is_sealed_here() && replay.size() < size {
-                let retained = source.kept_note(replay.size()).await.unwrap();
+                let retained = source.stored_note(replay.size()).await.unwrap();
                 replay.push_checkpoint("kept", &retained.unwrap());
             }
         }

@@ -12,7 +12,7 @@ use tonic::metadata::MetadataMap;
 use crate::api::grpc::Api;
 use crate::cluster::peers::{ClaimedMember, PeerHandler, Settled};
 use crate::commit::consensus::RaftCall;
-use crate::commit::sealer::{CosignAnswer, answer_cosign};
+use crate::commit::sealer::{CosignOutcome, handle_cosign};
 use crate::data::storage::Room;
 use crate::env::Env;
 use crate::error::ApiError;
@@ -73,12 +73,12 @@ impl<E: Env> PeerHandler for PeerRequestHandler<E> {
         self.0.tokens.digest()
     }
 
-    fn cosign(&self, size: TreeSize, root: NodeHash) -> Result<CosignAnswer, Status> {
+    fn cosign(&self, size: TreeSize, root: NodeHash) -> Result<CosignOutcome, Status> {
         let cluster = &self.0.cluster;
         let key = cluster.own.keys.cosigner.as_ref();
         let key =
             key.ok_or_else(|| Status::failed_precondition("this node has no cosigner key"))?;
-        answer_cosign(&cluster.env, &cluster.ledger.reader, key, size, &root)
+        handle_cosign(&cluster.env, &cluster.ledger.reader, key, size, &root)
             .map_err(|error| Status::data_loss(error.to_string()))
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
 use candor_proto::cache_v1::cache_service_server::CacheServiceServer;
 use candor_proto::cluster_v1::cluster_service_server::ClusterServiceServer;
-use candor_proto::gathered::Gathered;
+use candor_proto::coalesce::CoalescingStream;
 use candor_proto::raft_v1::peer_service_server::PeerServiceServer;
 use candor_proto::record_v1::record_service_server::RecordServiceServer;
 use candor_proto::tls::{Door, News};
@@ -94,7 +94,7 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
     let http_api = Arc::clone(api);
     let tls = || api.cluster.own.tls.clone();
     let from_clients = incoming(listeners.client, Door::Clients, tls(), &client_closer)
-        .map(|stream| stream.map(Gathered::answers));
+        .map(|stream| stream.map(CoalescingStream::server));
     let from_peers = incoming(listeners.peer, Door::Peers, tls(), &peer_closer);
     let from_http = incoming(listeners.http, Door::Http, tls(), &http_closer);
     vec![

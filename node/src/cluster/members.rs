@@ -32,7 +32,7 @@ use crate::commit::consensus::{ChangeError, Consensus, Leadership, Peer, Status}
 use crate::commit::markers::MarkerRequest;
 use crate::commit::outcome;
 use crate::commit::proposer::Proposer;
-use crate::commit::shelf::Shelf;
+use crate::commit::snapshots::SnapshotRegistry;
 use crate::data::wal::Wal;
 use crate::env::{Disk, Env};
 use crate::error::{ApiError, ErrorCode};
@@ -92,7 +92,7 @@ pub struct RaftLog<D: Disk> {
     /// The write-ahead log.
     pub wal: Wal<D>,
     /// Snapshots offered and received.
-    pub shelf: Shelf,
+    pub shelf: SnapshotRegistry,
     /// Sends requests to the marker lane.
     pub markers: mpsc::Sender<MarkerRequest>,
 }

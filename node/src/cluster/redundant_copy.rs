@@ -14,7 +14,7 @@ use std::io;
 
 use candor_ledger::codec::Writer;
 
-use crate::data::store::framed::{self, NoBody};
+use crate::data::store::framed::{self, FrameError};
 use crate::env::Disk;
 
 const MAGIC: [u8; 8] = *b"CANDORCP";
@@ -60,7 +60,7 @@ pub(super) fn read<D: Disk>(disk: &D, path: &str) -> Option<RedundantCopy> {
         .ok()
 }
 
-fn decode(bytes: &[u8]) -> Result<RedundantCopy, NoBody> {
+fn decode(bytes: &[u8]) -> Result<RedundantCopy, FrameError> {
     let mut body = framed::decode(bytes, MAGIC, FORMAT)?;
     let boot_id = body.bytes_le()?;
     let boot_id = body.utf8(boot_id)?;

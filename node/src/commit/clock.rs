@@ -236,7 +236,7 @@ pub use self::{POLL_INTERVAL as ASK_EVERY, PeerClocks as Clocks};
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::silence_of;
+    use crate::error::describe_unreachable;
 
     const SKEW: Duration = Duration::from_secs(2);
     const WALL: Micros = Micros(1_700_000_000_000_000);
@@ -314,15 +314,15 @@ mod tests {
         clocks.record_poll(now, WALL);
         let view = |clocks: &PeerClocks, at| {
             let view = clocks.evaluate(1, [1, 2, 3], SKEW, at);
-            (silence_of(&view.silent), view.lacks_majority)
+            (describe_unreachable(&view.silent), view.lacks_majority)
         };
-        let nobody = silence_of(&[]);
+        let nobody = describe_unreachable(&[]);
         assert_eq!(view(&clocks, now), (nobody.clone(), true), "just polled");
         let later = now + Duration::from_secs(7);
-        let both = "nodes 2 and 3 do not answer".to_owned();
+        let both = "nodes 2 and 3 are unreachable".to_owned();
         assert_eq!(view(&clocks, later), (both, true));
         clocks.record_response(2, later, at(WALL, 90), WALL, WALL);
-        let one = "node 3 does not answer".to_owned();
+        let one = "node 3 is unreachable".to_owned();
         assert_eq!(
             view(&clocks, later),
             (one, false),

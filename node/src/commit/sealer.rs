@@ -34,7 +34,7 @@ const FORMER_TIMEOUT: Duration = COSIGN_TIMEOUT;
 
 /// A member's response to `Cosign(size, root)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CosignResponse {
+pub enum CosignOutcome {
     /// The member computed the same checkpoint and signed it.
     Cosigned(NoteSignature),
     /// The member computed a different root: one of the two nodes has diverged.
@@ -54,7 +54,7 @@ pub trait CosignClient: Clone + Send + Sync + 'static {
         member: NodeId,
         size: TreeSize,
         root: NodeHash,
-    ) -> impl Future<Output = Option<CosignResponse>> + Send;
+    ) -> impl Future<Output = Option<CosignOutcome>> + Send;
 }
 
 /// Handles a leader's `Cosign` request by recomputing the checkpoint from this node's files.
@@ -69,7 +69,7 @@ pub fn handle_cosign<E: Env>(
     key: &CosignerKey,
     size: TreeSize,
     root: &NodeHash,
-) -> Result<CosignResponse, StoreError> {
+) -> Result<CosignOutcome, StoreError> {
     if let Some(damage) = ledger_damage(&reader.damages().borrow()) {
         return Err(StoreError::Damaged {
             file: damage.file.clone(),
@@ -79,24 +79,24 @@ pub fn handle_cosign<E: Env>(
         });
     }
     if size > reader.size() {
-        return Ok(CosignResponse::NotYet);
+        return Ok(CosignOutcome::NotYet);
     }
     let own = match checkpoint_at(reader, size)? {
         Some(own) if own.root == *root => own,
-        Some(own) => return Ok(CosignResponse::Differs(own.root)),
-        None => return Ok(CosignResponse::Differs(reader.root_at(size)?)),
+        Some(own) => return Ok(CosignOutcome::Differs(own.root)),
+        None => return Ok(CosignOutcome::Differs(reader.root_at(size)?)),
     };
     // Read the time first: a newer checkpoint that is absent afterwards was also absent at that
     // time.
     let time = env.wall().as_seconds();
     if reader.newest_checkpoint() > Some(size) {
-        return Ok(CosignResponse::Passed);
+        return Ok(CosignOutcome::Passed);
     }
     match key.sign(own.text().as_bytes(), time) {
-        Ok(line) => Ok(CosignResponse::Cosigned(line)),
+        Ok(line) => Ok(CosignOutcome::Cosigned(line)),
         Err(error) => {
             tracing::error!(problem = %error, "cosigning failed");
-            Ok(CosignResponse::NotYet)
+            Ok(CosignOutcome::NotYet)
         }
     }
 }
@@ -314,14 +314,14 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
                 .cosign(member.node, checkpoint.size, checkpoint.root)
                 .await
             {
-                Some(CosignResponse::Cosigned(line)) if member.verify(text, &line).is_ok() => {
+                Some(CosignOutcome::Cosigned(line)) if member.verify(text, &line).is_ok() => {
                     return (member.node, Some(line));
                 }
-                Some(CosignResponse::Cosigned(_)) => {
+                Some(CosignOutcome::Cosigned(_)) => {
                     tracing::error!(node = %member.node, "a member's cosignature does not verify");
                 }
-                Some(CosignResponse::Differs(_)) => return (member.node, None),
-                Some(CosignResponse::NotYet | CosignResponse::Passed) | None => {}
+                Some(CosignOutcome::Differs(_)) => return (member.node, None),
+                Some(CosignOutcome::NotYet | CosignOutcome::Passed) | None => {}
             }
             tokio::time::sleep(backoff).await;
             backoff = backoff.saturating_mul(2).min(BACKOFF_MAX);
@@ -418,7 +418,7 @@ fn ready<F: Future>(future: F) -> Option<F::Output> {
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
-    CosignClient as AskCosign, CosignResponse as CosignAnswer, handle_cosign as answer_cosign,
+    CosignClient as AskCosign, CosignOutcome as CosignAnswer, handle_cosign as answer_cosign,
 };
 
 #[cfg(test)]

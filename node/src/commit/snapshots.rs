@@ -287,6 +287,3 @@ impl Snapshots for SnapshotRegistry {
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::SnapshotRegistry as Shelf;
-
-#[cfg(test)]
-pub(crate) use self::INSTALL_NOTICE_TIMEOUT as TOLD_WITHIN;

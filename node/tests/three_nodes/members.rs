@@ -197,7 +197,10 @@ async fn a_snapshot_is_installed_despite_an_open_health_watch() {
     let log = log.text();
     let (_, after) = log.split_once(received).unwrap();
     assert!(after.contains("ledger opened"), "{log}");
-    assert!(!after.contains("folded from the first entry"), "{log}");
+    assert!(
+        !after.contains("rebuilding the state from the first entry"),
+        "{log}"
+    );
     watching.abort();
     for node in &mut nodes {
         node.stop().await;

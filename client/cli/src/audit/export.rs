@@ -13,13 +13,13 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail};
 use candor_client::{Client, RangeItem, VerifiedCheckpoint};
 use candor_ledger::digest::sha3_256;
-use candor_ledger::export::check::{Bound, ExportCheck, ExportQuestion, ExportReport};
+use candor_ledger::escape::escaped;
+use candor_ledger::export::check::{Bound, ExpectedExport, ExportCheck, ExportReport};
 use candor_ledger::export::{
     CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, MEMBERS_FILE,
     POLICY_FILE, README_FILE, hidden_line,
 };
 use candor_ledger::ids::Seq;
-use candor_ledger::shown::shown;
 use clap::Args;
 use serde_json::json;
 
@@ -74,7 +74,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             .context("the genesis entry is not sealed")?;
         draft.write(CHECKPOINT_FILE, checkpoint.note().encode().as_bytes())?;
         draft.write(GENESIS_FILE, &genesis.encode())?;
-        let policy = client.present_policy();
+        let policy = client.current_policy();
         draft.write(POLICY_FILE, policy.to_text().as_bytes())?;
         draft.write(README_FILE, readme(&export, &checkpoint).as_bytes())?;
         let changes = client.membership_changes(&checkpoint).await?;
@@ -285,7 +285,7 @@ fn verify(
             break;
         }
     }
-    Ok(check.finish(&ExportQuestion::default()))
+    Ok(check.finish(&ExpectedExport::default()))
 }
 
 fn report_json(report: &ExportReport, out: &Path, id: &str) -> serde_json::Value {
@@ -329,7 +329,7 @@ fn report_text(report: &ExportReport, out: &Path, id: &str) -> String {
         "verify     candor audit export {folder} --trust POLICY"
     ));
     for finding in &report.findings {
-        text.push(format_args!("finding    {}", shown(&finding.to_string())));
+        text.push(format_args!("finding    {}", escaped(&finding.to_string())));
     }
     text.into_text()
 }
@@ -337,14 +337,14 @@ fn report_text(report: &ExportReport, out: &Path, id: &str) -> String {
 /// Renders the README for the recipient of the export.
 fn readme(export: &Export, checkpoint: &VerifiedCheckpoint) -> String {
     let (from, to, size) = (export.from, export.to, export.size);
-    let (origin, sealed) = (shown(&export.origin), checkpoint.sealed());
+    let (origin, sealed) = (escaped(&export.origin), checkpoint.sealed());
     let scope = if export.tenant.is_empty() {
         "All entries in the range are included.".to_owned()
     } else {
         format!(
             "The entries of tenant {} and the log's own entries are included. Every other entry is\n\
              replaced by its hash, so that no position is skipped.",
-            shown(&export.tenant)
+            escaped(&export.tenant)
         )
     };
     format!(

@@ -2,13 +2,13 @@
 
 use candor_client::{AuditTrail, TrailEntry};
 use candor_ledger::entry::{Body, Entry, Revocation, SupersedeBy, Write};
+use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::ids::Seq;
 use candor_ledger::policy::Policy;
-use candor_ledger::shown::shown;
 use candor_ledger::signature::Algorithm;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::{NoteReport, Outcome, Question, Report, verify_evidence};
+use candor_ledger::verify::{ExpectedEvidence, NoteReport, Outcome, Report, verify_evidence};
 use serde_json::{Value, json};
 
 use crate::common::output::Lines;
@@ -31,7 +31,7 @@ pub(crate) fn check(trail: AuditTrail, policy: &Policy) -> anyhow::Result<Checke
             report: None,
         });
     }
-    let expected = Question {
+    let expected = ExpectedEvidence {
         origin: Some(trail.origin.clone()),
         tenant: Some(trail.tenant.clone()),
         subject: Some(trail.subject.to_string()),
@@ -209,7 +209,7 @@ fn note_lines(text: &mut Lines, note: &NoteReport) {
         join(names(&note.signatures, Algorithm::title))
     ));
     let nodes = join(note.vouched.iter().map(ToString::to_string).collect());
-    let witnesses = note.witnessed.iter().map(|name| shown(name).to_string());
+    let witnesses = note.witnessed.iter().map(|name| escaped(name).to_string());
     let witnesses = join(witnesses.collect());
     text.push(format_args!(
         "  cosigned    nodes {nodes}; witnesses {witnesses}"
@@ -234,7 +234,7 @@ fn event_line(trail: &AuditTrail, event: &TrailEntry, full: bool) -> String {
         candor_ledger::entry::Subject::Fingerprint(fingerprint) => {
             format!("fingerprint={}", abbreviate(&fingerprint.to_hex()))
         }
-        other => format!("subject={}", shown(&other.to_string())),
+        other => format!("subject={}", escaped(&other.to_string())),
     };
     let position = if full {
         format!(" seq={} n={}", entry.seq, entry.n)
@@ -253,7 +253,7 @@ fn event_line(trail: &AuditTrail, event: &TrailEntry, full: bool) -> String {
 }
 
 fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, String) {
-    let actor = shown(&event.entry.actor);
+    let actor = escaped(&event.entry.actor);
     match &event.entry.body {
         Body::Write(write) => ("WRITE", write_text(trail, event, write)),
         Body::ReadAsOf(read) => {
@@ -297,7 +297,7 @@ fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, Stri
             "SUPERSEDE",
             format!(
                 "→ {} client={actor} reason={}",
-                shown(&model.to.to_string()),
+                escaped(&model.to.to_string()),
                 quoted(&model.reason)
             ),
         ),
@@ -330,14 +330,14 @@ fn write_text(trail: &AuditTrail, event: &TrailEntry, write: &Write) -> String {
             };
             format!(
                 "model={} temp={}",
-                shown(&fields.model_name),
-                shown(temperature)
+                escaped(&fields.model_name),
+                escaped(temperature)
             )
         }
         FingerprintFields::ResultOnly(fields) => format!(
             "model-version={} computation={}",
-            shown(&fields.model_version),
-            shown(&fields.computation_type)
+            escaped(&fields.model_version),
+            escaped(&fields.computation_type)
         ),
     };
     let is_earlier = |other: &&TrailEntry| other.entry.seq < event.entry.seq;
@@ -347,7 +347,7 @@ fn write_text(trail: &AuditTrail, event: &TrailEntry, write: &Write) -> String {
     let renewed = if is_renewal { " renewed=true" } else { "" };
     format!(
         "{conditions} status=ACTIVE{renewed} client={}",
-        shown(&event.entry.actor)
+        escaped(&event.entry.actor)
     )
 }
 
@@ -363,7 +363,7 @@ fn supersede_text(by: &SupersedeBy) -> String {
             )
         }
         SupersedeBy::Model { cause, successor } => {
-            format!("→ model {} cause={cause}", shown(&successor.to_string()))
+            format!("→ model {} cause={cause}", escaped(&successor.to_string()))
         }
     }
 }
@@ -371,7 +371,7 @@ fn supersede_text(by: &SupersedeBy) -> String {
 fn revocation_text(body: &Revocation, event: &TrailEntry) -> String {
     format!(
         "client={} version={} output={} reason={}",
-        shown(&event.entry.actor),
+        escaped(&event.entry.actor),
         body.version,
         abbreviate(&hex::encode(body.output_hash)),
         quoted(&body.reason)
@@ -396,7 +396,7 @@ fn quoted(text: &str) -> String {
     if !text.is_empty() && text.chars().all(plain) {
         return text.to_owned();
     }
-    format!("\"{}\"", shown(text))
+    format!("\"{}\"", escaped(text))
 }
 
 fn abbreviate(digits: &str) -> String {

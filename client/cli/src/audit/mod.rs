@@ -11,10 +11,10 @@ use candor_client::{
     VerifiedCheckpoint, WaitFor,
 };
 use candor_ledger::entry::{Subject, Verdict};
+use candor_ledger::escape::escaped;
 use candor_ledger::evidence::Evidence;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
-use candor_ledger::shown::shown;
 use candor_ledger::signature::AttestKey;
 use clap::{Args, ValueEnum};
 use serde_json::json;
@@ -162,7 +162,7 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
         let client = args.connection.client()?;
         let subject = client.subject(&args.subject).await?;
         let timeline = Timeline::read(&client, &subject, args.as_of).await?;
-        Ok((timeline, client.present_policy()))
+        Ok((timeline, client.current_policy()))
     })?;
     let form = match (args.report, args.full) {
         (true, _) => Format::Report,
@@ -302,7 +302,7 @@ impl DisclosedValue {
         key: Option<&TenantKey>,
         plain_text: Option<&Path>,
     ) -> anyhow::Result<Self> {
-        let about = value.about();
+        let about = value.provenance();
         let decrypted = key.map(|key| key.open(&about.media_type, value.value()));
         if let (Some(path), Some(decrypted)) = (plain_text, &decrypted) {
             let (_, bytes) = decrypted.as_ref().map_err(Clone::clone)?;
@@ -330,7 +330,7 @@ impl DisclosedValue {
 
 impl fmt::Display for DisclosedValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seq, len, media_type) = (self.write_seq, self.len, shown(&self.media_type));
+        let (seq, len, media_type) = (self.write_seq, self.len, escaped(&self.media_type));
         let form = if self.is_encrypted {
             "encrypted with your tenant key"
         } else {
@@ -405,7 +405,7 @@ pub(crate) fn attest(args: &AttestArgs, output: Output) -> anyhow::Result<ExitCo
         } else {
             let trail = client.auditlog(&subject.to_string()).await?;
             require_entries(&trail)?;
-            lifecycle::check(trail, &client.present_policy())?.finding()
+            lifecycle::check(trail, &client.current_policy())?.finding()
         };
         let options = ChangeOptions::default();
         let recorded = client.attest(&subject, finding, &key, options).await?;

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use candor_client::{Source, Surroundings};
+use candor_client::{Environment, Source};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::policy::Policy;
@@ -48,11 +48,11 @@ pub(super) async fn create(
 ) -> anyhow::Result<BackupOutcome> {
     let settings = connection.settings()?;
     let environment = match connection.tls.files(Some(&connection.file()?))? {
-        Some(files) => Surroundings::real().with_tls(files)?,
-        None => Surroundings::real(),
+        Some(files) => Environment::real().with_tls(files)?,
+        None => Environment::real(),
     };
     let (uris, token) = (&settings.endpoints, settings.token.as_deref());
-    let source = Source::among(environment, uris, token, CALL_TIMEOUT)?;
+    let source = Source::with_endpoints(environment, uris, token, CALL_TIMEOUT)?;
     let policy = Policy::parse(&settings.policy)?;
     let started = now();
 

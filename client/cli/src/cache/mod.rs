@@ -12,9 +12,9 @@ use candor_client::{
     WaitFor, finish_reason,
 };
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Body, MissReason, Model, Op, Subject, Told};
+use candor_ledger::entry::{Body, Metadata, MissReason, Model, Op, Subject};
+use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::shown::shown;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
@@ -430,8 +430,8 @@ impl ReasonArgs {
 }
 
 impl MetadataArgs {
-    fn to_metadata(&self) -> Result<Told, Usage> {
-        Ok(Told {
+    fn to_metadata(&self) -> Result<Metadata, Usage> {
+        Ok(Metadata {
             decision: self.decision.clone(),
             input_tokens: self.input_tokens,
             latency_ms: self.latency_ms,
@@ -474,7 +474,7 @@ fn attested_text(attested: &Attested, finish_reason: Option<&str>) -> String {
 }
 
 fn print_hit(verified: &Verified, out: Option<&Path>, output: Output) -> anyhow::Result<ExitCode> {
-    let about = verified.about();
+    let about = verified.provenance();
     let finish = verified.finish_reason();
     let finish =
         finish.map(|reason| format!("; finish reason {}", describe_finish_reason(&reason)));
@@ -483,7 +483,7 @@ fn print_hit(verified: &Verified, out: Option<&Path>, output: Output) -> anyhow:
             "hit: version {} by {}, written {} (entry {}), expires {}; verified against the \
                  checkpoint of size {} sealed {}; lookup recorded as entry {}{}",
             about.version,
-            shown(&about.writer),
+            escaped(&about.writer),
             about.written,
             about.write_seq,
             about.expires,
@@ -497,7 +497,7 @@ fn print_hit(verified: &Verified, out: Option<&Path>, output: Output) -> anyhow:
 
 fn hit_json(verified: &Verified, out: Option<&Path>) -> Value {
     use base64::prelude::{BASE64_STANDARD, Engine as _};
-    let about = verified.about();
+    let about = verified.provenance();
     let value = out
         .is_none()
         .then(|| BASE64_STANDARD.encode(verified.value()));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum as _};
 use clap_complete::Shell;
 
@@ -116,7 +116,7 @@ pub(crate) fn parse() -> Arguments {
         Some((file, Ok(arguments))) if is_path(&file) => arguments,
         Some((file, Ok(_))) => {
             drop(error.print());
-            eprintln!("\n  tip: to write to a file: `--out {}`", shown(&file));
+            eprintln!("\n  tip: to write to a file: `--out {}`", escaped(&file));
             std::process::exit(error.exit_code())
         }
         _ => error.exit(),

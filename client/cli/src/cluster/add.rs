@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_client::{Error, Operator};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -43,7 +43,7 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
     if stored != agreed {
         bail!(
             "the new node stored a different genesis, with digest {}",
-            shown(&stored)
+            escaped(&stored)
         );
     }
     let node = member_of(&identity)?;
@@ -114,9 +114,9 @@ async fn agreed_genesis(cluster: &Cluster, leader: &Operator) -> anyhow::Result<
             Ok(identity) => bail!(
                 "genesis mismatch: the leader has digest {digest}, but node {} has {}",
                 node.node_id,
-                shown(&identity.genesis_digest)
+                escaped(&identity.genesis_digest)
             ),
-            Err(error) => eprintln!("node {}: {}", node.node_id, shown(&error.to_string())),
+            Err(error) => eprintln!("node {}: {}", node.node_id, escaped(&error.to_string())),
         }
     }
     if agreeing * 2 <= members.len() {

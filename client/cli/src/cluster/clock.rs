@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use serde_json::json;
 
 use super::Cluster;
@@ -25,7 +25,7 @@ pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<
             Ok(None) => text.push(format_args!("node {id}: no clock step to accept")),
             Err(error) => {
                 code = ExitCode::FAILURE;
-                text.push(format_args!("node {id}: {}", shown(error)));
+                text.push(format_args!("node {id}: {}", escaped(error)));
             }
         }
         let (step_ms, error) = (accepted.clone().ok().flatten(), accepted.err());

@@ -9,7 +9,7 @@ use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::{ClusterId, Former};
 use candor_ledger::note::Note;
 use candor_ledger::signature::{KeySet, SUITE_1};
-use candor_local::{found_after, node_of};
+use candor_local::{bootstrap_replacing, node_of};
 use tokio::time::Instant;
 
 use super::{Cluster, POLL_INTERVAL};
@@ -40,7 +40,7 @@ pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::R
              --origin`"
         );
     }
-    found_after(&operators, &keys, id, former).await?;
+    bootstrap_replacing(&operators, &keys, id, former).await?;
     eprintln!("initialized cluster {id} with {} nodes", operators.len());
     let first = operators
         .first()

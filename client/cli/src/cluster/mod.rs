@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_client::operator::messages::{GetIdentityResponse, GetStatusResponse, Node};
-use candor_client::{Operator, Surroundings, TlsFiles};
+use candor_client::{Environment, Operator, TlsFiles};
 use candor_ledger::policy::Policy;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -354,12 +354,12 @@ impl Cluster {
             (false, true) => format!("https://{address}"),
             (false, false) => format!("http://{address}"),
         };
-        let environment = Surroundings::real();
+        let environment = Environment::real();
         let environment = match &self.tls {
             Some(files) => environment.with_tls(files.clone())?,
             None => environment,
         };
-        Ok(Operator::within(
+        Ok(Operator::with_environment(
             environment,
             &uri,
             Some(&self.token),

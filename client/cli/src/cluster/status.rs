@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use candor_client::operator::messages::{
     CatchUp, GetStatusResponse, MemberStatus, NodeRole, SettledNode,
 };
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
         &status.origin
     };
     let mut text = Lines::default();
-    text.push(format_args!("ledger   {}", shown(origin)));
+    text.push(format_args!("ledger   {}", escaped(origin)));
     text.push(format_args!(
         "entries  {} applied, {} sealed; head {}",
         status.ledger_size,
@@ -50,7 +50,7 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
         );
     }
     for alarm in &status.trouble {
-        text.push(format_args!("alarm    {}", shown(alarm)));
+        text.push(format_args!("alarm    {}", escaped(alarm)));
     }
     let mut table = Table::new();
     table.load_style(NOTHING);
@@ -68,8 +68,8 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
         table.add_row([
             node.node_id.to_string(),
             member_role(status, member).to_owned(),
-            shown(&node.peer_address).to_string(),
-            shown(&node.client_address).to_string(),
+            escaped(&node.peer_address).to_string(),
+            escaped(&node.client_address).to_string(),
             number(member.matched_index),
             number(member.silent_ms),
         ]);
@@ -143,7 +143,7 @@ pub(crate) fn print_settled(nodes: &[SettledNode], output: Output) -> anyhow::Re
             let state = if node.trouble.is_empty() {
                 position
             } else {
-                shown(&node.trouble).to_string()
+                escaped(&node.trouble).to_string()
             };
             text.push(format_args!("node {}: {state}", node.node_id));
         }

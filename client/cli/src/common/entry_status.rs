@@ -1,7 +1,7 @@
 //! Renders the status of the entry that a request created.
 
-use candor_client::{Recorded, is_cut_short};
-use candor_ledger::shown::shown;
+use candor_client::{Recorded, is_truncated};
+use candor_ledger::escape::escaped;
 use serde_json::{Value, json};
 
 /// Renders an entry's status as JSON.
@@ -44,10 +44,10 @@ pub(crate) fn recorded_text(recorded: &Recorded) -> String {
 
 /// Formats a provider's finish reason, with a note if the response was truncated.
 pub(crate) fn describe_finish_reason(reason: &str) -> String {
-    let note = if is_cut_short(reason) {
+    let note = if is_truncated(reason) {
         ": the response was truncated"
     } else {
         ""
     };
-    format!("{}{note}", shown(reason))
+    format!("{}{note}", escaped(reason))
 }

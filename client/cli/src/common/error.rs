@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use candor_client::{ConfigError, Error};
+use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
-use candor_ledger::shown::shown;
 use serde_json::json;
 
 use crate::common::output::{Output, SCHEMA_VERSION};
@@ -34,7 +34,7 @@ pub(crate) const CACHE_MISS: u8 = 3;
 pub(crate) fn report(error: &anyhow::Error, output: Output) -> ExitCode {
     let (code, status) = classify(error);
     let text = format!("{error:#}");
-    let text = shown(&text);
+    let text = escaped(&text);
     match output {
         Output::Json => {
             let error = json!({ "code": code, "message": text.to_string() });
@@ -52,13 +52,13 @@ pub(crate) fn report(error: &anyhow::Error, output: Output) -> ExitCode {
 /// Prints a non-fatal error.
 #[cfg(feature = "server")]
 pub(crate) fn print(error: &anyhow::Error) {
-    eprintln!("{}", shown(&format!("{error:#}")));
+    eprintln!("{}", escaped(&format!("{error:#}")));
     print_details(error);
 }
 
 fn print_details(error: &anyhow::Error) {
     for line in details(error) {
-        eprintln!("  {}", shown(&line));
+        eprintln!("  {}", escaped(&line));
     }
 }
 

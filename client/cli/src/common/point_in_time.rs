@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use candor_client::{Moment, PastLookup, PastOutcome, PastTrail, finish_reason};
+use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{Effective, Held};
-use candor_ledger::shown::shown;
 use candor_ledger::time::Micros;
 use serde_json::{Value, json};
 
@@ -101,7 +101,7 @@ fn push_proof(text: &mut Lines, past: &PastTrail, caveats: &[String]) {
         ));
     }
     for caveat in caveats {
-        text.push(format_args!("  not proved  {}", shown(caveat)));
+        text.push(format_args!("  not proved  {}", escaped(caveat)));
     }
 }
 
@@ -155,7 +155,7 @@ fn describe_state(past: &PastTrail) -> String {
             format!("{state} since {}, version {}", held.deadline, held.version)
         }
         Effective::Superseded(successor) => {
-            format!("{state} by {}", shown(&successor.to_string()))
+            format!("{state} by {}", escaped(&successor.to_string()))
         }
         Effective::Absent | Effective::Erased(_) | Effective::Revoked => state,
     }

@@ -53,7 +53,8 @@ pub(crate) struct TlsFlags {
 impl TlsFlags {
     /// Returns the TLS files from the flags, or else from the configuration.
     pub(crate) fn files(&self, config: Option<&Path>) -> anyhow::Result<Option<TlsFiles>> {
-        let given = TlsFiles::given(self.ca.clone(), self.certificate.clone(), self.key.clone())?;
+        let given =
+            TlsFiles::from_optional(self.ca.clone(), self.certificate.clone(), self.key.clone())?;
         match (given, config) {
             (None, Some(config)) => Ok(candor_client::Connection::read(config)?.tls),
             (given, _) => Ok(given),

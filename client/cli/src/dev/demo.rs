@@ -235,7 +235,7 @@ impl Demo<'_> {
         let nodes = self.cluster.nodes().count();
         let mut position = self.settle().await?;
         for _ in 0..COMPARISONS {
-            match self.cluster.same_ledgers() {
+            match self.cluster.compare_ledgers() {
                 Ok(same) => return print_comparison(label, &position, nodes, same),
                 Err(difference) => {
                     let now = self.settle().await?;

@@ -4,7 +4,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use candor_gateway::{CacheMode, Config, Repeated, repeat, serve};
+use candor_gateway::{CacheMode, Config, serve};
+use candor_mock_upstream::MockResponse;
 
 use super::directory::DevDirectory;
 use crate::replay::trace;
@@ -26,7 +27,7 @@ pub(super) async fn run(
         listen: at(port),
         folder: folder.path("gateway"),
         client: Some(folder.path("client.toml")),
-        ..Config::of_upstream(upstream.clone(), CacheMode::All)
+        ..Config::for_upstream(upstream.clone(), CacheMode::All)
     };
     let is_mock = upstream.contains(&model.to_string());
     let ready = move |address| {
@@ -43,7 +44,7 @@ pub(super) async fn run(
     if !is_mock {
         return Ok(served.await?);
     }
-    let answers = trace::embedded()?.into_iter().map(|request| Repeated {
+    let responses = trace::embedded()?.into_iter().map(|request| MockResponse {
         prompt: request.prompt,
         output: request.output,
         model: request.model_name,
@@ -52,6 +53,6 @@ pub(super) async fn run(
     });
     tokio::select! {
         served = served => Ok(served?),
-        repeated = repeat(model, answers.collect()) => Ok(repeated?),
+        mocked = candor_mock_upstream::serve(model, responses.collect()) => Ok(mocked?),
     }
 }

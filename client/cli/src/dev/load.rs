@@ -60,7 +60,7 @@ impl Work for Workload {
         let set = client.set(&fields, &request.output, TTL, options).await?;
         acknowledged(set.recorded.entry.request_id, true);
         match client.get(&fields, GetOptions::default()).await? {
-            Lookup::Hit(verified) => acknowledged(Some(verified.about().request_id), false),
+            Lookup::Hit(verified) => acknowledged(Some(verified.provenance().request_id), false),
             Lookup::Miss(missed) => acknowledged(missed.entry.request_id, false),
         }
         Ok(())

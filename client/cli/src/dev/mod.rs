@@ -210,7 +210,7 @@ async fn start_and_demo(
 ) -> anyhow::Result<()> {
     cluster.start_all().await.map_err(with_log_tail)?;
     if !folder.is_initialized() {
-        let id = cluster.found().await?;
+        let id = cluster.bootstrap().await?;
         let nodes = cluster.nodes().count();
         eprintln!("initialized cluster {id} with {nodes} nodes");
         folder.mark_initialized()?;

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use candor_local::{Cluster, NotServing, PATIENCE, Process, Service};
+use candor_local::{Cluster, Process, Service, StartupError, WAIT_TIMEOUT};
 use tokio::time::Instant;
 
 use crate::common::error::{self, DetailedError};
@@ -49,7 +49,7 @@ async fn supervise(process: &mut Process<impl Service>) -> anyhow::Result<Infall
         eprintln!("{prefix} will be restarted in {} s", delay.as_secs());
         tokio::time::sleep(delay).await;
         delay = (delay * 2).min(RESTART_AFTER_MAX);
-        match process.start(PATIENCE).await {
+        match process.start(WAIT_TIMEOUT).await {
             Ok(took) => eprintln!("{name} is back after {}", HumanDuration(took)),
             // If the process exited again, the loop above notices. If it is running, it may still
             // become ready.
@@ -60,8 +60,8 @@ async fn supervise(process: &mut Process<impl Service>) -> anyhow::Result<Infall
 
 /// Attaches the last lines of its log to the error of a process that failed to start.
 pub(crate) fn with_log_tail(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast::<NotServing>() {
-        Ok(NotServing {
+    match error.downcast::<StartupError>() {
+        Ok(StartupError {
             problem: error,
             lines,
         }) => {

@@ -22,7 +22,7 @@ pub(crate) struct Arguments {
 /// Runs `candor health`.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let response = block_on(async {
-        let response = candor_node::process::ask_ready(&arguments.config).await;
+        let response = candor_node::process::check_ready(&arguments.config).await;
         Ok(response?)
     })?;
     let (text, code) = match response {

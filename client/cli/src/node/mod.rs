@@ -65,7 +65,7 @@ async fn recover(args: &RecoverArgs, output: Output) -> anyhow::Result<ExitCode>
     let (size, (term, index)) = (survivor.size().0, survivor.last());
     let others: Vec<u64> = survivor.others().iter().map(|node| node.0).collect();
     if args.force_new_cluster {
-        survivor.go_on_alone().await?;
+        survivor.force_new_cluster().await?;
     }
     let fields = json!({
         "entries": size,

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
-use candor_client::{ChangeOptions, Client, NewRecord, Repeats, WaitFor};
+use candor_client::{ChangeOptions, Client, Deduplicator, NewRecord, WaitFor};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use candor_records::{Dates, Spelling, names_subject, names_time, order_of, schema_of};
 use clap::{Args, ValueEnum};
 use serde_json::{Map, Value, json};
@@ -121,7 +121,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     output.print(fields, || {
         let mut text = Lines::default();
         for (line, error) in stats.rejected.iter().take(LISTED_MAX) {
-            text.push(format_args!("{} {line}: {}", stats.unit, shown(error)));
+            text.push(format_args!("{} {line}: {}", stats.unit, escaped(error)));
         }
         if stats.rejected.len() > LISTED_MAX {
             text.push("... and more: use `--output json` to list all");
@@ -165,7 +165,7 @@ async fn import(
         unit: format.unit,
         ..ImportStats::default()
     };
-    let mut deduplicator = Repeats::new(client.clone());
+    let mut deduplicator = Deduplicator::new(client.clone());
     let mut rows = rows.peekable();
     while rows.peek().is_some() {
         let mut records = Vec::new();
@@ -186,7 +186,7 @@ async fn import(
 /// Adds the records that are not in the ledger yet.
 async fn add_new(
     client: &Client,
-    repeats: &mut Repeats,
+    repeats: &mut Deduplicator,
     records: Vec<(u64, NewRecord)>,
     is_last: bool,
     stats: &mut ImportStats,

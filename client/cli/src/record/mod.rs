@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail};
 use candor_client::{ChangeOptions, Client, NewRecord, Recorded, Search};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Body, Subject};
+use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_ledger::shown::shown;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -281,9 +281,9 @@ fn format_match(recorded: &Recorded) -> String {
     let time = time.split('.').next().unwrap_or(&time);
     format!(
         "{time}Z {:<10} {}  by {}  entry {}",
-        shown(&kind).to_string(),
-        shown(&entry.subject.to_string()),
-        shown(&entry.actor),
+        escaped(&kind).to_string(),
+        escaped(&entry.subject.to_string()),
+        escaped(&entry.actor),
         entry.seq
     )
 }
@@ -304,7 +304,7 @@ fn read(args: &ReadArgs, output: Output) -> anyhow::Result<ExitCode> {
         format!(
             "{} bytes, {}",
             content.value.len(),
-            shown(&content.media_type)
+            escaped(&content.media_type)
         )
     })
 }
@@ -401,7 +401,7 @@ async fn to_erase(
         for (role, content) in &record.content {
             // The encryption key is erased together with the last content that it protects.
             if roles.is_empty() || roles.contains(role) {
-                let description = format!("{} of entry {}", shown(role), event.entry.seq);
+                let description = format!("{} of entry {}", escaped(role), event.entry.seq);
                 targets.push((description, content.digest));
             }
         }
@@ -423,7 +423,7 @@ async fn to_erase(
 
 /// Parses a bare decision ID or a subject.
 fn subject(text: &str) -> anyhow::Result<Subject> {
-    candor_records::subject(text).map_err(|error| Usage(error).into())
+    candor_records::parse_subject(text).map_err(|error| Usage(error).into())
 }
 
 fn parse_pair(text: &str) -> Result<(String, String), String> {

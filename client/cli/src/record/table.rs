@@ -1,7 +1,7 @@
 //! Parses import files: JSON Lines, a JSON array, or a delimited table in any common dialect.
 
 use anyhow::{anyhow, bail};
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
@@ -179,7 +179,7 @@ fn detect_table(text: &str, is_header: impl Fn(&str) -> bool) -> anyhow::Result<
         bail!(
             "no header row has a column that identifies the decision, such as \
                  `decision_id`; the first row is `{}`",
-            shown(&first)
+            escaped(&first)
         );
     };
     let header = match reader(text, separator).into_records().nth(header_index) {

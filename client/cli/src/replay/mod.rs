@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use candor_client::{Client, Error, Fault, Fields as _, GetOptions, Lookup, SetOptions};
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::Told;
+use candor_ledger::entry::Metadata;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_local::load::{Pace, Workers, percentile};
 use clap::Args;
@@ -217,7 +217,7 @@ impl Replay {
         let took = started.elapsed();
         match lookup {
             Lookup::Hit(verified) => {
-                let about = verified.about();
+                let about = verified.provenance();
                 self.acknowledged(about.request_id, "get", about.read_seq)?;
                 self.with_stats(|stats| {
                     stats.gets.push(took);
@@ -288,18 +288,18 @@ impl Replay {
 }
 
 /// Builds the metadata of a write from a trace line.
-pub(crate) fn metadata(request: &Request) -> anyhow::Result<Told> {
+pub(crate) fn metadata(request: &Request) -> anyhow::Result<Metadata> {
     let checksum = request
         .model_checksum
         .as_deref()
         .map(TaggedDigest::parse)
         .transpose()?;
-    Ok(Told {
+    Ok(Metadata {
         input_tokens: Some(request.prompt_tokens),
         output_tokens: Some(request.completion_tokens),
         latency_ms: Some(request.latency_ms),
         model_checksum: checksum,
-        ..Told::default()
+        ..Metadata::default()
     })
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use candor_ledger::digest::sha3_256;
-use candor_local::{Cluster, PATIENCE, Setup};
+use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
 
 use super::{assert_cached, client_of, cluster, fields, files, output, ready, refused, run, write};
 
@@ -76,7 +76,7 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
         "{no_source}"
     );
 
-    let node = cluster.make_node().unwrap();
+    let node = cluster.create_node().unwrap();
     run(
         &root,
         &format!("{restore} node-{node} --reapply-from node-2"),
@@ -132,7 +132,7 @@ async fn an_expired_output_is_removed_unless_another_result_shares_it() {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).nodes(1);
     let setup =
         setup.sections("[values]\nremove_expired_after_s = 1\n[sealing]\nmax_silence_ms = 1000\n");
-    let cluster = setup.found().await.unwrap();
+    let cluster = setup.bootstrap().await.unwrap();
     let client = cluster.client("service-a").unwrap();
     write(&client, 1..2).await;
     for (seed, same_as) in [(10, 1), (0, 0)] {
@@ -144,7 +144,7 @@ async fn an_expired_output_is_removed_unless_another_result_shares_it() {
     }
     let values = cluster.root().join("node-1/values");
     assert!(is_on_disk(&values, &output(0)));
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while is_on_disk(&values, &output(0)) {
         assert!(
             tokio::time::Instant::now() < deadline,

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
-use candor_local::{Cluster, PATIENCE, Setup};
+use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 use common::{Installed, candor, output_text};
 
@@ -46,7 +46,7 @@ async fn write(client: &Client, seeds: std::ops::Range<u64>) {
 async fn cluster() -> Cluster {
     let program = env!("CARGO_BIN_EXE_candor");
     let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
-    let cluster = setup.found().await.unwrap();
+    let cluster = setup.bootstrap().await.unwrap();
     let client = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
     let backup = client.replace("service-a.token", "backup.token");
     fs::write(cluster.root().join("backup.toml"), backup).unwrap();
@@ -188,7 +188,7 @@ fn check_flipped_bits_are_detected(root: &Path) {
 
 /// Waits until a node can serve.
 async fn ready(root: &Path, node: u64) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         let config = format!("node-{node}.toml");
         let health = candor(root).args(["health", "--config", &config]).output();
@@ -207,7 +207,7 @@ async fn ready(root: &Path, node: u64) {
 
 /// Waits until a node's log contains `words`.
 async fn wait_for_log(cluster: &Cluster, node: u64, words: &str) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while !cluster.log_text(node).contains(words) {
         let is_late = tokio::time::Instant::now() > deadline;
         assert!(!is_late, "node {node} never logged `{words}`");
@@ -252,7 +252,7 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     run(&root, "backup create copy --config backup.toml");
     cluster.stop_all().await.unwrap();
 
-    let node = cluster.make_node().unwrap();
+    let node = cluster.create_node().unwrap();
     let restore = format!("backup restore --from copy --folder node-{node} --trust policy");
     run(&root, &restore);
     let early = refused(&root, &format!("node --config node-{node}.toml"));
@@ -270,7 +270,7 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     let client = client_of(&cluster, node);
     assert_cached(&client, 0..20).await;
     write(&client, 20..30).await;
-    let other = cluster.make_node().unwrap();
+    let other = cluster.create_node().unwrap();
     cluster.start(other).await.unwrap();
     cluster.add(other).await.unwrap();
     assert_cached(&client, 0..30).await;

@@ -10,7 +10,7 @@ use super::run;
 #[tokio::test(flavor = "multi_thread")]
 async fn one_policy_verifies_evidence_from_before_and_after_two_quick_replacements() {
     let mut cluster = Setup::new(env!("CARGO_BIN_EXE_candor"))
-        .found()
+        .bootstrap()
         .await
         .unwrap();
     let root = cluster.root().to_owned();
@@ -30,7 +30,7 @@ async fn one_policy_verifies_evidence_from_before_and_after_two_quick_replacemen
     save_proofs("before");
     run(&root, "cluster --config client.toml transfer 3");
     for old in [1, 2] {
-        let new = cluster.make_node().unwrap();
+        let new = cluster.create_node().unwrap();
         cluster.start(new).await.unwrap();
         cluster.add(new).await.unwrap();
         cluster.operator(3).unwrap().remove_node(old).await.unwrap();

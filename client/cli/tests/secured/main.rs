@@ -174,10 +174,7 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
     cluster.run("certs init --folder theirs 127.0.0.1");
     let get = format!("get --config client.toml --timeout 2s {KEY}");
     let refused = cluster.refused(&format!("{get} --ca theirs/ca.crt"));
-    assert!(
-        refused.contains("no known authority signed the certificate"),
-        "{refused}"
-    );
+    assert!(refused.contains("not signed by a trusted CA"), "{refused}");
     let port = cluster.port;
     let status = "cluster --token-file operator.token --timeout 2s status";
     let refused = cluster.refused(&format!("{status} --node https://127.0.0.1:{port}"));

@@ -176,11 +176,11 @@ async fn the_peer_port_rejects_every_request_from_a_non_member() {
     let logs = cluster.logs();
     for refusal in [
         "`app` is a client certificate",
-        "node 99 is not known here as a member",
+        "node 99 is not a known member",
         "node 3 was removed",
-        "and node 2 is at",
-        "no certificate was shown",
-        "no known authority signed",
+        "but node 2 is at",
+        "no certificate was presented",
+        "not signed by a trusted CA",
     ] {
         assert!(logs.contains(refusal), "{refusal}: {logs}");
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use candor_client::{Client, RangeItem, VerifiedCheckpoint};
-use candor_ledger::export::check::{ExportCheck, ExportQuestion};
+use candor_ledger::export::check::{ExpectedExport, ExportCheck};
 use candor_ledger::export::{CHECKPOINT_FILE, Export, GENESIS_FILE, hidden_line};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
@@ -202,7 +202,7 @@ impl Replica {
         let mut range = client.range(Seq(last), Seq(last), Arc::clone(&checkpoint))?;
         while range.page().await?.is_some() {}
         let path = range.path().to_vec();
-        let policy = client.present_policy();
+        let policy = client.current_policy();
         let report = at_low_priority(|| {
             let mut has_hidden = false;
             self.store.each(end, |row| {
@@ -230,7 +230,7 @@ impl Replica {
                 Row::Disclosed(_, line) => check.push_line(line.as_bytes()),
                 Row::Hidden(leaf) => check.push_line(hidden_line(*leaf).as_bytes()),
             })?;
-            anyhow::Ok(check.finish(&ExportQuestion::default()))
+            anyhow::Ok(check.finish(&ExpectedExport::default()))
         })?;
         Ok(match report.findings.first() {
             None => CheckResult::Valid("they follow the ledger's rules".to_owned()),

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_client::{Client, Story};
 use candor_ledger::entry::Subject;
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use clap::Args;
 use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::compute::cast;
@@ -253,7 +253,7 @@ impl ReportArgs {
 }
 
 fn escape(text: &str) -> String {
-    shown(text).to_string()
+    escaped(text).to_string()
 }
 
 /// Builds the report's tables, omitting empty ones.

@@ -1,7 +1,7 @@
 //! Renders query results as HTML tables and charts.
 
 use askama::Template;
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use datafusion::arrow::array::{Array as _, RecordBatch};
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 
@@ -96,7 +96,7 @@ impl Table {
                     let text = column.value(row).to_string();
                     let is_case = name == "decision" && !text.is_empty();
                     Cell {
-                        text: shown(&text).to_string(),
+                        text: escaped(&text).to_string(),
                         is_number: values.data_type().is_numeric(),
                         case: is_case.then_some(text),
                     }
@@ -108,7 +108,7 @@ impl Table {
             title: title.to_owned(),
             heading: names
                 .iter()
-                .map(|name| shown(&name.replace('_', " ")).to_string())
+                .map(|name| escaped(&name.replace('_', " ")).to_string())
                 .collect(),
             count: batches.iter().map(RecordBatch::num_rows).sum(),
             rows,

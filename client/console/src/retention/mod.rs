@@ -368,7 +368,7 @@ impl DueRecord {
             return Ok(false);
         }
         let reason = format!("retention:{}", self.rule);
-        for digest in trail.contents_left(self.seq) {
+        for digest in trail.remaining_contents(self.seq) {
             let options = ChangeOptions::default();
             client
                 .erase(&self.subject, digest, &reason, approver, options)

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 use clap::ValueEnum;
 use datafusion::arrow::array::{Array as _, ArrayRef, AsArray as _, RecordBatch, StringArray};
 use datafusion::arrow::compute::cast;
@@ -29,7 +29,7 @@ pub(crate) fn write(batches: &[RecordBatch], format: Format) -> anyhow::Result<(
     let mut out = std::io::stdout().lock();
     match format {
         Format::Table => {
-            let clean = |batch| map_strings(batch, |text| shown(text).to_string());
+            let clean = |batch| map_strings(batch, |text| escaped(text).to_string());
             let batches: Vec<_> = batches.iter().map(clean).collect::<anyhow::Result<_>>()?;
             writeln!(out, "{}", pretty_format_batches(&batches)?)?;
         }

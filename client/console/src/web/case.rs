@@ -6,8 +6,8 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::{ChangeOptions, Client, NewRecord, Story};
+use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_ledger::shown::shown;
 use serde::Deserialize;
 
 use super::Shared;
@@ -45,7 +45,7 @@ pub(super) struct ReviewForm {
 }
 
 async fn story(client: &Client, params: &CaseParams) -> Result<Story, PageError> {
-    let subject = candor_records::subject(&params.id).map_err(anyhow::Error::msg)?;
+    let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
     Ok(client.story(&subject, params.contents.is_some()).await?)
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn timeline(user: User, Query(params): Query<CaseParams>) -> Pa
     let checkpoint = story.trail.checkpoint.as_ref();
     let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));
     render(&CasePage {
-        name: shown(&params.id).to_string(),
+        name: escaped(&params.id).to_string(),
         id: params.id,
         story: story.article()?,
         has_contents: params.contents.is_some(),
@@ -106,7 +106,7 @@ pub(super) async fn review(
     let fields = serde_json::json!({
         "action": form.action, "reviewer": form.reviewer.trim(), "prediction": prediction,
     });
-    let subject = candor_records::subject(&form.id).map_err(anyhow::Error::msg)?;
+    let subject = candor_records::parse_subject(&form.id).map_err(anyhow::Error::msg)?;
     let schema = candor_records::schema_of("review");
     let mut record = NewRecord::new(subject, "review", &schema, &fields.to_string())?;
     if !form.reason.trim().is_empty() {

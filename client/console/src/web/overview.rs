@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::extract::State;
-use candor_ledger::shown::shown;
+use candor_ledger::escape::escaped;
 
 use super::error::{PageResult, render};
 use super::session::User;
@@ -94,13 +94,13 @@ fn unaltered(console: &Console) -> Verdict {
             None,
         );
     }
-    for blamed in console.replica.client.blamed() {
+    for blamed in console.replica.client.endpoint_penalties() {
         verdict.passed = Some(false);
         "A node returned a response that failed verification.".clone_into(&mut verdict.answer);
         let endpoint = blamed.endpoint.as_deref().unwrap_or("unknown endpoint");
         let text = format!(
             "The response from {endpoint} was discarded: {}.",
-            shown(&blamed.last)
+            escaped(&blamed.last)
         );
         verdict.add_reason(text, None);
     }

@@ -62,7 +62,7 @@ pub(super) async fn hold(user: User, Form(form): Form<HoldForm>) -> Result<Redir
     let fields = serde_json::json!({
         "action": form.action, "approver": form.approver.trim(), "reason_code": reason,
     });
-    let subject = candor_records::subject(form.id.trim()).map_err(anyhow::Error::msg)?;
+    let subject = candor_records::parse_subject(form.id.trim()).map_err(anyhow::Error::msg)?;
     // Check that the case exists: a hold on a mistyped ID would protect nothing.
     user.client.auditlog(&subject.to_string()).await?;
     let schema = candor_records::schema_of("hold");

@@ -9,10 +9,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::http::HeaderValue;
 use bytes::Bytes;
 use candor_client::{
-    About, ChangeOptions, Client, Error, FieldsWithParameters, GetOptions, Lookup, SetOptions,
+    ChangeOptions, Client, Error, FieldsWithParameters, GetOptions, Lookup, Provenance, SetOptions,
 };
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Model, Told};
+use candor_ledger::entry::{Metadata, Model};
 use candor_ledger::fingerprint::Fingerprint;
 
 use crate::cache::single_flight::{Leader, SingleFlight};
@@ -28,7 +28,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct CachedResponse {
     pub(crate) media_type: HeaderValue,
     pub(crate) value: Bytes,
-    pub(crate) provenance: About,
+    pub(crate) provenance: Provenance,
 }
 
 /// The cache key of a call, with the state needed to store its response.
@@ -46,7 +46,7 @@ pub(crate) struct NewResponse<'a> {
     pub(crate) media_type: &'a str,
     /// The model name that the provider reported.
     pub(crate) observed: Option<String>,
-    pub(crate) metadata: Told,
+    pub(crate) metadata: Metadata,
 }
 
 /// The cache client, with request coalescing and model version tracking.
@@ -123,7 +123,7 @@ impl Cache {
         let Lookup::Hit(hit) = self.client.get(fields, options).await? else {
             return Ok(None);
         };
-        let provenance = hit.about().clone();
+        let provenance = hit.provenance().clone();
         let media_type = provenance.media_type.split(';').next().unwrap_or_default();
         let Ok(media_type) = HeaderValue::try_from(media_type) else {
             return Ok(None);
@@ -225,7 +225,7 @@ impl Cache {
 }
 
 /// Returns the age of a cached response in seconds.
-pub(crate) fn age(provenance: &About) -> u64 {
+pub(crate) fn age(provenance: &Provenance) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| now.as_secs());
     now.saturating_sub(provenance.written.as_seconds())

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_client::{ChangeOptions, Client, GetOptions, NewRecord, Repeats, WaitFor};
+use candor_client::{ChangeOptions, Client, Deduplicator, GetOptions, NewRecord, WaitFor};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
@@ -56,7 +56,7 @@ pub(crate) struct Recorder {
     last_check: Mutex<Option<(Instant, bool)>>,
     /// True if the last round failed.
     is_failing: AtomicBool,
-    duplicates: Mutex<Repeats>,
+    duplicates: Mutex<Deduplicator>,
 }
 
 /// A record that is about to be sent.
@@ -73,7 +73,7 @@ impl Recorder {
             journal,
             last_check: Mutex::new(None),
             is_failing: AtomicBool::new(false),
-            duplicates: Mutex::new(Repeats::new(client.clone())),
+            duplicates: Mutex::new(Deduplicator::new(client.clone())),
             client,
         }
     }
@@ -157,7 +157,7 @@ impl Recorder {
         match error {
             None => Ok(true),
             Some(error) => {
-                self.duplicates.lock().await.forget();
+                self.duplicates.lock().await.clear();
                 Err(error)
             }
         }
@@ -169,7 +169,7 @@ impl Recorder {
             return Ok(uncertain);
         }
         let records: Vec<_> = uncertain.iter().map(|item| item.record.clone()).collect();
-        let duplicates = self.duplicates.lock().await.find(&records).await;
+        let duplicates = self.duplicates.lock().await.find_duplicates(&records).await;
         let duplicates = duplicates.map_err(|error| error.to_string())?;
         let uncertain = uncertain.into_iter().zip(duplicates);
         let new = uncertain.filter_map(|(item, is_duplicate)| (!is_duplicate).then_some(item));
@@ -244,7 +244,7 @@ fn split(batches: &[PendingBatch], is_in_sync: bool) -> (Vec<Outgoing>, Vec<Outg
 }
 
 fn to_new_record(pending: &PendingRecord) -> Result<NewRecord, String> {
-    let subject = candor_records::subject(&pending.subject)?;
+    let subject = candor_records::parse_subject(&pending.subject)?;
     let schema = candor_records::schema_of(&pending.kind);
     let record = NewRecord::new(subject, &pending.kind, &schema, &pending.record);
     let mut record = record.map_err(|error| error.to_string())?;
@@ -276,7 +276,7 @@ fn dead_letter(pending: &PendingRecord) -> NewRecord {
     let digest = TaggedDigest::sha3(sha3_256(original.as_bytes())).to_string();
     let fallback_id = digest.trim_start_matches("sha3-256:").to_owned();
     let subject =
-        candor_records::subject(&pending.subject).unwrap_or(Subject::Decision(fallback_id));
+        candor_records::parse_subject(&pending.subject).unwrap_or(Subject::Decision(fallback_id));
     let record = json!({ "original": digest }).to_string();
     NewRecord::new(subject, "unfit", DEAD_LETTER_SCHEMA, &record)
         .expect("invariant: a record with only a digest is valid")

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
-use candor_client::About;
+use candor_client::Provenance;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::entry::Told;
+use candor_ledger::entry::Metadata;
 use candor_ledger::time::Micros;
 use serde_json::{Map, Value, json};
 use tokio::sync::OwnedSemaphorePermit;
@@ -61,7 +61,7 @@ pub(crate) struct Outcome {
     pub(crate) body: CapturedBody,
     pub(crate) parsed: ParsedResponse,
     /// The provenance of the response, if it came from the cache.
-    pub(crate) cached: Option<About>,
+    pub(crate) cached: Option<Provenance>,
 }
 
 impl CacheStatus {
@@ -111,7 +111,7 @@ pub(crate) fn initial_fields(
 
 impl Call {
     /// Adds the gateway's own response headers.
-    pub(crate) fn add_headers(&self, headers: &mut HeaderMap, cached: Option<&About>) {
+    pub(crate) fn add_headers(&self, headers: &mut HeaderMap, cached: Option<&Provenance>) {
         let mut set = |name: &'static str, value: &str| {
             if let Ok(value) = HeaderValue::try_from(value) {
                 headers.insert(name, value);
@@ -133,15 +133,15 @@ impl Call {
     }
 
     /// Builds the metadata to store with the cached response.
-    pub(crate) fn cache_metadata(&self, outcome: &Outcome) -> Told {
+    pub(crate) fn cache_metadata(&self, outcome: &Outcome) -> Metadata {
         let tokens = outcome.parsed.tokens;
-        Told {
+        Metadata {
             decision: Some(self.trace.decision.clone()),
             input_tokens: tokens.input,
             latency_ms: Some(millis(self.started.elapsed())),
             output_tokens: tokens.output,
             trace_id: Some(self.trace.trace_id.clone()),
-            ..Told::default()
+            ..Metadata::default()
         }
     }
 }

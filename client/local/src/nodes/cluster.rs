@@ -332,7 +332,7 @@ impl Cluster {
             .token(&principal.token)
             .policy(&self.policy)
             .misbehaviour_dir(&self.root)
-            .surroundings(client_environment(self.tls.as_ref())?);
+            .environment(client_environment(self.tls.as_ref())?);
         let order = self.nodes().filter(|node| *node >= first);
         let order = order.chain(self.nodes().filter(|node| *node < first));
         Ok(order.fold(builder, |builder, node| {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use candor_client::{Operator, Surroundings, TlsFiles};
+use candor_client::{Environment, Operator, TlsFiles};
 use candor_ledger::signature::SigningKeys;
 use candor_node::config::Config;
 use candor_node::keys::LOG_KEY_PATH;
@@ -110,7 +110,12 @@ impl Node {
     pub(crate) fn operator(&self, timeout: Duration) -> anyhow::Result<Operator> {
         let environment = client_environment(self.tls.as_ref())?;
         let (uri, token) = (self.uri(), Some(self.operator_token.as_str()));
-        Ok(Operator::within(environment, &uri, token, timeout)?)
+        Ok(Operator::with_environment(
+            environment,
+            &uri,
+            token,
+            timeout,
+        )?)
     }
 
     /// Returns the URI that clients connect to.
@@ -121,8 +126,8 @@ impl Node {
 }
 
 /// Builds the client environment for a local cluster.
-pub(crate) fn client_environment(tls: Option<&TlsFiles>) -> anyhow::Result<Surroundings> {
-    let environment = Surroundings::real();
+pub(crate) fn client_environment(tls: Option<&TlsFiles>) -> anyhow::Result<Environment> {
+    let environment = Environment::real();
     Ok(match tls {
         Some(files) => environment.with_tls(files.clone())?,
         None => environment,

@@ -262,7 +262,7 @@ fn every_response_refers_to_the_entry_that_backs_it() {
 
 #[test]
 fn a_lookup_refers_to_its_own_entry() {
-    let about = About {
+    let about = Provenance {
         fingerprint: Fingerprint::parse(&"9f".repeat(32)).unwrap(),
         version: 2,
         media_type: "text/plain".to_owned(),

@@ -144,7 +144,7 @@ async fn a_get_of_an_unsealed_write_waits_for_the_seal_or_reports_a_timeout() {
         panic!("the write was lost");
     };
     assert_eq!(&verified.value()[..], name.as_bytes());
-    assert!(verified.about().as_of.size.covers(write_seq));
+    assert!(verified.provenance().as_of.size.covers(write_seq));
     println!("waited {:.1?} for the seal", started.elapsed());
 
     cluster.settle().await.unwrap();

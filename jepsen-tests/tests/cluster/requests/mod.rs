@@ -6,10 +6,10 @@
     reason = "test"
 )]
 
+mod cache_guide;
 mod idempotency;
 mod invalidated;
 mod patterns;
 mod point_in_time;
 pub mod raw;
-mod readme;
 mod reads;

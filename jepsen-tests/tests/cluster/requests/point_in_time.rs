@@ -39,7 +39,7 @@ fn clients(cluster: &Cluster) -> [Client; 4] {
 async fn observation(client: &Client, about: &FingerprintFields) -> Observation {
     let result = client.get(about, GetOptions::default()).await.unwrap();
     let (seq, result) = match result {
-        Lookup::Hit(hit) => (hit.about().read_seq, Ok(hit.into_value().to_vec())),
+        Lookup::Hit(hit) => (hit.provenance().read_seq, Ok(hit.into_value().to_vec())),
         Lookup::Miss(missed) => (missed.seq, Err(missed.reason)),
     };
     let read = client.receipt(seq).await.unwrap();

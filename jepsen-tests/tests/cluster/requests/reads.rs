@@ -162,7 +162,7 @@ fn check(reader: usize, name: usize, response: &Lookup) -> CompletedGet {
     let (id, hit) = match response {
         Lookup::Hit(verified) => {
             assert_eq!(&verified.value()[..], name.to_string().as_bytes());
-            (verified.about().request_id, true)
+            (verified.provenance().request_id, true)
         }
         Lookup::Miss(missed) => (missed.entry.request_id.unwrap(), false),
     };

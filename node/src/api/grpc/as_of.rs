@@ -10,7 +10,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Entry, ReadAsOf, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{self, Effective, Operation, Past, PastError, PastTeller};
+use candor_ledger::rules::{self, Effective, Operation, Past, PastBuilder, PastError};
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::cache_v1::get_as_of_request::AsOf;
@@ -178,14 +178,14 @@ impl<E: Env> Api<E> {
             next = self.entry(seq)?.subject_prev;
             self.yield_periodically(call, &mut read).await?;
         }
-        let mut replay = PastTeller::new(size, point.time);
+        let mut replay = PastBuilder::new(size, point.time);
         for seq in before.into_iter().rev() {
             replay.event(&self.entry(seq)?).map_err(replay_error)?;
             self.yield_periodically(call, &mut read).await?;
         }
         let superseded_at = match replay.model() {
             None => None,
-            Some(model) => records::model_gave_way(&*self.ledger.state.read(), tenant, model)?,
+            Some(model) => records::model_superseded_by(&*self.ledger.state.read(), tenant, model)?,
         };
         let superseded_at = superseded_at.filter(|seq| size.covers(*seq));
         let superseded_at = superseded_at.map(|seq| self.entry(seq)).transpose()?;

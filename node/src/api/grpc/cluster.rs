@@ -32,7 +32,7 @@ use crate::cluster::peers::addresses;
 use crate::commit::applied::cosigners;
 use crate::commit::apply::log_keys;
 use crate::commit::consensus::Role;
-use crate::commit::shelf::Stage;
+use crate::commit::snapshots::Stage;
 use crate::data::store::DamageKind;
 use crate::env::{Disk as _, Env};
 use crate::error::{ApiError, ErrorCode};
@@ -216,7 +216,7 @@ impl<E: Env> Api<E> {
     fn signed_changes(&self, from: Seq) -> Result<(Vec<Bytes>, bool), ApiError> {
         let reader = &self.ledger.reader;
         let mut receipts = Vec::new();
-        let sizes = reader.checkpoints_for_good().into_iter();
+        let sizes = reader.permanent_checkpoints().into_iter();
         for size in sizes.filter(|size| size.covers(from)) {
             let changes = reader.changes_sealed_at(size)?;
             if changes.is_empty() {

@@ -10,7 +10,7 @@ use super::Api;
 use crate::cluster::keys::LOG_KEY_PATH;
 use crate::cluster::monitors::recovery;
 use crate::commit::clock::ClockVerdict;
-use crate::commit::shelf::Stage;
+use crate::commit::snapshots::Stage;
 use crate::data::storage::{Pace, Room};
 use crate::data::store::{DamageKind, ledger_damage};
 use crate::env::{Disk as _, Env};

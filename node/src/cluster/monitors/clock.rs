@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{leads, transfer_leadership};
 use crate::cluster::members::Cluster;
-use crate::commit::clock::{ASK_EVERY, ClockVerdict, ClockView, Clocks};
+use crate::commit::clock::{ClockVerdict, ClockView, Clocks, POLL_INTERVAL};
 use crate::commit::clock_step::Reading;
 use crate::env::Env;
 use crate::error::describe_unreachable;
@@ -90,7 +90,7 @@ pub async fn watch_clocks<E: Env>(
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(ASK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             // A new leader needs a verdict before it timestamps anything, so poll immediately.
             Ok(()) = leadership.changed() => {}
         }

@@ -17,7 +17,7 @@ use candor_proto::raft_v1::{
     SettleResponse, cosign_response,
 };
 use candor_proto::tls::{Stream, Tls, host_of};
-use candor_proto::whole::Whole;
+use candor_proto::unary::UnaryChannel;
 use hyper_util::rt::TokioIo;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +28,7 @@ use tonic_types::StatusExt as _;
 use super::append_stream::AppendStream;
 use super::{HandshakeState, MESSAGE_LEN_MAX, Reports, WINDOW, lock};
 use crate::commit::consensus::{PeerError, PeerTransport, RaftCall};
-use crate::commit::sealer::{AskCosign, COSIGN_TIMEOUT, CosignAnswer};
+use crate::commit::sealer::{COSIGN_TIMEOUT, CosignClient, CosignOutcome};
 use crate::env::Env;
 use crate::error::ErrorCode;
 
@@ -92,7 +92,7 @@ pub(super) enum Lane {
 #[derive(Clone)]
 struct Connection {
     address: String,
-    client: PeerServiceClient<Whole>,
+    client: PeerServiceClient<UnaryChannel>,
     append_stream: Arc<AppendStream>,
     session: Arc<tokio::sync::Mutex<Option<Bytes>>>,
     /// The time of the peer's last response, or of the connection's creation.
@@ -197,7 +197,7 @@ impl<E: Env> Peers<E> {
         to: Source<'_>,
         lane: Lane,
         timeout: Duration,
-        call: impl Fn(PeerServiceClient<Whole>, Bytes) -> F,
+        call: impl Fn(PeerServiceClient<UnaryChannel>, Bytes) -> F,
     ) -> Result<T, Status>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
@@ -297,7 +297,7 @@ impl<E: Env> Peers<E> {
             }
         }));
         let append_stream = Arc::new(AppendStream::new(channel.clone()));
-        let client = PeerServiceClient::new(Whole(channel))
+        let client = PeerServiceClient::new(UnaryChannel(channel))
             .max_decoding_message_size(MESSAGE_LEN_MAX)
             .max_encoding_message_size(MESSAGE_LEN_MAX);
         Ok(Connection {
@@ -433,8 +433,13 @@ impl<E: Env> PeerTransport for Peers<E> {
     }
 }
 
-impl<E: Env> AskCosign for Peers<E> {
-    async fn cosign(&self, member: NodeId, size: TreeSize, root: NodeHash) -> Option<CosignAnswer> {
+impl<E: Env> CosignClient for Peers<E> {
+    async fn cosign(
+        &self,
+        member: NodeId,
+        size: TreeSize,
+        root: NodeHash,
+    ) -> Option<CosignOutcome> {
         let response = self
             .call_in_session(
                 Source::member(member.0),
@@ -456,14 +461,14 @@ impl<E: Env> AskCosign for Peers<E> {
             .await
             .ok()?;
         match response.answer? {
-            cosign_response::Answer::NotYet(_) => Some(CosignAnswer::NotYet),
+            cosign_response::Answer::NotYet(_) => Some(CosignOutcome::NotYet),
             cosign_response::Answer::Differs(differs) => {
                 let root = <[u8; 32]>::try_from(&differs.root[..]).ok()?;
-                Some(CosignAnswer::Differs(NodeHash(root)))
+                Some(CosignOutcome::Differs(NodeHash(root)))
             }
-            cosign_response::Answer::Line(line) => {
-                NoteSignature::parse(&line).ok().map(CosignAnswer::Cosigned)
-            }
+            cosign_response::Answer::Line(line) => NoteSignature::parse(&line)
+                .ok()
+                .map(CosignOutcome::Cosigned),
         }
     }
 }

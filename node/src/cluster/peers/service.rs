@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::sessions::{PeerHandler, Sessions, log_rejection, reject_client};
 use super::{HandshakeState, files};
-use crate::commit::sealer::CosignAnswer;
+use crate::commit::sealer::CosignOutcome;
 use crate::data::store::LedgerReader;
 use crate::env::Env;
 
@@ -138,12 +138,12 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
             .node
             .cosign(TreeSize(request.size), NodeHash(root))?
         {
-            CosignAnswer::Cosigned(line) => cosign_response::Answer::Line(line.to_string()),
-            CosignAnswer::Differs(root) => cosign_response::Answer::Differs(Differs {
+            CosignOutcome::Cosigned(line) => cosign_response::Answer::Line(line.to_string()),
+            CosignOutcome::Differs(root) => cosign_response::Answer::Differs(Differs {
                 root: Bytes::copy_from_slice(&root.0),
             }),
-            CosignAnswer::NotYet => cosign_response::Answer::NotYet(NotYet { size: 0 }),
-            CosignAnswer::Passed => {
+            CosignOutcome::NotYet => cosign_response::Answer::NotYet(NotYet { size: 0 }),
+            CosignOutcome::Passed => {
                 return Err(Status::failed_precondition(
                     "this node already has a newer checkpoint",
                 ));

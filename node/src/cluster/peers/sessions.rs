@@ -14,7 +14,7 @@ use tonic::metadata::MetadataMap;
 use super::admission::{Access, ClaimedMember, access_of, not_a_member, require_node_certificate};
 use super::lock;
 use crate::commit::consensus::RaftCall;
-use crate::commit::sealer::CosignAnswer;
+use crate::commit::sealer::CosignOutcome;
 use crate::error::{ApiError, ErrorCode};
 
 /// Maximum number of sessions: enough for each lane of each peer, plus some stale ones.
@@ -57,7 +57,7 @@ pub trait PeerHandler: Send + Sync + 'static {
     ///
     /// # Errors
     /// If this node must not cosign.
-    fn cosign(&self, size: TreeSize, root: NodeHash) -> Result<CosignAnswer, Status>;
+    fn cosign(&self, size: TreeSize, root: NodeHash) -> Result<CosignOutcome, Status>;
     /// Handles a forwarded client request as the leader.
     fn forwarded(
         &self,

@@ -24,7 +24,7 @@ use crate::cluster::peers::{FETCH_TIMEOUT, Page, Peers, Source, addresses};
 use crate::commit::applied::Replica;
 use crate::commit::apply::log_keys;
 use crate::commit::consensus::members_of;
-use crate::commit::shelf::{Offer, Shelf, Stage};
+use crate::commit::snapshots::{Offer, SnapshotRegistry, Stage};
 use crate::data::store::{LedgerReader, StoreError};
 use crate::env::{Disk, Env};
 
@@ -92,7 +92,7 @@ pub struct Fetcher<E: Env, S> {
     /// This node's ID.
     pub node: u64,
     /// Provides the offers and receives progress updates.
-    pub shelf: Shelf,
+    pub shelf: SnapshotRegistry,
     /// The local ledger.
     pub reader: LedgerReader<E::Disk>,
     /// Provides the known keys and members. See [`roster_provider`].

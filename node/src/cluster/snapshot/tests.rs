@@ -19,7 +19,7 @@ use super::install;
 use super::purge::Schedule;
 use crate::commit::consensus::{LogPos, Receiving, Snapshots as _};
 use crate::commit::manifest::{FILE, Manifest};
-use crate::commit::shelf::{GRACE, Shelf, Stage, TOLD_WITHIN};
+use crate::commit::snapshots::{GRACE, INSTALL_NOTICE_TIMEOUT, SnapshotRegistry, Stage};
 use crate::data::wal::{Limits, Wal};
 use crate::env::Env as _;
 use crate::env::sim::{SimDisk, SimEnv};
@@ -101,7 +101,7 @@ fn a_manifest_round_trips_and_any_corruption_is_detected() {
 #[test]
 fn a_snapshot_is_offered_once_both_markers_have_reached_it() {
     let disk = SimDisk::new();
-    let shelf = Shelf::load(&disk, None, TreeSize(0)).unwrap();
+    let shelf = SnapshotRegistry::load(&disk, None, TreeSize(0)).unwrap();
     let newest = || shelf.newest_manifest().map(|newest| newest.at);
     for size in [8, 16, 24] {
         shelf.sealed(manifest(size));
@@ -119,7 +119,7 @@ fn a_snapshot_is_offered_once_both_markers_have_reached_it() {
     // A start loads the stored manifest, unless its marker is behind it.
     manifest(24).store(&disk, FILE).unwrap();
     for (applied, is_loaded) in [(23, false), (24, true)] {
-        let shelf = Shelf::load(&disk, Some(pos(applied)), TreeSize(40)).unwrap();
+        let shelf = SnapshotRegistry::load(&disk, Some(pos(applied)), TreeSize(40)).unwrap();
         assert_eq!(shelf.newest_manifest().is_some(), is_loaded);
     }
 }
@@ -143,7 +143,7 @@ fn the_log_is_purged_up_to_the_snapshot_of_the_previous_purge() {
 #[tokio::test(start_paused = true)]
 async fn the_log_is_retained_until_a_member_has_had_time_to_catch_up() {
     let disk = SimDisk::new();
-    let shelf = Shelf::load(&disk, None, TreeSize(0)).unwrap();
+    let shelf = SnapshotRegistry::load(&disk, None, TreeSize(0)).unwrap();
     let fetching = Some(Receiving::Fetching { done: 0, total: 9 });
     shelf.sent(4, pos(30), fetching);
     shelf.sent(5, pos(20), fetching);
@@ -161,11 +161,11 @@ async fn the_log_is_retained_until_a_member_has_had_time_to_catch_up() {
 async fn a_node_restarts_to_install_only_after_the_leader_knows_or_stops_polling() {
     let disk = SimDisk::new();
     for leader_polls in [true, false] {
-        let shelf = Shelf::load(&disk, None, TreeSize(0)).unwrap();
+        let shelf = SnapshotRegistry::load(&disk, None, TreeSize(0)).unwrap();
         let offer = manifest(40);
         shelf.offered(1, offer.at, Some(Bytes::from(offer.encode())));
         shelf.tell(|progress| progress.stage = Stage::Installing);
-        let early = tokio::time::timeout(TOLD_WITHIN / 2, shelf.ready()).await;
+        let early = tokio::time::timeout(INSTALL_NOTICE_TIMEOUT / 2, shelf.ready()).await;
         assert!(
             early.is_err(),
             "the node restarted without notifying the leader"
@@ -175,14 +175,14 @@ async fn a_node_restarts_to_install_only_after_the_leader_knows_or_stops_polling
             assert_eq!(shelf.offered(1, offer.at, None), Receiving::Installing);
         }
         shelf.ready().await;
-        assert_eq!(before.elapsed() < TOLD_WITHIN, leader_polls);
+        assert_eq!(before.elapsed() < INSTALL_NOTICE_TIMEOUT, leader_polls);
     }
 }
 
 #[test]
 fn a_receiver_reports_its_progress_on_the_polled_snapshot() {
     let disk = SimDisk::new();
-    let shelf = Shelf::load(&disk, None, TreeSize(0)).unwrap();
+    let shelf = SnapshotRegistry::load(&disk, None, TreeSize(0)).unwrap();
     let poll = |size: u64, offer: bool| {
         let manifest = manifest(size);
         let bytes = offer.then(|| Bytes::from(manifest.encode()));

@@ -56,7 +56,8 @@ impl<E: Env> Verifier<E> {
                 }
             }
             let Some(next) = self.repair_from_peers(pass, &walk, until).await? else {
-                self.repairer.note_differing(&walk, own.as_deref(), until);
+                self.repairer
+                    .report_mismatches(&walk, own.as_deref(), until);
                 return Ok(false);
             };
             walk = next;

@@ -39,7 +39,7 @@ impl<E: Env> Verifier<E> {
             }
         };
         pass.left += 1;
-        let new = self.repairer.note_log(&file, offset, &problem);
+        let new = self.repairer.report_log_damage(&file, offset, &problem);
         let is_new = new.is_some();
         pass.found.extend(new);
         if self.config.heal && wal.leave(walk.segment()).await.is_ok() {

@@ -5,8 +5,8 @@ use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{
-    self, Content, KeysChange, LogKeys, Member, MemberChange, Model, Params, ParamsChange,
-    RulesChange, SemanticMatch, Subject, Told, Verdict,
+    self, Content, KeysChange, LogKeys, Member, MemberChange, Metadata, Model, Params,
+    ParamsChange, RulesChange, SemanticMatch, Subject, Verdict,
 };
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
@@ -341,7 +341,7 @@ fn read_exact(input: &mut Reader<'_>) -> Result<ExactFields, Malformed> {
     })
 }
 
-fn write_metadata(out: &mut Writer, metadata: &Told) {
+fn write_metadata(out: &mut Writer, metadata: &Metadata) {
     for text in [
         &metadata.decision,
         &metadata.observed_model_version,
@@ -361,8 +361,8 @@ fn write_metadata(out: &mut Writer, metadata: &Told) {
     }
 }
 
-fn read_metadata(input: &mut Reader<'_>) -> Result<Told, Malformed> {
-    Ok(Told {
+fn read_metadata(input: &mut Reader<'_>) -> Result<Metadata, Malformed> {
+    Ok(Metadata {
         decision: input.option(Reader::text)?,
         observed_model_version: input.option(Reader::text)?,
         trace_id: input.option(Reader::text)?,

@@ -3,8 +3,8 @@
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{
-    self, ClusterId, KeysChange, LogKeys, Member, MemberChange, Model, Params, ParamsChange,
-    RulesChange, SemanticMatch, Subject, Told, Verdict,
+    self, ClusterId, KeysChange, LogKeys, Member, MemberChange, Metadata, Model, Params,
+    ParamsChange, RulesChange, SemanticMatch, Subject, Verdict,
 };
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::{NodeId, RequestId, TreeSize};
@@ -49,7 +49,7 @@ fn operations() -> Vec<Operation> {
         parameters: "{\"a\":1}".to_owned(),
         hardware_class: "cpu".to_owned(),
     };
-    let told = Told {
+    let told = Metadata {
         decision: Some("d-1".to_owned()),
         input_tokens: Some(3),
         latency_ms: Some(u64::MAX),
@@ -59,7 +59,7 @@ fn operations() -> Vec<Operation> {
         person: Some(TaggedDigest::sha3([5; 32])),
         trace_id: Some("t".to_owned()),
     };
-    let set = |fields, told: Told, semantic| {
+    let set = |fields, told: Metadata, semantic| {
         Operation::Set(Box::new(Set {
             fields,
             output_hash: [2; 32],
@@ -88,7 +88,7 @@ fn operations() -> Vec<Operation> {
             fingerprint: Fingerprint([1; 32]),
             semantic: Some(semantic.clone()),
         }),
-        set(FingerprintFields::Exact(exact()), Told::default(), None),
+        set(FingerprintFields::Exact(exact()), Metadata::default(), None),
         set(
             FingerprintFields::Semantic(exact()),
             told.clone(),

@@ -60,14 +60,14 @@ fn a_node_cosigns_no_checkpoint_older_than_the_newest_it_knows() {
 
     // The next seal has no checkpoint yet, so this one is still the newest.
     ledger.put_checkpoint(&older, &older.text()).unwrap();
-    assert!(matches!(cosign(&older), CosignResponse::Cosigned(_)));
+    assert!(matches!(cosign(&older), CosignOutcome::Cosigned(_)));
     ledger.put_checkpoint(&newer, &newer.text()).unwrap();
-    assert_eq!(cosign(&older), CosignResponse::Passed);
-    assert!(matches!(cosign(&newer), CosignResponse::Cosigned(_)));
+    assert_eq!(cosign(&older), CosignOutcome::Passed);
+    assert!(matches!(cosign(&newer), CosignOutcome::Cosigned(_)));
     // A different root is still reported, because one of the two nodes has diverged.
     let other = Checkpoint {
         root: newer.root,
         ..older.clone()
     };
-    assert_eq!(cosign(&other), CosignResponse::Differs(older.root));
+    assert_eq!(cosign(&other), CosignOutcome::Differs(older.root));
 }

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use candor_ledger::digest::{ChainHash, TaggedDigest, sha3_256};
-use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Told};
+use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Metadata};
 use candor_ledger::fingerprint::{ExactFields, FingerprintFields};
 use candor_ledger::ids::{NodeId, RequestId, TreeSize};
 use candor_ledger::rules::{
@@ -131,7 +131,7 @@ fn items(at: u64, now: Micros) -> Vec<Item> {
         output_len: 2,
         media_type: "text/plain".to_owned(),
         ttl_ms: 2_000 + at % 7 * 1_000,
-        told: Told::default(),
+        told: Metadata::default(),
         semantic: None,
     }));
     let get = Operation::Get(Get {

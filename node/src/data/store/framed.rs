@@ -53,5 +53,3 @@ pub(crate) fn decode(bytes: &[u8], magic: [u8; 8], format: u32) -> Result<Reader
     file.finish()?;
     Ok(Reader::new("body", body))
 }
-
-pub(crate) use self::FrameError as NoBody;

@@ -213,7 +213,8 @@ async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, u64) {
             has || wanted,
             "the missing value would never be fetched {at:?}"
         );
-        let shelf = Shelf::load(disk, opened.marker.last_applied, TreeSize(grown)).unwrap();
+        let shelf =
+            SnapshotRegistry::load(disk, opened.marker.last_applied, TreeSize(grown)).unwrap();
         assert!(shelf.newest_manifest().is_some(), "{at:?}");
     }
     log.wal.close().await;

@@ -42,7 +42,7 @@ async fn run_node(disk: &SimDisk, until: u64, timeline: &mut Timeline) {
         ..
     } = Ledger::open(disk.clone()).unwrap();
     let mut log = log_of(disk).await;
-    let shelf = Shelf::load(disk, marker.last_applied, marker.size).unwrap();
+    let shelf = SnapshotRegistry::load(disk, marker.last_applied, marker.size).unwrap();
     let next = ledger.size().0 + 1;
     let stored = log.from(next).last().map_or(next - 1, |last| last.index);
     for index in next..=until {
@@ -100,7 +100,7 @@ async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, Option<u64
         "{at:?}"
     );
     if purged.is_some() {
-        let shelf = Shelf::load(disk, marker.last_applied, marker.size).unwrap();
+        let shelf = SnapshotRegistry::load(disk, marker.last_applied, marker.size).unwrap();
         let newest = shelf.newest_manifest().map(|newest| newest.at);
         assert!(newest >= purged, "{at:?}: {newest:?} for {purged:?}");
     }

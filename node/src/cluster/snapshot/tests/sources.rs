@@ -20,7 +20,7 @@ use crate::cluster::snapshot::fetch::{Fetcher, Sources};
 use crate::cluster::snapshot::roster::Roster;
 use crate::cluster::snapshot::{incoming, install};
 use crate::commit::consensus::membership_of;
-use crate::commit::shelf::Progress;
+use crate::commit::snapshots::Progress;
 use crate::data::store::{Ledger, Opened};
 use crate::env::Disk as _;
 use crate::env::sim::{SimDisk, SimEnv};
@@ -234,7 +234,7 @@ async fn receive(
     offer: &Manifest,
     fakes: &Arc<FakeSources>,
 ) -> Progress {
-    let shelf = Shelf::load(disk, opened.marker.last_applied, TreeSize(OLD)).unwrap();
+    let shelf = SnapshotRegistry::load(disk, opened.marker.last_applied, TreeSize(OLD)).unwrap();
     let bytes = Bytes::from(offer.encode());
     assert!(matches!(
         shelf.offered(8, offer.at, Some(bytes)),

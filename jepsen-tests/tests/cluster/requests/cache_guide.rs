@@ -1,4 +1,4 @@
-//! The first example that people copy, as it stands in the README.
+//! Runs the Rust example of the cache guide verbatim.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn response(request: &str, model_calls: &AtomicU32) -> String {
 }
 
 #[rustfmt::skip]
-#[expect(clippy::duration_suboptimal_units, reason = "as it stands in the README")]
+#[expect(clippy::duration_suboptimal_units, reason = "verbatim from the guide")]
 async fn example(client: &Client, request: String, model_calls: &AtomicU32) -> Result<String, Error> {
     let call_llm = async |request: &String| Ok::<_, Error>(response(request, model_calls));
 // The whole JSON request counts, so another `max_tokens` never gets this answer.
@@ -31,13 +31,13 @@ client.set_attested(&fields, &output, Duration::from_secs(3600)).await?;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_readme_s_example_never_gives_a_request_the_answer_of_another_max_tokens() {
-    let readme = include_str!("../../../../README.md");
-    let code = readme
+async fn the_guides_example_never_serves_a_response_made_with_another_max_tokens() {
+    let guide = include_str!("../../../../docs/guides/cache.md");
+    let code = guide
         .split("```")
         .find_map(|part| part.strip_prefix("rust\n"));
-    let copied = include_str!("readme.rs").contains(code.unwrap());
-    assert!(copied, "the README has another example: copy it here");
+    let copied = include_str!("cache_guide.rs").contains(code.unwrap());
+    assert!(copied, "the guide has another example: copy it here");
     let of_sdk = include_str!("../../../../client/src/lib.rs");
     assert!(
         of_sdk.contains("//! let fields = FieldsWithParameters::of_request(request, "),
