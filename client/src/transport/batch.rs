@@ -7,7 +7,7 @@ use std::time::Duration;
 use candor_ledger::ids::RequestId;
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::ItemError;
-use candor_proto::{ErrorCode, error_metadata};
+use candor_proto::{Effect, ErrorCode, error_metadata};
 use tokio::time::Instant;
 
 use crate::error::{Error, VerificationError};
@@ -47,6 +47,8 @@ impl Inner {
         let mut pending: Round = (0..count)
             .map(|index| (index, self.ids.generate(&self.env)))
             .collect();
+        // The items that an attempt may have applied, with the id of that attempt.
+        let mut unconfirmed = BTreeMap::new();
         let mut backoff = Backoff::default();
         let (mut is_first, mut last) = (true, String::new());
         while !pending.is_empty() {
@@ -72,10 +74,16 @@ impl Inner {
             for ((index, id), outcome) in pending.into_iter().zip(result.value) {
                 match outcome {
                     ItemOutcome::Done(outcome) => {
+                        unconfirmed.remove(&index);
                         done.insert(index, outcome);
                     }
                     ItemOutcome::NotAdmitted(error) => {
-                        let unknown = result.tried_before && kind == CallKind::Change;
+                        let effect = ErrorCode::parse(&error.code).map(ErrorCode::effect);
+                        let may_be_applied = result.tried_before || effect == Some(Effect::Unknown);
+                        let unknown = may_be_applied && kind == CallKind::Change;
+                        if unknown {
+                            unconfirmed.insert(index, id);
+                        }
                         last.clone_from(&error.message);
                         match self.next_id(&error, id, unknown || !is_first) {
                             Ok(id) => retries.push((index, id)),
@@ -99,6 +107,11 @@ impl Inner {
             .into_iter()
             .map(|(index, _)| (index, Err(Error::Unavailable { last: last.clone() })));
         done.extend(unfinished);
+        for (index, request_id) in unconfirmed {
+            if let Some(Err(error)) = done.get_mut(&index) {
+                mark_unknown(error, request_id);
+            }
+        }
         done.into_values().collect()
     }
 
@@ -161,6 +174,14 @@ pub(crate) fn done<T>(
             Ok(ItemOutcome::Done(Err(Error::Withheld { write_seq })))
         }
         Err(error) => Err(error),
+    }
+}
+
+/// Replaces an error that would tell the caller that nothing was applied.
+fn mark_unknown(error: &mut Error, request_id: RequestId) {
+    if !matches!(error, Error::OutcomeUnknown { .. } | Error::Misbehaviour(_)) {
+        let last = error.to_string();
+        *error = Error::OutcomeUnknown { request_id, last };
     }
 }
 

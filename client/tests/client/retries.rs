@@ -304,6 +304,21 @@ async fn batch_items_are_retried_independently() {
 }
 
 #[tokio::test]
+async fn a_batch_item_that_may_have_been_applied_is_never_reported_as_failed() {
+    for later in [ErrorCode::QueueFull, ErrorCode::PermissionDenied] {
+        let (cluster, client) = with_paris().await;
+        let mut codes = [ErrorCode::OutcomeUnknown].into_iter();
+        lock(&cluster).gate = Some(Box::new(move |cluster, method, _| {
+            (method == "set").then(|| cluster.refused(codes.next().unwrap_or(later)))
+        }));
+        let item = SetItem::new(&fields("applied?"), "x", HOUR).unwrap();
+        let timeout = Some(Duration::from_millis(500));
+        let mut outcomes = client.set_batch(vec![item], None, timeout).await.unwrap();
+        assert_code(outcomes.remove(0), "OUTCOME_UNKNOWN");
+    }
+}
+
+#[tokio::test]
 async fn a_batch_retries_a_full_queue_until_its_deadline_and_reports_why() {
     let cluster = MockCluster::new(&keys()).shared();
     let endpoints = [mock::serve(&cluster).await];
