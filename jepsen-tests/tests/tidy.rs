@@ -14,7 +14,7 @@ mod links;
 mod modules;
 
 /// The workspace crates that each workspace crate may have as normal dependencies.
-const DIRECTION: [(&str, &[&str]); 16] = [
+const DIRECTION: [(&str, &[&str]); 17] = [
     ("candor-mock-upstream", &[]),
     ("candor-proto", &[]),
     ("candor-verify", &[]),
@@ -30,9 +30,14 @@ const DIRECTION: [(&str, &[&str]); 16] = [
         &["candor-client", "candor-ledger", "candor-records"],
     ),
     (
+        "candor-journal",
+        &["candor-client", "candor-ledger", "candor-records"],
+    ),
+    (
         "candor-gateway",
         &[
             "candor-client",
+            "candor-journal",
             "candor-ledger",
             "candor-mock-upstream",
             "candor-records",
@@ -40,7 +45,12 @@ const DIRECTION: [(&str, &[&str]); 16] = [
     ),
     (
         "candor-python",
-        &["candor-client", "candor-ledger", "candor-records"],
+        &[
+            "candor-client",
+            "candor-journal",
+            "candor-ledger",
+            "candor-records",
+        ],
     ),
     (
         "candor-local",

@@ -1,14 +1,10 @@
 //! Names from earlier releases, which keep working.
 
-use std::io;
-use std::path::Path;
-
 #[cfg(feature = "mock")]
 pub use candor_mock_upstream::MockResponse as Repeated;
 
 use crate::config::{CacheMode, Config};
 pub use crate::journal::Backlog as Left;
-use crate::journal::{Backlog, Journal};
 use crate::price::{Money, Price};
 
 /// Runs [`candor_mock_upstream::serve`].
@@ -30,18 +26,6 @@ impl Config {
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), String> {
         self.validate()
-    }
-}
-
-impl Journal {
-    #[doc(hidden)]
-    pub fn left_in(folder: &Path) -> io::Result<Backlog> {
-        Self::read_backlog(folder)
-    }
-
-    #[doc(hidden)]
-    pub fn left(&self) -> Backlog {
-        self.backlog()
     }
 }
 

@@ -2,31 +2,27 @@
 
 use std::future::Future;
 use std::path::PathBuf;
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use candor_client::{
     ChangeOptions, Client, ClientBuilder, Config, Environment, Error, FieldsWithParameters,
-    GetOptions, Lookup, NewRecord, Search, TlsFiles, WaitFor,
+    GetOptions, Lookup, Search, TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use pyo3::IntoPyObjectExt as _;
-use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use pyo3_async_runtimes::{TaskLocals, generic};
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
-use crate::errors::to_exception;
+use crate::call::{self, Call};
+use crate::errors::{field_error, to_exception};
 use crate::fields::Fields;
-use crate::process::{self, PerProcess, ProcessRuntime};
+use crate::process::{self, PerProcess};
+use crate::records::{self, RawRecord, parse_subject};
 use crate::results::{AuditTrail, Recorded, SearchPage, Value};
-
-/// The interval at which a blocking call checks for signals such as Ctrl-C.
-const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A connection to a cluster, with a separate SDK client for each process.
 #[pyclass(frozen, module = "candor")]
@@ -36,16 +32,6 @@ pub(crate) struct Connection {
     is_async: bool,
     client: PerProcess<Client>,
 }
-
-/// A record as Python passes it: subject, kind, schema, fields as JSON, and the role, media type
-/// and bytes of each content.
-type RawRecord = (
-    String,
-    String,
-    String,
-    String,
-    Vec<(String, String, Vec<u8>)>,
-);
 
 #[pymethods]
 impl Connection {
@@ -165,36 +151,24 @@ impl Connection {
         })
     }
 
-    /// Adds records. Returns a `Recorded` or an exception object for each one.
+    /// Adds records. Returns a `Recorded` or an exception object for each one. `unconfirmed` has,
+    /// for each record, the request ID of an earlier attempt whose outcome is unknown.
     fn add<'py>(
         &self,
         py: Python<'py>,
         records: Vec<RawRecord>,
+        unconfirmed: Vec<Option<String>>,
         sealed: bool,
+        deduplicate: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
         let wait_for = (!sealed).then_some(WaitFor::Committed);
         self.run(py, async move |client: Client| {
-            let (mut valid, mut invalid) = (Vec::new(), Vec::new());
-            for raw in records {
-                match to_new_record(raw) {
-                    Ok(record) => {
-                        valid.push(record);
-                        invalid.push(None);
-                    }
-                    Err(error) => invalid.push(Some(error)),
-                }
-            }
             let options = ChangeOptions {
                 wait_for,
                 ..ChangeOptions::default()
             };
-            let mut outcomes = client.add_records(valid, options).await.into_iter();
-            let invalid = invalid.into_iter();
-            let outcomes = invalid.filter_map(|invalid| match invalid {
-                Some(error) => Some(Outcome(Err(error))),
-                None => outcomes.next().map(Outcome),
-            });
-            Ok(outcomes.collect::<Vec<_>>())
+            let outcomes = records::add(&client, records, unconfirmed, deduplicate, options).await;
+            Ok(outcomes.into_iter().map(Outcome).collect::<Vec<_>>())
         })
     }
 
@@ -269,7 +243,7 @@ impl Connection {
 
 impl Connection {
     /// Returns the client of the current process.
-    fn client(&self, py: Python<'_>) -> PyResult<Client> {
+    pub(crate) fn client(&self, py: Python<'_>) -> PyResult<Client> {
         let make = || {
             let runtime = process::handle()?;
             let _guard = runtime.enter();
@@ -300,49 +274,12 @@ impl Connection {
     {
         let call = call(self.client(py)?);
         if self.is_async {
-            let call = async move {
-                let result = call.await;
-                result.map_err(|error| Python::attach(|py| to_exception(py, &error)))
-            };
-            let locals = TaskLocals::with_running_loop(py)?.copy_context(py)?;
-            return generic::future_into_py_with_locals::<ProcessRuntime, _, T>(py, locals, call);
+            return py
+                .import("candor._asyncio")?
+                .call_method1("wait", (Call::new(call),));
         }
-        let result = wait(py, call)?.map_err(|error| to_exception(py, &error))?;
+        let result = call::wait(py, call)?.map_err(|error| to_exception(py, &error))?;
         result.into_bound_py_any(py)
-    }
-}
-
-/// Waits with the GIL released. Aborts the call if a signal handler raises.
-fn wait<T, F>(py: Python<'_>, call: F) -> PyResult<Result<T, Error>>
-where
-    T: Send + 'static,
-    F: Future<Output = Result<T, Error>> + Send + 'static,
-{
-    let (sender, mut receiver) = mpsc::sync_channel(1);
-    let task = process::handle()?.spawn(async move {
-        // The receiver is gone if a signal interrupted the wait.
-        let _ = sender.send(call.await);
-    });
-    loop {
-        let result;
-        (receiver, result) = py.detach(move || {
-            let result = receiver.recv_timeout(SIGNAL_POLL_INTERVAL);
-            (receiver, result)
-        });
-        match result {
-            Ok(result) => return Ok(result),
-            Err(RecvTimeoutError::Timeout) => {
-                if let Err(error) = py.check_signals() {
-                    task.abort();
-                    return Err(error);
-                }
-            }
-            Err(RecvTimeoutError::Disconnected) => {
-                return Err(PyRuntimeError::new_err(
-                    "the call's task stopped without a result",
-                ));
-            }
-        }
     }
 }
 
@@ -362,27 +299,4 @@ impl<'py> IntoPyObject<'py> for Outcome {
                 .into_any()),
         }
     }
-}
-
-fn to_new_record((subject, kind, schema, fields, contents): RawRecord) -> Result<NewRecord, Error> {
-    let subject = parse_subject(&subject)?;
-    let mut record = NewRecord::new(subject, &kind, &schema, &fields)?;
-    for (role, media_type, value) in contents {
-        record = record.with(&role, &media_type, value);
-    }
-    Ok(record)
-}
-
-/// Parses a subject. A bare ID means a decision.
-fn parse_subject(text: &str) -> Result<Subject, Error> {
-    let subject = if text.starts_with("fingerprint:") {
-        Subject::parse(text).map_err(|error| error.to_string())
-    } else {
-        candor_records::parse_subject(text)
-    };
-    subject.map_err(|error| field_error("subject", format!("is invalid: {error}")))
-}
-
-fn field_error(field: &'static str, problem: String) -> Error {
-    FieldError { field, problem }.into()
 }

@@ -1,6 +1,7 @@
 //! Converts SDK errors into the exceptions that `candor/errors.py` defines.
 
 use candor_client::{Error, Fault};
+use candor_journal::SpoolError;
 use candor_ledger::fingerprint::FieldError;
 use pyo3::prelude::*;
 
@@ -38,4 +39,25 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
 /// Returns the Python exception for an invalid argument.
 pub(crate) fn field_exception(py: Python<'_>, error: FieldError) -> PyErr {
     to_exception(py, &Error::Field(error))
+}
+
+/// Returns the SDK error for an invalid argument.
+pub(crate) fn field_error(field: &'static str, problem: String) -> Error {
+    FieldError { field, problem }.into()
+}
+
+/// Returns the Python exception for an error of the spool.
+pub(crate) fn spool_exception(py: Python<'_>, error: SpoolError) -> PyErr {
+    let message = error.to_string();
+    let (name, code, fault) = match error {
+        SpoolError::Invalid(error) => return field_exception(py, error),
+        SpoolError::OtherDestination { .. } => ("ConfigError", "CONFIG", "caller"),
+        SpoolError::Full { .. } => ("SpoolFull", "SPOOL_FULL", "world"),
+        SpoolError::Closed => ("SpoolError", "SPOOL_CLOSED", "caller"),
+        _ => ("SpoolError", "SPOOL_IO", "caller"),
+    };
+    let exception = py
+        .import("candor.errors")
+        .and_then(|errors| errors.getattr(name)?.call1((message, code, fault)));
+    exception.map_or_else(|import_error| import_error, PyErr::from_value)
 }

@@ -3,14 +3,21 @@
 
 use pyo3::prelude::*;
 
+mod buffer;
+mod call;
 mod connection;
 mod errors;
 mod fields;
 mod process;
+mod records;
 mod results;
 
 #[pymodule]
 mod _candor {
+    #[pymodule_export]
+    use crate::buffer::Buffer;
+    #[pymodule_export]
+    use crate::call::{Call, Completions};
     #[pymodule_export]
     use crate::connection::Connection;
     #[pymodule_export]

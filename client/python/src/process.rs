@@ -1,17 +1,12 @@
 //! The Tokio runtime. Each process gets its own, because a fork does not copy threads.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::process;
 use std::sync::{Arc, LazyLock};
 
 use arc_swap::ArcSwapOption;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use pyo3_async_runtimes::TaskLocals;
-use pyo3_async_runtimes::generic::{self, ContextExt};
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::{JoinError, JoinHandle};
 
 /// A value that is created separately in each process. It uses no locks, because a fork could leave
 /// one held forever.
@@ -26,17 +21,26 @@ impl<T> PerProcess<T> {
         }
     }
 
+    /// Returns the value that this process inherited through a fork, if it has none of its own.
+    pub(crate) fn inherited(&self) -> Option<Arc<(u32, T)>> {
+        self.current
+            .load_full()
+            .filter(|current| current.0 != process::id())
+    }
+
+    /// Returns this process's value, if it has one.
+    pub(crate) fn existing(&self) -> Option<Arc<(u32, T)>> {
+        self.current
+            .load_full()
+            .filter(|current| current.0 == process::id())
+    }
+
     /// Returns this process's value, creating it on first use.
     pub(crate) fn get(&self, create: impl FnOnce() -> PyResult<T>) -> PyResult<Arc<(u32, T)>> {
-        let process = process::id();
-        if let Some(current) = self
-            .current
-            .load_full()
-            .filter(|current| current.0 == process)
-        {
+        if let Some(current) = self.existing() {
             return Ok(current);
         }
-        let value = Arc::new((process, create()?));
+        let value = Arc::new((process::id(), create()?));
         if let Some(inherited) = self.current.swap(Some(Arc::clone(&value))) {
             // Its threads exist only in the parent, so dropping it would block forever.
             std::mem::forget(inherited);
@@ -73,78 +77,4 @@ pub(crate) fn handle() -> PyResult<Handle> {
             })
     };
     Ok(RUNTIME.get(create)?.1.handle().clone())
-}
-
-/// Connects `asyncio` to this process's runtime.
-pub(crate) struct ProcessRuntime;
-
-tokio::task_local! {
-    static LOCALS: TaskLocals;
-}
-
-/// The error of a task that panicked or was cancelled.
-pub(crate) struct TaskError(JoinError);
-
-impl generic::JoinError for TaskError {
-    fn is_panic(&self) -> bool {
-        self.0.is_panic()
-    }
-
-    fn into_panic(self) -> Box<dyn std::any::Any + Send + 'static> {
-        self.0.into_panic()
-    }
-}
-
-/// A task on this process's runtime.
-pub(crate) struct Task(JoinHandle<()>);
-
-impl Future for Task {
-    type Output = Result<(), TaskError>;
-
-    fn poll(
-        mut self: Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(context).map_err(TaskError)
-    }
-}
-
-impl generic::Runtime for ProcessRuntime {
-    type JoinError = TaskError;
-    type JoinHandle = Task;
-
-    fn spawn<F>(task: F) -> Task
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        Task(
-            handle()
-                .expect("invariant: the client has started the runtime")
-                .spawn(task),
-        )
-    }
-
-    fn spawn_blocking<F>(task: F) -> Task
-    where
-        F: FnOnce() + Send + 'static,
-    {
-        Task(
-            handle()
-                .expect("invariant: the client has started the runtime")
-                .spawn_blocking(task),
-        )
-    }
-}
-
-impl ContextExt for ProcessRuntime {
-    fn scope<F, R>(locals: TaskLocals, task: F) -> Pin<Box<dyn Future<Output = R> + Send>>
-    where
-        F: Future<Output = R> + Send + 'static,
-    {
-        Box::pin(LOCALS.scope(locals, task))
-    }
-
-    fn get_task_locals() -> Option<TaskLocals> {
-        LOCALS.try_with(Clone::clone).ok()
-    }
 }

@@ -14,6 +14,7 @@ import os
 import pickle
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 import unittest
@@ -181,7 +182,9 @@ class Processes(unittest.TestCase):
         port = 61_000 + os.getpid() % 4_000
         command = [sys.executable, "-m", "gunicorn", "--preload", "--workers", "2"]
         command += ["--bind", f"127.0.0.1:{port}", "application:app"]
-        server = subprocess.Popen(command, cwd=directory)
+        spool = tempfile.TemporaryDirectory()
+        self.addCleanup(spool.cleanup)
+        server = subprocess.Popen(command, cwd=directory, env={**os.environ, "SPOOL": spool.name})
         try:
             workers, seqs = set(), set()
             deadline = time.monotonic() + TIMEOUT_S
@@ -204,6 +207,10 @@ class Processes(unittest.TestCase):
         finally:
             server.terminate()
             server.wait()
+        with candor.BufferedClient(spool.name) as buffer:
+            buffer.flush(TIMEOUT_S)
+        self.client.add(self.name, {"model": "m"})  # Waits for the next checkpoint.
+        self.assertEqual(len(list(self.client.find(decision=self.name, kind="reply"))), len(seqs))
 
 
 class Async(unittest.IsolatedAsyncioTestCase):

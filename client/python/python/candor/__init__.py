@@ -12,6 +12,7 @@
 `candor dev` starts a local cluster for trying this out.
 """
 
+from candor._buffered import BufferedClient, SpoolStatus
 from candor._candor import AuditTrail, Fields, Recorded
 from candor._client import AsyncClient, Client
 from candor._logger import AIAuditLogger, AuditEntry
@@ -25,6 +26,8 @@ from candor.errors import (
     OutcomeUnknown,
     Refused,
     Rejected,
+    SpoolError,
+    SpoolFull,
     Unavailable,
     Unproven,
 )
@@ -35,6 +38,7 @@ __all__ = [
     "AsyncClient",
     "AuditEntry",
     "AuditTrail",
+    "BufferedClient",
     "CandorError",
     "Client",
     "ConfigError",
@@ -47,6 +51,9 @@ __all__ = [
     "Recorded",
     "Refused",
     "Rejected",
+    "SpoolError",
+    "SpoolFull",
+    "SpoolStatus",
     "Unavailable",
     "Unproven",
     "request_fields",

@@ -12,13 +12,16 @@ from candor._aliases import keyword_alias
 from candor._candor import AuditTrail, Connection, Recorded, SearchPage
 from candor._requests import (
     FieldsLike,
+    Identifier,
     Record,
     to_bytes,
     to_endpoint,
     to_fields,
-    to_records,
+    to_record,
     to_seconds,
 )
+from candor._retries import Unconfirmed
+from candor._values import invalid, to_identifier
 from candor.errors import CandorError
 
 
@@ -48,6 +51,7 @@ class _Base:
         path = None if config is None else Path(config)
         self._arguments = (address, path, timeout)
         self._connection = Connection(path, to_endpoint(address), timeout, self._is_async)
+        self._unconfirmed = Unconfirmed()
 
     def __getstate__(self) -> tuple[str | None, Path | None, float | None]:
         """Pickles only the constructor arguments, so a copy opens its own connection."""
@@ -57,6 +61,7 @@ class _Base:
         address, config, timeout = arguments
         self._arguments = arguments
         self._connection = Connection(config, to_endpoint(address), timeout, self._is_async)
+        self._unconfirmed = Unconfirmed()
 
     @property
     def tenant(self) -> str:
@@ -110,42 +115,51 @@ class Client(_Base):
     @keyword_alias("says", "fields")
     def add(
         self,
-        subject: str,
+        subject: Identifier,
         fields: Mapping[str, Any],
         *,
         kind: str = "decision",
         schema: str | None = None,
         contents: Mapping[str, str | bytes] | None = None,
+        deduplicate: bool = False,
     ) -> Recorded:
-        """Adds one record and waits until it is sealed. See `Record` for the arguments."""
+        """Adds one record and waits until it is sealed. See `Record` and `add_all`."""
         record = Record(subject, fields, kind, schema, contents or {})
-        return _single_result(self.add_all([record]))
+        return _single_result(self.add_all([record], deduplicate=deduplicate))
 
     def add_all(
-        self, records: Sequence[Record], *, sealed: bool = True
+        self, records: Sequence[Record], *, sealed: bool = True, deduplicate: bool = False
     ) -> list[Recorded | CandorError]:
         """Adds several records, and returns a `Recorded` or a `CandorError` for each, in order.
 
         The errors are returned rather than raised, so check each item. With `sealed=False`, the
         call returns once the records are on the disks of a majority of the nodes, without waiting
         for a signed checkpoint.
+
+        After an `OutcomeUnknown`, pass the same record to this client again: it is sent only if the
+        earlier attempt is not in the ledger. If a different client or process may retry, pass
+        `deduplicate=True` on every attempt. A record that was already added in this way is then
+        skipped, and its existing entry is returned.
         """
-        outcomes = self._connection.add(to_records(records), sealed)
+        converted = [to_record(record, deduplicate) for record in records]
+        attempts = self._unconfirmed.attempts(converted)
+        outcomes = self._connection.add(converted, attempts, sealed, deduplicate)
+        self._unconfirmed.update(converted, attempts, outcomes)
         return cast("list[Recorded | CandorError]", outcomes)
 
     def find(
         self,
         *,
-        decision: str | None = None,
-        trace_id: str | None = None,
-        person: str | None = None,
+        decision: Identifier | None = None,
+        trace_id: Identifier | None = None,
+        person: Identifier | None = None,
         model: str | None = None,
         model_version: str | None = None,
         actor: str | None = None,
         kind: str | None = None,
     ) -> Iterator[Recorded]:
         """Yields the entries that match all the given filters, newest first."""
-        filters = [decision, trace_id, person, model, model_version, actor, kind]
+        filters = [*_to_identifiers(decision, trace_id, person), model, model_version, actor, kind]
         page = cast("SearchPage | None", self._connection.find(filters, None))
         while page is not None:
             yield from page.entries
@@ -195,37 +209,41 @@ class AsyncClient(_Base):
     @keyword_alias("says", "fields")
     async def add(
         self,
-        subject: str,
+        subject: Identifier,
         fields: Mapping[str, Any],
         *,
         kind: str = "decision",
         schema: str | None = None,
         contents: Mapping[str, str | bytes] | None = None,
+        deduplicate: bool = False,
     ) -> Recorded:
         """See `Client.add`."""
         record = Record(subject, fields, kind, schema, contents or {})
-        return _single_result(await self.add_all([record]))
+        return _single_result(await self.add_all([record], deduplicate=deduplicate))
 
     async def add_all(
-        self, records: Sequence[Record], *, sealed: bool = True
+        self, records: Sequence[Record], *, sealed: bool = True, deduplicate: bool = False
     ) -> list[Recorded | CandorError]:
         """See `Client.add_all`."""
-        outcomes = await self._connection.add(to_records(records), sealed)
+        converted = [to_record(record, deduplicate) for record in records]
+        attempts = self._unconfirmed.attempts(converted)
+        outcomes = await self._connection.add(converted, attempts, sealed, deduplicate)
+        self._unconfirmed.update(converted, attempts, outcomes)
         return cast("list[Recorded | CandorError]", outcomes)
 
     async def find(
         self,
         *,
-        decision: str | None = None,
-        trace_id: str | None = None,
-        person: str | None = None,
+        decision: Identifier | None = None,
+        trace_id: Identifier | None = None,
+        person: Identifier | None = None,
         model: str | None = None,
         model_version: str | None = None,
         actor: str | None = None,
         kind: str | None = None,
     ) -> AsyncIterator[Recorded]:
         """See `Client.find`."""
-        filters = [decision, trace_id, person, model, model_version, actor, kind]
+        filters = [*_to_identifiers(decision, trace_id, person), model, model_version, actor, kind]
         page = cast("SearchPage | None", await self._connection.find(filters, None))
         while page is not None:
             for entry in page.entries:
@@ -240,6 +258,17 @@ class AsyncClient(_Base):
         """See `Client.erase`."""
         call = self._connection.erase(subject, digest, reason, approver)
         return cast(Recorded, await call)
+
+
+def _to_identifiers(*values: Identifier | None) -> list[str | None]:
+    """Converts the ID filters of `find`."""
+    converted = []
+    for name, value in zip(("decision", "trace_id", "person"), values, strict=True):
+        converted.append(to_identifier(value, name))
+        # Dropping the filter would match everybody's records.
+        if value is not None and converted[-1] is None:
+            raise invalid(name, "is a missing value")
+    return converted
 
 
 def _single_result(outcomes: list[Recorded | CandorError]) -> Recorded:

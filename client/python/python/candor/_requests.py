@@ -2,20 +2,35 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
-from collections.abc import Mapping, Sequence
+import os
+import warnings
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from typing import Any, TypeAlias
+from uuid import UUID
 
 from candor._aliases import keyword_alias
 from candor._candor import Fields
+from candor._values import as_mapping, encode, encode_plain, invalid, simplify, to_identifier
 from candor.errors import FieldError
 
 FieldsLike: TypeAlias = Fields | Mapping[str, Any]
 """A cache key: the result of `request_fields`, or a mapping with `model_name`, `model_version`,
 `prompt_hash`, `temperature`, `top_p`, `system_prompt_hash`, `hardware_class` and any other
 parameter that can change the output."""
+
+Identifier: TypeAlias = str | int | UUID
+"""The ID of a decision, trace or person. It is recorded as text."""
+
+RawRecord: TypeAlias = tuple[str, str, str, str, list[tuple[str, str, bytes]]]
+"""A record's subject, kind, schema and JSON fields, and each content's role, type and bytes."""
+
+# The fields for which the built-in schemas require text, but which programs often hold as numbers.
+_BUILT_IN_KINDS = {"access", "agent", "decision", "inference", "model", "outcome", "review", "tool"}
+_IDENTIFIERS = ("trace_id", "span_id", "parent_span_id", "conversation", "reviewer")
 
 HARDWARE_UNDISCLOSED = "undisclosed"
 """The hardware class of a hosted model whose provider does not disclose it."""
@@ -25,7 +40,7 @@ HARDWARE_UNDISCLOSED = "undisclosed"
 class Record:
     """A record about a decision or a model, for `Client.add_all`."""
 
-    subject: str
+    subject: Identifier
     """A decision ID, or `model:<name>/<version>`."""
     fields: Mapping[str, Any]
     """The record's permanent fields: identifiers, numbers, booleans, and lists and dicts of them.
@@ -36,6 +51,10 @@ class Record:
     """The schema to validate against. Defaults to `candor.<kind>/1`."""
     contents: Mapping[str, str | bytes] = field(default_factory=dict)
     """Text or bytes by role, such as `prompt`. They are stored encrypted and can be erased."""
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """Also loads pickles from the first release, in which `fields` was named `says`."""
+        vars(self).update({"fields" if key == "says" else key: state[key] for key in state})
 
 
 # `says` is the former name of `fields`.
@@ -79,20 +98,81 @@ def to_bytes(value: str | bytes) -> bytes:
     )
 
 
-def to_records(
-    records: Sequence[Record],
-) -> list[tuple[str, str, str, str, list[tuple[str, str, bytes]]]]:
-    """Converts records to tuples of subject, kind, schema, JSON fields and contents."""
-    return [
-        (
-            record.subject,
-            record.kind,
-            record.schema or f"candor.{record.kind}/1",
-            to_json(record.fields),
-            [to_content(role, value) for role, value in record.contents.items()],
-        )
-        for record in records
-    ]
+def to_record(record: Record, deduplicate: bool, *, unique: bool = False) -> RawRecord:
+    """Converts a record.
+
+    Unless it has a `source_id`, it gets one: its own digest if `deduplicate` is set, because the
+    SDK does not compare contents, or else a random one if `unique` is set.
+    """
+    subject = to_identifier(record.subject, "subject")
+    if subject is None:
+        raise invalid("subject", "is missing")
+    schema = record.schema or f"candor.{record.kind}/1"
+    contents = [to_content(role, value) for role, value in record.contents.items()]
+    fields = _to_record_fields(record)
+    if (deduplicate or unique) and simplify(fields.get("source_id"), "source_id") is None:
+        if deduplicate:
+            identity = (subject, record.kind, encode(fields, "fields"), sorted(contents))
+            fields["source_id"] = hashlib.sha256(repr(identity).encode()).hexdigest()
+        else:
+            fields["source_id"] = os.urandom(16).hex()
+    return subject, record.kind, schema, encode_plain(fields) or encode(fields, "fields"), contents
+
+
+def _to_record_fields(record: Record) -> dict[Any, Any]:
+    is_named_tuple = isinstance(record.fields, tuple) and hasattr(record.fields, "_asdict")
+    named = record.fields._asdict() if is_named_tuple else record.fields  # type: ignore[attr-defined]
+    fields = as_mapping(named, "fields")
+    if fields is None:
+        raise invalid("fields", f"expected a mapping, not `{type(named).__name__}`")
+    if "person" in fields:
+        fields["person"] = to_identifier(fields["person"], "person")
+    if record.schema is None and record.kind in _BUILT_IN_KINDS:
+        for name in _IDENTIFIERS:
+            if isinstance(value := simplify(fields.get(name), name), (int, float)):
+                fields[name] = to_identifier(value, name)
+        if "model_version" in fields:
+            fields["model_version"] = to_version(fields["model_version"])
+        if not isinstance(fields.get("occurred", ""), str):
+            fields["occurred"] = _to_time_field(fields["occurred"])
+        if _is_naive(fields.get("timestamp")):
+            # Only a warning, because earlier releases stored this field as ordinary text.
+            warnings.warn(f"`timestamp`: {_NAIVE}", stacklevel=2)
+    return fields
+
+
+def to_version(value: Any) -> Any:
+    """Converts a numeric model version to text. Unlike in an ID, `2.0` differs from `2`."""
+    value = simplify(value, "model_version")
+    return str(value) if type(value) in (int, float) else value
+
+
+_NAIVE = "has no time zone: use datetime.now(timezone.utc), astimezone() or tz_localize()"
+
+
+def _is_naive(value: Any) -> bool:
+    if isinstance(value, datetime):
+        return simplify(value, "") is not None and value.utcoffset() is None
+    return type(value).__name__ == "datetime64" and simplify(value, "") is not None
+
+
+def to_utc(value: Any, path: str) -> datetime | None:
+    """Converts an aware `datetime` to UTC. Returns `None` for other types."""
+    if _is_naive(value):
+        raise invalid(path, _NAIVE)
+    if isinstance(value, datetime) and simplify(value, path) is not None:
+        return value.astimezone(timezone.utc)
+    return None
+
+
+def format_time(utc: datetime) -> str:
+    """Formats a time in UTC as the schemas require."""
+    return utc.isoformat(timespec="microseconds").replace("+00:00", "Z")
+
+
+def _to_time_field(value: Any) -> Any:
+    utc = to_utc(value, "occurred")
+    return value if utc is None else format_time(utc)
 
 
 def to_content(role: str, value: str | bytes) -> tuple[str, str, bytes]:
@@ -100,11 +180,17 @@ def to_content(role: str, value: str | bytes) -> tuple[str, str, bytes]:
     media_type = (
         "text/plain; charset=utf-8" if isinstance(value, str) else "application/octet-stream"
     )
-    return role, media_type, to_bytes(value)
+    try:
+        return role, media_type, to_bytes(value)
+    except ValueError as error:
+        raise invalid(f"contents.{role}", str(error)) from error
 
 
 def to_json(value: Mapping[str, Any], *, sort_keys: bool = False) -> str:
-    """Serializes a mapping as one line of JSON, or raises `FieldError`."""
+    """Serializes a mapping as one line of JSON, or raises `FieldError`.
+
+    Cache keys and input hashes depend on its exact output, which therefore must not change.
+    """
     try:
         return json.dumps(dict(value), allow_nan=False, default=to_json_value, sort_keys=sort_keys)
     except (TypeError, ValueError, RuntimeError) as error:

@@ -51,7 +51,19 @@ class Unavailable(CandorError, ConnectionError):
 
 
 class OutcomeUnknown(Unavailable):
-    """The call may or may not have taken effect. `request_id` identifies it."""
+    """The call may or may not have taken effect. `request_id` identifies it.
+
+    To retry `add`, `add_all` or `log_decision`, repeat the call on the same object. It first checks
+    whether the earlier attempt is in the ledger.
+    """
+
+
+class SpoolError(CandorError):
+    """The spool of a `BufferedClient` cannot be used. The records of the call were not accepted."""
+
+
+class SpoolFull(SpoolError):
+    """The spool has reached its size limit."""
 
 
 class Unproven(CandorError):

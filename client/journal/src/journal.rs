@@ -7,77 +7,26 @@
 //! The file holds one JSON line per event. A single thread writes it, with one flush for all
 //! pending writes.
 
-pub(crate) mod recorder;
-
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 
+use crate::file::{JournalLine, State, preserve_damaged};
+use crate::locked;
+use crate::record::{PendingBatch, PendingRecord};
+
 const FILE: &str = "calls.jsonl";
-const COMPACTION_FILE: &str = "calls.new";
 /// The name under which a damaged journal is preserved for inspection.
 const DAMAGED_FILE: &str = "calls.damaged";
 const LOCK_FILE: &str = "lock";
 
-/// The first sequence number of ingested batches. Proxied calls are numbered separately, from 1 and
-/// without gaps, so that a missing call is detectable.
-const FIRST_INGEST_NUMBER: u64 = 1 << 62;
-
-/// A lower bound on the length of a line that assigns a sequence number.
-const MIN_LINE_LEN: u64 = 12;
-
-/// The placeholder for the fields of a call whose line is unreadable.
-const UNKNOWN: &str = "unknown: its line in the journal is damaged";
-
 /// The file is compacted once it exceeds this size and less than a quarter of it is live.
 const COMPACTION_THRESHOLD: u64 = 64 << 20;
-
-/// One line of the journal. The serialized names are part of the stored format.
-#[derive(Debug, Deserialize, Serialize)]
-enum JournalLine {
-    /// The first line of a file: the gateway's name and the next call number.
-    #[serde(rename = "begins")]
-    Header(String, u64),
-    /// The start of a call, with its initial record fields as JSON.
-    #[serde(rename = "began")]
-    Started(u64, String),
-    /// The outcome of a call.
-    #[serde(rename = "ended")]
-    Finished(u64, Vec<PendingRecord>),
-    /// A batch of ingested records, which the sender may deliver again.
-    #[serde(rename = "told")]
-    Ingested(u64, Vec<PendingRecord>),
-    /// The numbers whose records are now in the ledger.
-    #[serde(rename = "recorded")]
-    Recorded(Vec<u64>),
-}
-
-/// A record that is waiting to be added to the ledger.
-#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
-pub(crate) struct PendingRecord {
-    /// A decision ID or a full subject.
-    pub(crate) subject: String,
-    pub(crate) kind: String,
-    /// The record's fields, as a JSON object.
-    pub(crate) record: String,
-    /// The role, media type and base64 value of each content.
-    pub(crate) contents: Vec<(String, String, String)>,
-}
-
-/// The records that are pending under one sequence number.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PendingBatch {
-    pub(crate) number: u64,
-    /// True for ingested records, which may be duplicates.
-    pub(crate) may_be_duplicate: bool,
-    pub(crate) records: Vec<PendingRecord>,
-}
 
 /// A gateway's on-disk log of the calls that are not yet in the ledger.
 pub struct Journal {
@@ -98,6 +47,15 @@ pub struct Backlog {
     pub waiting: usize,
 }
 
+impl Backlog {
+    fn of(state: &State) -> Self {
+        Self {
+            open: state.open.clone(),
+            waiting: state.pending.len(),
+        }
+    }
+}
+
 struct Job {
     operation: Operation,
     /// Receives the sequence number once the write is durable.
@@ -111,22 +69,6 @@ enum Operation {
     Ingest(Vec<PendingRecord>),
     End(u64, Vec<PendingRecord>),
     Recorded(Vec<u64>),
-}
-
-struct State {
-    /// The next call number.
-    next: u64,
-    /// The next number for an ingested batch.
-    next_ingest: u64,
-    open: BTreeMap<u64, String>,
-    /// The offset and length of each pending line in the file.
-    pending: BTreeMap<u64, (u64, usize)>,
-    /// The total length of the pending lines.
-    live_bytes: usize,
-    file: Option<Arc<File>>,
-    len: u64,
-    /// The total length of the unreadable lines.
-    damaged: u64,
 }
 
 impl Journal {
@@ -143,10 +85,12 @@ impl Journal {
         }
         let (mut state, name) = State::read(&folder.join(FILE))?;
         if state.damaged > 0 {
-            preserve_damaged(folder, state.damaged)?;
+            let copy = preserve_damaged(&folder.join(FILE), folder, DAMAGED_FILE)?;
+            let (bytes, file) = (state.damaged, copy.display());
+            tracing::warn!(bytes, %file, "the journal is damaged: some calls may have no outcome");
         }
         let name = name.unwrap_or_else(|| format!("gw-{:08x}", rand::random::<u32>()));
-        state.compact(folder, &name)?;
+        state.compact(&folder.join(FILE), &name)?;
         let state = Arc::new(Mutex::new(state));
         let (jobs, receiver) = mpsc::channel();
         let changed = Arc::new(Notify::new());
@@ -179,36 +123,48 @@ impl Journal {
                  configuration";
             return Err(io::Error::new(io::ErrorKind::NotFound, error));
         }
-        Ok(state.backlog())
+        Ok(Backlog::of(&state))
     }
 
     /// Returns the gateway's name, which records carry in `source`.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.name
     }
 
     /// Returns the current backlog.
     pub fn backlog(&self) -> Backlog {
-        locked(&self.state).backlog()
+        Backlog::of(&locked(&self.state))
+    }
+
+    /// The former name of `read_backlog`.
+    #[doc(hidden)]
+    pub fn left_in(folder: &Path) -> io::Result<Backlog> {
+        Self::read_backlog(folder)
+    }
+
+    /// The former name of `backlog`.
+    #[doc(hidden)]
+    pub fn left(&self) -> Backlog {
+        self.backlog()
     }
 
     /// Counts the finished calls and ingested batches that are not yet in the ledger.
-    pub(crate) fn pending_count(&self) -> usize {
+    pub fn pending_count(&self) -> usize {
         locked(&self.state).pending.len()
     }
 
     /// Durably assigns the next number to a call.
-    pub(crate) async fn begin(&self, fields: String) -> io::Result<u64> {
+    pub async fn begin(&self, fields: String) -> io::Result<u64> {
         self.write(Operation::Begin(fields)).await
     }
 
     /// Durably stores the records of a finished call.
-    pub(crate) async fn end(&self, call: u64, records: Vec<PendingRecord>) -> io::Result<()> {
+    pub async fn end(&self, call: u64, records: Vec<PendingRecord>) -> io::Result<()> {
         self.write(Operation::End(call, records)).await.map(drop)
     }
 
     /// Durably stores a batch of ingested records.
-    pub(crate) async fn ingest(&self, records: Vec<PendingRecord>) -> io::Result<()> {
+    pub async fn ingest(&self, records: Vec<PendingRecord>) -> io::Result<()> {
         self.write(Operation::Ingest(records)).await.map(drop)
     }
 
@@ -223,30 +179,7 @@ impl Journal {
         max_batches: usize,
         max_bytes: usize,
     ) -> io::Result<Vec<PendingBatch>> {
-        let state = locked(&self.state);
-        let Some(file) = &state.file else {
-            return Ok(Vec::new());
-        };
-        let (mut batches, mut bytes) = (Vec::new(), 0);
-        for (number, (offset, len)) in state.pending.iter().take(max_batches) {
-            bytes += len;
-            if bytes > max_bytes && !batches.is_empty() {
-                break;
-            }
-            let mut line = vec![0; *len];
-            file.read_exact_at(&mut line, *offset)?;
-            let (records, may_be_duplicate) = match serde_json::from_slice(&line)? {
-                JournalLine::Finished(_, records) => (records, false),
-                JournalLine::Ingested(_, records) => (records, true),
-                _ => continue,
-            };
-            batches.push(PendingBatch {
-                number: *number,
-                may_be_duplicate,
-                records,
-            });
-        }
-        Ok(batches)
+        locked(&self.state).pending_batches(max_batches, max_bytes)
     }
 
     async fn write(&self, operation: Operation) -> io::Result<u64> {
@@ -342,191 +275,17 @@ impl Writer {
         }
         let live_bytes = u64::try_from(state.live_bytes).unwrap_or(u64::MAX);
         if state.len > COMPACTION_THRESHOLD && live_bytes < state.len / 4 {
-            state.compact(&self.folder, &self.name)?;
+            state.compact(&self.folder.join(FILE), &self.name)?;
         }
         Ok(numbers)
     }
-}
-
-impl Default for State {
-    fn default() -> Self {
-        Self {
-            next: 1,
-            next_ingest: FIRST_INGEST_NUMBER,
-            open: BTreeMap::new(),
-            pending: BTreeMap::new(),
-            live_bytes: 0,
-            file: None,
-            len: 0,
-            damaged: 0,
-        }
-    }
-}
-
-impl State {
-    /// Replays the file, if it exists, and returns the state and the gateway's name.
-    fn read(path: &Path) -> io::Result<(Self, Option<String>)> {
-        let file = match File::open(path) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok((Self::default(), None));
-            }
-            Err(error) => return Err(error),
-        };
-        let (mut state, mut name) = (Self::default(), None);
-        let mut reader = BufReader::new(&file);
-        let mut line = Vec::new();
-        let mut trailing_damaged = 0;
-        while reader.read_until(b'\n', &mut line)? > 0 {
-            let len = line.len();
-            // Ignore a last line without a newline: that write was never acknowledged.
-            if let Some(text) = line.strip_suffix(b"\n") {
-                if let Ok(parsed) = serde_json::from_slice::<JournalLine>(text) {
-                    if !matches!(parsed, JournalLine::Recorded(_)) {
-                        trailing_damaged = 0;
-                    }
-                    state.open_skipped_calls(&parsed);
-                    state.apply(&parsed, (state.len, text.len()));
-                    if let JournalLine::Header(gateway_name, _) = parsed {
-                        name = Some(gateway_name);
-                    }
-                } else {
-                    trailing_damaged += 1;
-                    state.damaged += u64::try_from(len).unwrap_or(0);
-                }
-            }
-            state.len += u64::try_from(len).unwrap_or(0);
-            line.clear();
-        }
-        // Damaged lines at the end may have assigned numbers, which must not be reused.
-        for _ in 0..trailing_damaged {
-            state.open.insert(state.next, UNKNOWN.to_owned());
-            state.next += 1;
-        }
-        state.file = Some(Arc::new(file));
-        Ok((state, name))
-    }
-
-    /// Opens a placeholder call for each number that `line` skips. Numbers are assigned in order,
-    /// so a skipped number was on a damaged line.
-    fn open_skipped_calls(&mut self, line: &JournalLine) {
-        let max_skipped = self.damaged / MIN_LINE_LEN;
-        if let JournalLine::Started(call, _) | JournalLine::Finished(call, _) = line
-            && (1..=max_skipped).contains(&call.saturating_sub(self.next))
-        {
-            let skipped = self.next..*call;
-            self.open
-                .extend(skipped.map(|number| (number, UNKNOWN.to_owned())));
-        }
-    }
-
-    fn apply(&mut self, line: &JournalLine, location: (u64, usize)) {
-        match line {
-            JournalLine::Header(_, next) => self.next = self.next.max(*next),
-            JournalLine::Started(call, fields) => {
-                self.next = self.next.max(call + 1);
-                self.open.insert(*call, fields.clone());
-            }
-            JournalLine::Finished(call, _) | JournalLine::Ingested(call, _) => {
-                let next = if *call < FIRST_INGEST_NUMBER {
-                    &mut self.next
-                } else {
-                    &mut self.next_ingest
-                };
-                *next = (*next).max(call + 1);
-                self.open.remove(call);
-                self.live_bytes += location.1;
-                let before = self.pending.insert(*call, location);
-                self.live_bytes -= before.map_or(0, |(_, len)| len);
-            }
-            JournalLine::Recorded(calls) => {
-                for call in calls {
-                    self.open.remove(call);
-                    self.live_bytes -= self.pending.remove(call).map_or(0, |(_, len)| len);
-                }
-            }
-        }
-    }
-
-    /// Atomically replaces the file with one that holds only the live lines.
-    fn compact(&mut self, folder: &Path, name: &str) -> io::Result<()> {
-        let path = folder.join(COMPACTION_FILE);
-        let mut options = OpenOptions::new();
-        let file = options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(&path)?;
-        let (mut out, mut compacted) = (io::BufWriter::new(&file), Self::default());
-        let mut append = |line: &[u8], parsed: &JournalLine| {
-            let location = (compacted.len, line.len());
-            compacted.len += u64::try_from(line.len()).unwrap_or(0) + 1;
-            compacted.apply(parsed, location);
-            out.write_all(line).and_then(|()| out.write_all(b"\n"))
-        };
-        let header = JournalLine::Header(name.to_owned(), self.next);
-        append(&serde_json::to_vec(&header)?, &header)?;
-        for (call, fields) in &self.open {
-            let started = JournalLine::Started(*call, fields.clone());
-            append(&serde_json::to_vec(&started)?, &started)?;
-        }
-        for (offset, len) in self.pending.values() {
-            let mut line = vec![0; *len];
-            if let Some(old) = &self.file {
-                old.read_exact_at(&mut line, *offset)?;
-            }
-            append(&line, &serde_json::from_slice(&line)?)?;
-        }
-        out.flush()?;
-        drop(out);
-        file.sync_all()?;
-        fs::rename(&path, folder.join(FILE))?;
-        File::open(folder)?.sync_all()?;
-        compacted.file = Some(Arc::new(file));
-        *self = compacted;
-        Ok(())
-    }
-
-    fn backlog(&self) -> Backlog {
-        Backlog {
-            open: self.open.clone(),
-            waiting: self.pending.len(),
-        }
-    }
-}
-
-/// Copies a damaged journal aside before compaction drops its unreadable lines.
-fn preserve_damaged(folder: &Path, bytes: u64) -> io::Result<()> {
-    // Never overwrite an earlier copy.
-    let candidate = |number: u32| match number {
-        1 => folder.join(DAMAGED_FILE),
-        _ => folder.join(format!("{DAMAGED_FILE}-{number}")),
-    };
-    let unused = (1..=u32::MAX)
-        .map(candidate)
-        .find(|candidate| !candidate.exists());
-    let destination = unused.expect("invariant: there are fewer than 2^32 copies");
-    // A crash or a full disk leaves at most one partial copy, which the next start replaces.
-    let copy = folder.join(format!("{DAMAGED_FILE}.tmp"));
-    fs::copy(folder.join(FILE), &copy)?;
-    // The copy must be durable before the original is replaced.
-    File::open(&copy)?.sync_all()?;
-    fs::rename(&copy, &destination)?;
-    File::open(folder)?.sync_all()?;
-    let file = destination.display();
-    tracing::warn!(bytes, %file, "the journal is damaged: some calls may have no outcome");
-    Ok(())
-}
-
-fn locked(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
+    use crate::file::{FIRST_INGEST_NUMBER, UNKNOWN};
 
     fn records_for(decision: &str) -> Vec<PendingRecord> {
         vec![PendingRecord {
@@ -571,6 +330,7 @@ mod tests {
         let expected = expected.map(|(number, decision, may_be_duplicate)| PendingBatch {
             number,
             may_be_duplicate,
+            schema: None,
             records: records_for(decision),
         });
         assert_eq!(waiting, expected);

@@ -1,0 +1,28 @@
+//! Keeps records on disk until the ledger has them, and adds each of them once.
+//!
+//! | | [`Journal`] with a [`Recorder`] | [`Spool`] |
+//! | --- | --- | --- |
+//! | used by | the gateway | Python's buffered mode |
+//! | a write returns after | `fsync` | `write` |
+//! | processes per directory | one | any number |
+//!
+//! Both use the format in `file`, and reach the ledger through `sender`.
+#![warn(missing_docs)]
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+mod file;
+mod journal;
+mod record;
+mod recorder;
+mod sender;
+mod spool;
+
+pub use journal::{Backlog, Journal};
+pub use record::{PendingRecord, SpoolRecord};
+pub use recorder::Recorder;
+pub use spool::{FlushTicket, Spool, SpoolError, SpoolStatus};
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

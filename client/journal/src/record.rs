@@ -1,0 +1,195 @@
+//! Records as they are stored on disk, and their conversion to the SDK's records.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use candor_client::{Client, NewRecord};
+use candor_ledger::canonical::Value;
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::entry::Subject;
+use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_records::Verdict;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// The maximum size of a record's contents in base64. Nodes accept messages of up to 10 MiB.
+const MAX_CONTENT_BYTES: usize = 8 << 20;
+
+/// The role under which the SDK stores a record's own key.
+const KEY_ROLE: &str = "key";
+
+/// The schema of a dead letter: a record that carries a rejected record as its content.
+const DEAD_LETTER_SCHEMA: &str = "candor.unfit/1";
+
+/// A record that is waiting to be added to the ledger. Its fields are the stored format.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
+pub struct PendingRecord {
+    /// A decision ID or a full subject.
+    pub subject: String,
+    /// The record's kind, such as `decision`.
+    pub kind: String,
+    /// The record's fields, as a JSON object.
+    pub record: String,
+    /// The role, media type and base64 value of each content.
+    pub contents: Vec<(String, String, String)>,
+}
+
+/// A record for [`Spool::append`](crate::Spool::append).
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct SpoolRecord {
+    pub(crate) record: PendingRecord,
+    pub(crate) schema: String,
+    /// Skips the record if the ledger already has one with the same subject, kind and fields.
+    pub deduplicate: bool,
+}
+
+/// The records that are pending under one sequence number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PendingBatch {
+    pub(crate) number: u64,
+    /// True for records that their source may have delivered before.
+    pub(crate) may_be_duplicate: bool,
+    /// The schema of the records, or `None` for the default of each kind.
+    pub(crate) schema: Option<String>,
+    pub(crate) records: Vec<PendingRecord>,
+}
+
+impl SpoolRecord {
+    /// Creates a record from its fields as a JSON object.
+    ///
+    /// After a crash, records are told apart by their fields only. Give each a unique `source_id`
+    /// if two records of one subject and kind could otherwise have the same fields.
+    pub fn new(subject: String, kind: String, schema: String, fields: String) -> Self {
+        Self {
+            record: PendingRecord {
+                subject,
+                kind,
+                record: fields,
+                contents: Vec::new(),
+            },
+            schema,
+            deduplicate: false,
+        }
+    }
+
+    /// Adds a content.
+    #[must_use]
+    pub fn with(mut self, role: String, media_type: String, value: &[u8]) -> Self {
+        self.record
+            .contents
+            .push((role, media_type, STANDARD.encode(value)));
+        self
+    }
+
+    /// Runs the checks that need neither the cluster nor encryption.
+    pub(crate) fn validate(&self, client: &Client) -> Result<(), FieldError> {
+        let record = self.record.without_contents(&self.schema)?;
+        if self.record.content_bytes() > MAX_CONTENT_BYTES {
+            let limit = MAX_CONTENT_BYTES / 4 * 3;
+            return Err(invalid(
+                "contents",
+                format!("exceed the limit of {limit} bytes"),
+            ));
+        }
+        for (role, ..) in &self.record.contents {
+            if role == KEY_ROLE || record.contents.iter().any(|other| other.role == *role) {
+                return Err(invalid(
+                    "contents",
+                    format!("cannot use the reserved role `{role}`"),
+                ));
+            }
+            if let Some(problem) = name_problem(role) {
+                return Err(invalid("contents", format!("have a role that {problem}")));
+            }
+        }
+        let fields = Value::Object(client.ledger_fields(&record)).to_text();
+        match candor_records::check_text(&record.kind, &record.schema, &fields) {
+            Verdict::Fits | Verdict::NotChecked => Ok(()),
+            Verdict::Differs(violations) => {
+                let violations: Vec<_> = violations.iter().map(ToString::to_string).collect();
+                let (schema, violations) = (&record.schema, violations.join("; "));
+                Err(invalid(
+                    "record",
+                    format!("does not match `{schema}`: {violations}"),
+                ))
+            }
+        }
+    }
+}
+
+impl PendingRecord {
+    pub(crate) fn to_new_record(&self, schema: &str) -> Result<NewRecord, FieldError> {
+        let mut record = self.without_contents(schema)?;
+        if self.content_bytes() > MAX_CONTENT_BYTES {
+            // Drop the contents. The record still has their digests.
+            record
+                .record
+                .insert("contents".to_owned(), "too-long".into());
+            return Ok(record);
+        }
+        for (role, media_type, value) in &self.contents {
+            let value = STANDARD.decode(value);
+            let value = value.map_err(|error| invalid("contents", error.to_string()))?;
+            record = record.with(role, media_type, value);
+        }
+        Ok(record)
+    }
+
+    /// Wraps a record that the ledger rejects as the content of one that it accepts.
+    ///
+    /// There are three versions, to be tried in order, because the contents, the size or the
+    /// subject may be the reason for the rejection. Each holds less than the one before.
+    pub(crate) fn dead_letters(&self) -> [NewRecord; 3] {
+        let original = json!({ "subject": self.subject, "kind": self.kind, "record": self.record });
+        let original = original.to_string();
+        let digest = TaggedDigest::sha3(sha3_256(original.as_bytes())).to_string();
+        let fallback = Subject::Decision(digest.trim_start_matches("sha3-256:").to_owned());
+        let fields = json!({ "original": digest, "source_id": digest }).to_string();
+        let minimal = NewRecord::new(fallback, "unfit", DEAD_LETTER_SCHEMA, &fields)
+            .expect("invariant: a record with only digests is valid");
+
+        let mut partial = minimal
+            .clone()
+            .with("original", "application/json", original);
+        if let Ok(subject) = candor_records::parse_subject(&self.subject) {
+            partial.subject = subject;
+        }
+        // Erasing a person has to find their dead letters too.
+        if let Some(person) = self.person(&partial.subject) {
+            partial.record.insert("person".to_owned(), person);
+        }
+        let mut complete = partial.clone();
+        if !self.contents.is_empty() {
+            let contents = json!(self.contents).to_string();
+            complete = complete.with("contents", "application/json", contents);
+        }
+        [complete, partial, minimal]
+    }
+
+    fn person(&self, subject: &Subject) -> Option<Value> {
+        let schema = candor_records::schema_of(&self.kind);
+        let record = NewRecord::new(subject.clone(), &self.kind, &schema, &self.record).ok()?;
+        record.record.get("person").cloned()
+    }
+
+    fn without_contents(&self, schema: &str) -> Result<NewRecord, FieldError> {
+        let subject = candor_records::parse_subject(&self.subject);
+        let subject =
+            subject.map_err(|error| invalid("subject", format!("is invalid: {error}")))?;
+        // The search for duplicates would fail on an invalid kind, for the entire round.
+        for (field, name) in [("kind", self.kind.as_str()), ("schema", schema)] {
+            if let Some(problem) = name_problem(name) {
+                return Err(invalid(field, problem));
+            }
+        }
+        NewRecord::new(subject, &self.kind, schema, &self.record)
+    }
+
+    fn content_bytes(&self) -> usize {
+        self.contents.iter().map(|(_, _, value)| value.len()).sum()
+    }
+}
+
+fn invalid(field: &'static str, problem: String) -> FieldError {
+    FieldError { field, problem }
+}

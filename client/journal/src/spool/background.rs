@@ -1,0 +1,207 @@
+//! A spool's two threads. One sends segments. The other flushes them to the disk and takes over
+//! those of dead processes, which must not wait for a cluster that is down.
+
+use std::io;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+use super::directory::{Directory, mark_as_sending, remove_segment};
+use super::queue::{Queue, Segment};
+use crate::file::{JournalLine, State, preserve_damaged};
+use crate::locked;
+use crate::sender::{MAX_BATCHES, MAX_BYTES, Sender};
+
+/// The pause between flushes to the disk, between partly filled batches, and after a failure.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The state that callers and both threads share.
+pub(super) struct Shared {
+    pub(super) directory: Directory,
+    /// Never held across a flush to the disk or a call to the cluster.
+    pub(super) progress: Mutex<Progress>,
+    /// Notified when a segment is closed or finished, and when the spool is closed.
+    pub(super) changed: Condvar,
+    /// Interrupts the call that the sending thread is in.
+    pub(super) stop: Notify,
+    /// Held during a takeover, so that a flush cannot overlook one that is in progress.
+    pub(super) takeover: Mutex<()>,
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) queue: Queue,
+    pub(super) is_closed: bool,
+    /// The size of the other spools in the directory, when it was last measured.
+    pub(super) bytes_of_others: u64,
+    pub(super) dead_letters: u64,
+    /// The reason why the last attempt to send failed.
+    pub(super) error: Option<String>,
+    /// The newest problem that the caller has not seen.
+    pub(super) warning: Option<String>,
+}
+
+impl Shared {
+    /// Waits until `is_done` holds, the spool is closed, or the timeout passes.
+    pub(super) fn wait(
+        &self,
+        timeout: Duration,
+        is_done: impl Fn(&Progress) -> bool,
+    ) -> MutexGuard<'_, Progress> {
+        let is_waiting = |progress: &mut Progress| !progress.is_closed && !is_done(progress);
+        let waited = self
+            .changed
+            .wait_timeout_while(locked(&self.progress), timeout, is_waiting);
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    /// Takes over the segments that have no owner, and measures the other spools.
+    pub(super) fn adopt(&self) -> io::Result<()> {
+        let _takeover = locked(&self.takeover);
+        if locked(&self.progress).is_closed {
+            return Ok(());
+        }
+        self.directory.adopt(|path, len| {
+            let mut progress = locked(&self.progress);
+            progress.bytes_of_others = progress.bytes_of_others.saturating_sub(len);
+            progress.queue.push(Segment { path, len });
+            self.changed.notify_all();
+        })?;
+        let bytes = self.directory.bytes_of_others()?;
+        locked(&self.progress).bytes_of_others = bytes;
+        Ok(())
+    }
+
+    /// Flushes all writes so far to the disk.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        let files = std::mem::take(&mut locked(&self.progress).queue.unsynced);
+        if files.is_empty() {
+            return Ok(());
+        }
+        // Flush the others even if one fails.
+        let results = files.iter().map(|file| file.sync_data());
+        results.fold(self.directory.sync(), Result::and)
+    }
+
+    pub(super) fn run_maintenance(&self) {
+        let mut result = self.directory.sync_parents();
+        loop {
+            if let Err(error) = result.and(self.sync()).and(self.adopt()) {
+                let root = self.directory.root.display();
+                self.warn(format!(
+                    "failed to flush or scan the spool `{root}`: {error}"
+                ));
+            }
+            if self.wait(INTERVAL, |_| false).is_closed {
+                return;
+            }
+            result = Ok(());
+        }
+    }
+
+    pub(super) fn run_sender(&self, mut sender: Sender, runtime: &Handle) {
+        loop {
+            let mut progress = self.wait(INTERVAL, |progress| progress.queue.front().is_some());
+            if progress.is_closed {
+                return;
+            }
+            if progress.queue.front().is_none() {
+                progress.queue.close_segment();
+            }
+            let Some(mut segment) = progress.queue.front().cloned() else {
+                continue;
+            };
+            drop(progress);
+            let result = runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    () = self.stop.notified() => None,
+                    result = self.send_segment(&mut sender, &mut segment) => Some(result),
+                }
+            });
+            let Some(result) = result else { return };
+            let error = match result {
+                Ok(error) => error,
+                Err(_) if matches!(segment.path.try_exists(), Ok(false)) => {
+                    let path = segment.path.display();
+                    self.warn(format!("`{path}` was deleted, so its records are lost"));
+                    None
+                }
+                Err(error) => Some(format!("`{}`: {error}", segment.path.display())),
+            };
+            let has_failed = error.is_some();
+            self.finish_attempt(segment, error);
+            if has_failed {
+                drop(self.wait(INTERVAL, |_| false));
+            }
+        }
+    }
+
+    /// Sends a segment and removes it. If the ledger does not take all of it, shrinks it to the
+    /// rest and returns the reason.
+    async fn send_segment(
+        &self,
+        sender: &mut Sender,
+        segment: &mut Segment,
+    ) -> io::Result<Option<String>> {
+        let is_in_sync = mark_as_sending(&mut segment.path)?;
+        let (mut state, _) = State::read(&segment.path)?;
+        let name = segment
+            .path
+            .file_stem()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        let mut is_stale = state.damaged > 0;
+        if is_stale {
+            let root = &self.directory.root;
+            let copy = preserve_damaged(&segment.path, root, &format!("{name}.damaged"))?;
+            let (bytes, copy) = (state.damaged, copy.display());
+            self.warn(format!(
+                "{bytes} bytes of the spool are damaged and were not sent: see `{copy}`"
+            ));
+        }
+        sender.clear_cache();
+        while !state.pending.is_empty() {
+            let batches = state.pending_batches(MAX_BATCHES, MAX_BYTES)?;
+            let round = sender.send(&batches, is_in_sync).await;
+            for reason in round.dead_letters {
+                locked(&self.progress).dead_letters += 1;
+                self.warn(format!(
+                    "a record was rejected and stored as a dead letter: {reason}"
+                ));
+            }
+            is_stale |= !round.recorded.is_empty();
+            state.apply(&JournalLine::Recorded(round.recorded), (0, 0));
+            if round.error.is_some() {
+                if is_stale {
+                    state.compact(&segment.path, &name)?;
+                    segment.len = state.len;
+                }
+                return Ok(round.error);
+            }
+        }
+        remove_segment(&segment.path)?;
+        Ok(None)
+    }
+
+    fn finish_attempt(&self, segment: Segment, error: Option<String>) {
+        let mut progress = locked(&self.progress);
+        progress
+            .queue
+            .update_front(error.is_some().then_some(segment));
+        if let (None, Some(error)) = (&progress.error, &error) {
+            progress.warning = Some(format!(
+                "failed to send records, which stay in the spool: {error}"
+            ));
+        }
+        progress.error = error;
+        self.changed.notify_all();
+    }
+
+    fn warn(&self, warning: String) {
+        locked(&self.progress).warning = Some(warning);
+    }
+}

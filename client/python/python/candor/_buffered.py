@@ -1,0 +1,187 @@
+"""Buffered mode: records go to a spool on disk, and from there to the ledger."""
+
+from __future__ import annotations
+
+import atexit
+import logging
+import math
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from candor._candor import Buffer
+from candor._client import Client
+from candor._requests import Identifier, Record, to_record
+from candor.errors import SpoolError, Unavailable
+
+_log = logging.getLogger("candor")
+
+
+@dataclass(frozen=True)
+class SpoolStatus:
+    """The progress of a `BufferedClient` in this process."""
+
+    pending_bytes: int
+    """The stored size of the records that are not yet in the ledger."""
+    dead_letters: int
+    """The number of records that the ledger rejected, and that were stored as dead letters."""
+    error: str | None
+    """The reason why the last attempt to send failed, or `None` if it succeeded."""
+
+
+class BufferedClient:
+    """Adds records without waiting for the cluster.
+
+    A call returns once its record is written to the spool, and a background thread sends it. The
+    record survives an outage of the cluster and the death of this process. A power failure can lose
+    the records of about the last half second.
+
+    It is thread-safe, can be pickled, and keeps working after a fork.
+    """
+
+    def __init__(
+        self,
+        spool: str | os.PathLike[str],
+        *,
+        client: Client | None = None,
+        max_bytes: int = 1 << 30,
+        close_timeout: float = 5.0,
+    ) -> None:
+        """Opens the spool, and starts sending what dead processes left in it.
+
+        Args:
+            spool: A directory on a local disk, which processes of the same tenant may share.
+            client: The client that sends the records. Defaults to `Client()`.
+            max_bytes: The size limit of the directory.
+            close_timeout: The number of seconds that `close` waits for the ledger.
+
+        Raises:
+            SpoolError: The directory cannot be used.
+            ConfigError: The directory holds records for a different ledger or tenant.
+        """
+        self.client = client or Client()
+        self.spool = Path(spool).absolute()
+        self._max_bytes = max_bytes
+        self._close_timeout = close_timeout
+        self._buffer = Buffer(self.client._connection, self.spool, max_bytes)
+        _open.add(self)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pickles only the constructor arguments."""
+        return _unpickle, (self.spool, self.client, self._max_bytes, self._close_timeout)
+
+    def __enter__(self) -> BufferedClient:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def add(
+        self,
+        subject: Identifier,
+        fields: Mapping[str, Any],
+        *,
+        kind: str = "decision",
+        schema: str | None = None,
+        contents: Mapping[str, str | bytes] | None = None,
+        deduplicate: bool = False,
+    ) -> None:
+        """Writes one record to the spool. See `Record` and `add_all`."""
+        record = Record(subject, fields, kind, schema, contents or {})
+        self.add_all([record], deduplicate=deduplicate)
+
+    def add_all(self, records: Sequence[Record], *, deduplicate: bool = False) -> None:
+        """Writes all records to the spool, or raises and writes none.
+
+        See `Client.add_all` for `deduplicate`.
+
+        Raises:
+            FieldError: A record is invalid.
+            SpoolFull: The records would exceed `max_bytes`.
+            SpoolError: The write failed, or the client is closed.
+        """
+        self._check_open()
+        # After a crash, only a unique ID tells two equal records from one that was sent twice.
+        converted = [to_record(record, deduplicate, unique=True) for record in records]
+        _warn(self._buffer.append(converted, deduplicate))
+
+    def flush(self, timeout: float | None = 30.0) -> None:
+        """Waits until the ledger has this process's records, and those that dead processes left.
+
+        Raises:
+            Unavailable: `timeout` seconds have passed. The records stay in the spool and are still
+                being sent, so do not add them again.
+        """
+        self._check_open()
+        is_done = self._buffer.flush(math.inf if timeout is None else timeout)
+        _warn(self._buffer.take_warning())
+        if not is_done:
+            raise Unavailable(self._describe_backlog(), "UNAVAILABLE", "world")
+
+    def close(self) -> None:
+        """Waits up to `close_timeout` seconds for the ledger, then stops sending.
+
+        Records that remain are logged as a warning, and sent by the next client on the same spool.
+        It runs automatically when the interpreter exits.
+        """
+        try:
+            _open.remove(self)
+        except KeyError:
+            return
+        try:
+            if self._buffer.is_started and not self._buffer.flush(self._close_timeout):
+                _warn(f"{self._describe_backlog()}. The next client on this spool sends them")
+        finally:
+            self._buffer.close()
+            _warn(self._buffer.take_warning())
+
+    def status(self) -> SpoolStatus:
+        """Returns the progress in this process, for health checks and metrics."""
+        return SpoolStatus(*self._buffer.status())
+
+    def _check_open(self) -> None:
+        if self not in _open:
+            raise SpoolError("the spool is closed", "SPOOL_CLOSED")
+
+    def _describe_backlog(self) -> str:
+        status = self.status()
+        cause = "" if status.error is None else f": {status.error}"
+        return f"{status.pending_bytes} bytes in `{self.spool}` are not yet in the ledger{cause}"
+
+
+_open: set[BufferedClient] = set()
+_unpickled: dict[object, BufferedClient] = {}
+
+
+def _unpickle(spool: Path, client: Client, max_bytes: int, close_timeout: float) -> BufferedClient:
+    """Reuses a copy, because a process pool unpickles its arguments again for each task."""
+    key = (spool, client._arguments, max_bytes, close_timeout)
+    if _unpickled.get(key) not in _open:
+        _unpickled[key] = BufferedClient(
+            spool, client=client, max_bytes=max_bytes, close_timeout=close_timeout
+        )
+    return _unpickled[key]
+
+
+def _warn(warning: str | None) -> None:
+    if warning is not None:
+        _log.warning("%s", warning)
+
+
+@atexit.register
+def _close_all() -> None:
+    for client in list(_open):
+        try:
+            client.close()
+        except SpoolError as error:
+            _warn(str(error))
+
+
+def _after_fork() -> None:
+    for client in _open:
+        client._buffer.after_fork()
+
+
+os.register_at_fork(after_in_child=_after_fork)

@@ -1,0 +1,131 @@
+//! The spool behind `BufferedClient`.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use candor_journal::{Spool, SpoolError, SpoolRecord};
+use pyo3::prelude::*;
+
+use crate::call::SIGNAL_POLL_INTERVAL;
+use crate::connection::Connection;
+use crate::errors::spool_exception;
+use crate::process::{self, PerProcess};
+use crate::records::RawRecord;
+
+/// A spool directory, with a separate spool in it for each process.
+#[pyclass(frozen, module = "candor")]
+pub(crate) struct Buffer {
+    connection: Py<Connection>,
+    path: PathBuf,
+    max_bytes: u64,
+    spool: PerProcess<Spool>,
+}
+
+#[pymethods]
+impl Buffer {
+    /// Opens the spool and starts sending what dead processes left in it.
+    #[new]
+    fn new(
+        py: Python<'_>,
+        connection: Py<Connection>,
+        path: PathBuf,
+        max_bytes: u64,
+    ) -> PyResult<Self> {
+        let buffer = Self {
+            connection,
+            path,
+            max_bytes,
+            spool: PerProcess::new(),
+        };
+        buffer.spool(py)?;
+        Ok(buffer)
+    }
+
+    /// Writes all records or none, and returns a warning if the background threads have a new one.
+    ///
+    /// It keeps the GIL: getting it back from a busy thread would take far longer than the write.
+    fn append(
+        &self,
+        py: Python<'_>,
+        records: Vec<RawRecord>,
+        deduplicate: bool,
+    ) -> PyResult<Option<String>> {
+        let records = records
+            .into_iter()
+            .map(|(subject, kind, schema, fields, contents)| {
+                let mut record = SpoolRecord::new(subject, kind, schema, fields);
+                record.deduplicate = deduplicate;
+                for (role, media_type, value) in contents {
+                    record = record.with(role, media_type, &value);
+                }
+                record
+            });
+        let spool = &self.spool(py)?.1;
+        spool
+            .append(records.collect())
+            .map_err(|error| spool_exception(py, error))?;
+        Ok(spool.take_warning())
+    }
+
+    /// Waits until the ledger has the records. Returns `false` after `timeout` seconds.
+    fn flush(&self, py: Python<'_>, timeout: f64) -> PyResult<bool> {
+        let (spool, started) = (&self.spool(py)?.1, Instant::now());
+        let timeout = Duration::try_from_secs_f64(timeout.max(0.0)).unwrap_or(Duration::MAX);
+        let raise = |error: SpoolError| spool_exception(py, error);
+        let ticket = py.detach(|| spool.start_flush()).map_err(raise)?;
+        loop {
+            let interval = timeout
+                .saturating_sub(started.elapsed())
+                .min(SIGNAL_POLL_INTERVAL);
+            let is_done = py.detach(|| spool.wait(ticket, interval)).map_err(raise)?;
+            if is_done || interval.is_zero() {
+                return Ok(is_done);
+            }
+            py.check_signals()?;
+        }
+    }
+
+    /// Returns the pending bytes, the number of dead letters and the last error.
+    fn status(&self) -> (u64, u64, Option<String>) {
+        let status = self.spool.existing().map(|spool| spool.1.status());
+        status.map_or((0, 0, None), |status| {
+            (status.pending_bytes, status.dead_letters, status.error)
+        })
+    }
+
+    fn take_warning(&self) -> Option<String> {
+        self.spool.existing()?.1.take_warning()
+    }
+
+    /// False in a forked process that has not used the buffer.
+    #[getter]
+    fn is_started(&self) -> bool {
+        self.spool.existing().is_some()
+    }
+
+    fn close(&self, py: Python<'_>) -> PyResult<()> {
+        let Some(spool) = self.spool.existing() else {
+            return Ok(());
+        };
+        py.detach(|| spool.1.close())
+            .map_err(|error| spool_exception(py, error))
+    }
+
+    /// Must be called in the child after a fork.
+    fn after_fork(&self) {
+        if let Some(inherited) = self.spool.inherited() {
+            inherited.1.close_inherited_lock();
+        }
+    }
+}
+
+impl Buffer {
+    fn spool(&self, py: Python<'_>) -> PyResult<Arc<(u32, Spool)>> {
+        self.spool.get(|| {
+            let client = self.connection.get().client(py)?;
+            let spool = Spool::open(&self.path, self.max_bytes, client, process::handle()?);
+            spool.map_err(|error| spool_exception(py, error))
+        })
+    }
+}

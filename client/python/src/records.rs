@@ -1,0 +1,173 @@
+//! Adds records so that a retry does not add them twice.
+
+use std::collections::{BTreeMap, HashMap};
+
+use candor_client::{ChangeOptions, Client, Deduplicator, Error, NewRecord, Recorded, Search};
+use candor_ledger::entry::{Body, Subject};
+use candor_ledger::ids::RequestId;
+
+use crate::errors::field_error;
+
+/// A record as Python passes it: subject, kind, schema, fields as JSON, and the role, media type
+/// and bytes of each content.
+pub(crate) type RawRecord = (
+    String,
+    String,
+    String,
+    String,
+    Vec<(String, String, Vec<u8>)>,
+);
+
+/// The number of records that are looked up at the same time.
+const LOOKUPS_MAX: usize = 256;
+
+type Outcome = Result<Recorded, Error>;
+
+/// A valid record, with its position in the call.
+struct Item {
+    index: usize,
+    record: NewRecord,
+    /// An earlier attempt to add it, whose outcome is unknown.
+    attempt: Option<RequestId>,
+}
+
+/// Adds the records and returns their outcomes in order.
+///
+/// A record is not sent if its `unconfirmed` request is in the ledger, or, with `deduplicate`, if
+/// an equal record is. Its outcome is then the existing entry.
+pub(crate) async fn add(
+    client: &Client,
+    records: Vec<RawRecord>,
+    unconfirmed: Vec<Option<String>>,
+    deduplicate: bool,
+    options: ChangeOptions,
+) -> Vec<Outcome> {
+    let mut outcomes = BTreeMap::new();
+    let (mut new, mut uncertain) = (Vec::new(), Vec::new());
+    // With `deduplicate`, equal records of one call share the outcome of the first.
+    let (mut first_of, mut copies) = (HashMap::new(), Vec::new());
+    for (index, (raw, attempt)) in records.into_iter().zip(unconfirmed).enumerate() {
+        if deduplicate {
+            let (subject, kind, schema, fields, _) = &raw;
+            let key = [subject, kind, schema, fields].map(String::clone);
+            let first = *first_of.entry(key).or_insert(index);
+            if first != index {
+                copies.push((index, first));
+                continue;
+            }
+        }
+        let attempt = attempt.and_then(|id| RequestId::parse(&id).ok());
+        match to_new_record(raw) {
+            Ok(record) if deduplicate || attempt.is_some() => uncertain.push(Item {
+                index,
+                record,
+                attempt,
+            }),
+            Ok(record) => new.push((index, record)),
+            Err(error) => drop(outcomes.insert(index, Err(error))),
+        }
+    }
+    let mut duplicates = Deduplicator::new(client.clone());
+    for items in uncertain.chunks(LOOKUPS_MAX) {
+        let records: Vec<_> = items.iter().map(|item| item.record.clone()).collect();
+        // This also waits until searches see everything that was committed before.
+        let found = duplicates.find_duplicates(&records).await;
+        for (position, item) in items.iter().enumerate() {
+            let existing = match &found {
+                Ok(found) if found.get(position) == Some(&false) => Ok(None),
+                Ok(_) => find_existing(client, item, deduplicate).await,
+                Err(error) => Err(error.clone()),
+            };
+            if let Some(outcome) = existing.transpose() {
+                outcomes.insert(
+                    item.index,
+                    outcome.map_err(|error| still_unknown(item, error)),
+                );
+            } else {
+                new.push((item.index, item.record.clone()));
+            }
+        }
+    }
+    new.sort_by_key(|(index, _)| *index);
+    let (indexes, records): (Vec<_>, Vec<_>) = new.into_iter().unzip();
+    outcomes.extend(
+        indexes
+            .into_iter()
+            .zip(client.add_records(records, options).await),
+    );
+    for (index, first) in copies {
+        let copy = outcomes.get(&first).cloned();
+        outcomes.extend(copy.map(|outcome| (index, outcome)));
+    }
+    outcomes.into_values().collect()
+}
+
+/// Finds the entry of the item's earlier attempt, or with `deduplicate` that of any equal record.
+async fn find_existing(
+    client: &Client,
+    item: &Item,
+    deduplicate: bool,
+) -> Result<Option<Recorded>, Error> {
+    let record = &item.record;
+    let mut search = Search {
+        kind: Some(record.kind.clone()),
+        ..Search::default()
+    };
+    match &record.subject {
+        Subject::Decision(id) => search.decision = Some(id.clone()),
+        Subject::Model(model) => {
+            search.model = Some(model.name.clone());
+            search.model_version = Some(model.version.clone());
+        }
+        _ => return Ok(None),
+    }
+    let fields = client.ledger_fields(record);
+    let is_match = |found: &Recorded| {
+        let Body::RecordAdd(added) = &found.entry.body else {
+            return false;
+        };
+        found.entry.subject == record.subject
+            && (added.schema == record.schema && added.record == fields)
+            && (deduplicate || found.entry.request_id == item.attempt)
+    };
+    let mut page = client.find_records(&search).await?;
+    loop {
+        if let Some(found) = page.entries.into_iter().find(is_match) {
+            return Ok(Some(found));
+        }
+        let Some(next) = page.next else {
+            return Ok(None);
+        };
+        page = client.find_more(&next).await?;
+    }
+}
+
+/// Converts the error of a lookup, which leaves the outcome of an earlier attempt open.
+fn still_unknown(item: &Item, error: Error) -> Error {
+    match (item.attempt, error) {
+        (_, error @ Error::Misbehaviour(_)) | (None, error) => error,
+        (Some(request_id), error) => Error::OutcomeUnknown {
+            request_id,
+            last: error.to_string(),
+        },
+    }
+}
+
+fn to_new_record((subject, kind, schema, fields, contents): RawRecord) -> Result<NewRecord, Error> {
+    let subject = parse_subject(&subject)?;
+    let mut record = NewRecord::new(subject, &kind, &schema, &fields)?;
+    for (role, media_type, value) in contents {
+        record = record.with(&role, &media_type, value);
+    }
+    Ok(record)
+}
+
+/// Parses a subject. A bare ID means a decision.
+pub(crate) fn parse_subject(text: &str) -> Result<Subject, Error> {
+    let subject = if text.starts_with("fingerprint:") {
+        Subject::parse(text).map_err(|error| error.to_string())
+    } else {
+        candor_records::parse_subject(text)
+    };
+    subject.map_err(|error| field_error("subject", format!("is invalid: {error}")))
+}

@@ -1,0 +1,106 @@
+"""A proxy that makes the cluster fail for one client, and queries for the tests."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import socket
+import tempfile
+import threading
+import unittest
+import uuid
+from pathlib import Path
+from typing import Any
+
+import candor
+
+TIMEOUT_S = 600
+"""Generous, because the machine may be running other builds and tests."""
+
+
+class Proxy:
+    """Forwards connections to the test cluster. `config` is a `client.toml` that uses it."""
+
+    def __init__(self, directory: Path) -> None:
+        self.is_down = False
+        """Refuses to forward anything."""
+        self.lose_responses_to: bytes | None = None
+        """Once a request contains these bytes, forwards it and drops all responses."""
+        self._is_mute = False
+        self._sockets: list[socket.socket] = []
+        self._listeners: list[socket.socket] = []
+        original = Path(os.environ["CANDOR_CONFIG"]).absolute()
+        text = re.sub(r"127\.0\.0\.1:(\d+)", self._listen, original.read_text())
+        text = re.sub(r"((?:token|policy|key)_file = \")(?!/)", rf"\1{original.parent}/", text)
+        self.config = directory / "client.toml"
+        self.config.write_text(text)
+
+    def restore(self) -> None:
+        """Ends all faults, and closes the connections that they have affected."""
+        self._disconnect(self._sockets)
+        self.is_down, self.lose_responses_to, self._is_mute = False, None, False
+
+    def close(self) -> None:
+        self._disconnect(self._listeners)
+        self._disconnect(self._sockets)
+
+    def _disconnect(self, sockets: list[socket.socket]) -> None:
+        while sockets:
+            with contextlib.suppress(OSError), sockets.pop() as each:
+                each.shutdown(socket.SHUT_RDWR)
+
+    def _listen(self, address: re.Match[str]) -> str:
+        listener = socket.create_server(("127.0.0.1", 0))
+        self._listeners.append(listener)
+        threading.Thread(target=self._accept, args=(listener, int(address[1])), daemon=True).start()
+        return f"127.0.0.1:{listener.getsockname()[1]}"
+
+    def _accept(self, listener: socket.socket, port: int) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                client = listener.accept()[0]
+                if self.is_down:
+                    client.close()
+                    continue
+                node = socket.create_connection(("127.0.0.1", port))
+                self._sockets += [client, node]
+                for ends in ((client, node, True), (node, client, False)):
+                    threading.Thread(target=self._copy, args=ends, daemon=True).start()
+
+    def _copy(self, source: socket.socket, sink: socket.socket, is_request: bool) -> None:
+        with contextlib.suppress(OSError):
+            while (data := source.recv(1 << 16)) and not self.is_down:
+                if is_request and self.lose_responses_to and self.lose_responses_to in data:
+                    self._is_mute = True
+                if is_request or not self._is_mute:
+                    sink.sendall(data)
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+
+class ClusterTest(unittest.TestCase):
+    """Gives each test a unique `name`, a `directory`, and a `client` that bypasses the proxy."""
+
+    def setUp(self) -> None:
+        self.name = uuid.uuid4().hex
+        self.client = candor.Client(timeout=TIMEOUT_S)
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.directory = Path(directory.name)
+
+    def proxy(self) -> Proxy:
+        proxy = Proxy(self.directory)
+        self.addCleanup(proxy.close)
+        return proxy
+
+    def find(self, **filters: Any) -> list[candor.Recorded]:
+        """Returns the matching entries among all that are committed, oldest first."""
+        # A read barrier: once this record is sealed, the search cannot see an older state.
+        self.client.add(uuid.uuid4().hex, {"model": "probe"})
+        return list(self.client.find(**filters))[::-1]
+
+
+def fields_of(recorded: candor.Recorded) -> Any:
+    """Returns the permanent fields of an entry."""
+    return recorded.entry["body"]["record"]
