@@ -142,6 +142,8 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
             };
             let waiting = applying.borrow_and_update().waiting_seal();
             if let (Some(term), Some(size)) = (term, waiting) {
+                // Read them before `seal` does, or a change between the two reads would be missed.
+                let members = self.members().ok();
                 tokio::select! {
                     biased;
                     result = self.seal(term, size) => if let Err(error) = result {
@@ -151,7 +153,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
                     () = leadership_lost(self.leadership.clone(), term) => {}
                     () = damage_detected(damages.clone()) => {}
                     // Unreachable members may have been removed, which can lower the quorum.
-                    () = self.members_changed() => {}
+                    () = self.members_changed(members) => {}
                 }
                 continue;
             }
@@ -330,8 +332,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
 
     /// Resolves when the ledger's members change. Each poll reads the state, so it polls only twice
     /// a second.
-    async fn members_changed(&self) {
-        let initial = self.members().ok();
+    async fn members_changed(&self, initial: Option<Vec<CosignerPublic>>) {
         loop {
             tokio::time::sleep(BACKOFF_MAX).await;
             if self.members().ok() != initial {
