@@ -28,6 +28,8 @@ pub(crate) struct RecordLine {
 pub(crate) struct RecordBody {
     /// The length of the longest content in bytes, or 0 if there is none.
     pub(crate) longest_content: u64,
+    /// The digests of the contents, in the order of their roles.
+    pub(crate) digests: Vec<[u8; 32]>,
     pub(crate) request: [u8; 32],
     kind: Range<usize>,
     record: Range<usize>,
@@ -104,12 +106,14 @@ struct Text<'a>(&'a str);
 
 impl<'a> Text<'a> {
     fn body(self, line: &mut Line<'_>) -> Option<RecordBody> {
+        let mut digests = Vec::new();
         let longest_content = match line.after(b"\"content\":{") {
-            Some(line) => self.longest_content(line)?,
+            Some(line) => self.contents(line, &mut digests)?,
             None => 0,
         };
         Some(RecordBody {
             longest_content,
+            digests,
             kind: self.name(line.after(b"\"kind\":\"")?)?.1,
             record: self.record(line.after(b",\"record\":")?)?,
             request: line.after(b",\"request\":\"")?.digest()?,
@@ -117,11 +121,12 @@ impl<'a> Text<'a> {
         })
     }
 
-    fn longest_content(self, line: &mut Line<'_>) -> Option<u64> {
+    /// Collects the contents' digests, and returns the length of the longest content.
+    fn contents(self, line: &mut Line<'_>, digests: &mut Vec<[u8; 32]>) -> Option<u64> {
         let (mut last_role, mut longest) = ("", 0);
         for _ in 0..CONTENTS_MAX {
             let (role, _) = self.name(line.after(b"\"")?)?;
-            line.after(b":{\"digest\":\"")?.digest()?;
+            digests.push(line.after(b":{\"digest\":\"")?.digest()?);
             longest = longest.max(line.after(b",\"len\":")?.number()?);
             let (media_type, _) = self.string(line.after(b",\"media_type\":\"")?)?;
             // Names are ASCII, so byte order equals canonical order.
@@ -230,6 +235,8 @@ mod tests {
         };
         let longest = body.content.values().map(|content| content.len).max();
         assert_eq!(read.body.longest_content, longest.unwrap_or(0));
+        let digests = body.content.values().map(|content| content.digest);
+        assert_eq!(read.body.digests, digests.collect::<Vec<_>>());
         assert_eq!(read.body.request, body.request);
         assert_eq!([read.kind(), read.schema()], [&body.kind, &body.schema]);
         assert_eq!(read.record(), Value::from(body.record.clone()).to_text());

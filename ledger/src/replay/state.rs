@@ -55,7 +55,7 @@ impl State {
             }
             Self::Plain(state) => {
                 let effects = advance(state, log, entry, &digests)?;
-                state.apply(&effects.edits.into_iter().collect());
+                state.apply(&effects.edits.into());
             }
         }
         Ok(())

@@ -4,8 +4,8 @@
 use super::operation::Change;
 use super::outcome::ChangeError;
 use super::state::{
-    LogState, REVOKED_MAX, ResultRecord, ResultStatus, StateView, StoredResult, ViewError,
-    get_model_superseded, get_result,
+    LegalHold, LogState, REVOKED_MAX, ResultRecord, ResultStatus, StateView, StoredResult,
+    ViewError, get_model_superseded, get_result,
 };
 use candor_verify::entry::{
     Genesis, KeysChange, MEMBERS_MAX, Member, MemberChange, Metadata, MissReason, Model,
@@ -23,11 +23,14 @@ pub const RULES_V1: u32 = 1;
 /// The version that introduced decision records and erasure.
 pub const RULES_V2: u32 = 2;
 
+/// The version that forbids erasing a value under a legal hold.
+pub const RULES_V3: u32 = 3;
+
 /// The newest version that this program can apply.
-pub const RULES_NEWEST: u32 = RULES_V2;
+pub const RULES_NEWEST: u32 = RULES_V3;
 
 /// Every version of the rules that this program can apply.
-pub const RULES_KNOWN: [u32; 2] = [RULES_V1, RULES_V2];
+pub const RULES_KNOWN: [u32; 3] = [RULES_V1, RULES_V2, RULES_V3];
 
 /// Maximum number of successors that are followed to detect a cycle.
 pub const SUCCESSORS_MAX: usize = 64;
@@ -197,6 +200,20 @@ pub(super) fn refuse_erased<V: StateView>(
 ) -> Result<Option<Refusal>, ViewError> {
     let erased = view.is_erased(tenant, &output_hash)?;
     Ok(erased.then_some(Refusal::OutputErased { output_hash }))
+}
+
+/// Returns the hold that makes an erasure break the rules, if any. Erasing a value again destroys
+/// nothing, so no hold forbids it.
+pub(super) fn forbids_erasure<V: StateView>(
+    view: &V,
+    rules: u32,
+    tenant: &str,
+    digest: &[u8; 32],
+) -> Result<Option<LegalHold>, ViewError> {
+    if rules < RULES_V3 || view.is_erased(tenant, digest)? {
+        return Ok(None);
+    }
+    Ok(view.legal_hold(tenant, digest))
 }
 
 /// Decides a set of this output. A revoked output is refused even if a different value is stored; a

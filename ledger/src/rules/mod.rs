@@ -24,7 +24,8 @@ mod past;
 mod state;
 
 pub use allowed::{
-    Effective, RULES_KNOWN, RULES_NEWEST, RULES_V1, RULES_V2, SUCCESSORS_MAX, effective, model_of,
+    Effective, RULES_KNOWN, RULES_NEWEST, RULES_V1, RULES_V2, RULES_V3, SUCCESSORS_MAX, effective,
+    model_of,
 };
 pub use candor_verify::entry::Params;
 pub use decide::{DecideError, Ruling, SealDue, ValueName, decide};
@@ -40,10 +41,11 @@ pub use outcome::{ChangeError, Hit, Miss, Outcome, PastRead, RecordedResponse, T
 pub use past::{Past, PastBuilder, PastError, past};
 pub(crate) use state::CompactState;
 pub use state::{
-    Cascade, Changes, DedupFloor, Key, KeysetName, Lifecycle, LogState, MemoryState,
-    ModelSuperseded, Prefix, RECORD_VERSION, REVOKED_MAX, Record, RequestRecord, Response,
-    ResultKind, ResultRecord, ResultStatus, StateDigest, StateHasher, StateView, StoredResult,
-    ViewError, get_lifecycle as lifecycle, get_log as log, get_result as lookup, resolve_prefix,
+    Cascade, Changes, DedupFloor, HOLD_KIND, HoldAction, HoldFact, Holds, Key, KeysetName,
+    LegalHold, Lifecycle, LogState, MemoryState, ModelSuperseded, Prefix, RECORD_VERSION,
+    REVOKED_MAX, Record, RequestRecord, Response, ResultKind, ResultRecord, ResultStatus,
+    StateDigest, StateHasher, StateView, StoredResult, ViewError, get_lifecycle as lifecycle,
+    get_log as log, get_result as lookup, resolve_prefix,
 };
 
 // Former names.

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::state::{
-    Changes, Edits, Key, ModelSuperseded, Prefix, Record, StateView, ViewError,
+    Changes, Edits, Holds, Key, LegalHold, ModelSuperseded, Prefix, Record, StateView, ViewError,
     model_superseded_by_key,
 };
 use candor_verify::entry::Model;
@@ -39,7 +39,8 @@ impl<'a, V: StateView> Overlay<'a, V> {
         self.changes.merge(changes);
     }
 
-    pub(super) fn edit(&mut self, edits: Edits) {
+    pub(super) fn edit(&mut self, mut edits: Edits) {
+        self.changes.add_hold_fact(edits.hold_fact.take());
         for (key, record) in edits {
             if matches!(key, Key::ModelSuperseded { .. }) {
                 self.model.take();
@@ -113,6 +114,14 @@ impl<V: StateView> StateView for Overlay<'_, V> {
 
     fn finds_again(&self) -> bool {
         self.below.finds_again()
+    }
+
+    fn legal_hold(&self, tenant: &str, digest: &[u8; 32]) -> Option<LegalHold> {
+        let (below, mut here) = (self.below.holds()?, Holds::default());
+        for fact in self.changes.hold_facts() {
+            here.add(fact);
+        }
+        Holds::protecting_in(&[below, &here], tenant, digest)
     }
 
     fn model_superseded(

@@ -1,9 +1,9 @@
 //! Deciding a command's entries and responses. Nodes need this; verifying a ledger does not.
 
 use super::allowed::{
-    Effective, RULES_KNOWN, SetVerdict, check_genesis, effective, judge_change, judge_reinstate,
-    judge_revoke, judge_set, judge_supersede, refuse_erased, refuse_fields, refuse_model_supersede,
-    state_of,
+    Effective, RULES_KNOWN, SetVerdict, check_genesis, effective, forbids_erasure, judge_change,
+    judge_reinstate, judge_revoke, judge_set, judge_supersede, refuse_erased, refuse_fields,
+    refuse_model_supersede, state_of,
 };
 use super::dedup::RequestKey;
 use super::operation::{
@@ -191,6 +191,13 @@ fn decide_request<V: StateView>(
         request_key.dedup_status(evaluation.transaction.view(), log, evaluation.time)?;
     if let Some(outcome) = dedup_status.outcome(digest, evaluation.time) {
         return Ok(outcome);
+    }
+    if let Body::Erase(erase) = &draft
+        && let view = evaluation.transaction.view()
+        && let Some(hold) = forbids_erasure(view, log.rules, &request.tenant, &erase.digest)?
+    {
+        let problem = format!("belongs to {hold}");
+        return Ok(Outcome::Malformed(RequestError::new("digest", problem)));
     }
     evaluation.change(draft, digest)
 }

@@ -8,8 +8,8 @@ use super::error::{EvolveError, Rule};
 use super::operation::request_digest;
 use super::overlay::Overlay;
 use super::state::{
-    Changes, Edits, Key, Lifecycle, LogState, Record, RequestRecord, Response, ResultRecord,
-    ResultStatus, StateView, get_lifecycle, get_log,
+    Changes, Edits, HoldFact, Key, Lifecycle, LogState, Record, RequestRecord, Response,
+    ResultRecord, ResultStatus, StateView, get_lifecycle, get_log,
 };
 use candor_verify::digest::{ChainHash, TaggedDigest};
 use candor_verify::entry::{Body, Entry, LOG_ACTOR, Subject, SupersedeBy};
@@ -46,7 +46,7 @@ pub fn evolve<V: StateView>(
     if let Some(log) = log {
         edits.put(Key::Log, Record::Log(Box::new(log)));
     }
-    Ok(edits.into_iter().collect())
+    Ok(edits.into())
 }
 
 /// Applies entries in order and returns their combined changes, with one change per key.
@@ -105,6 +105,8 @@ pub(crate) fn advance<V: StateView>(
         after.lifecycle = step.lifecycle();
         *log = after;
     } else {
+        step.check_holds()?;
+        effects.edits.hold_fact = HoldFact::of(entry, step.log.rules);
         effects.answer = step.change_tenant(before, &mut effects.edits)?;
         step.remember(effects.answer.as_ref(), &mut effects.edits)?;
     }

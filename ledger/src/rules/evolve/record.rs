@@ -1,10 +1,11 @@
 //! Records of decisions and models, their contents, and erasures.
 
 use super::Step;
+use crate::rules::allowed::forbids_erasure;
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::index::names;
 use crate::rules::state::{Edits, Key, Record, Response, StateView};
-use candor_verify::entry::{Erase, RecordAdd, RecordRead};
+use candor_verify::entry::{Body, Erase, RecordAdd, RecordRead};
 
 impl<V: StateView> Step<'_, V> {
     /// Applies a record, which no state refuses. A reference to an erased content is kept, but the
@@ -41,6 +42,18 @@ impl<V: StateView> Step<'_, V> {
             return Err(self.broken(Rule::State, "content that is not erased", "erased content"));
         }
         Ok(None)
+    }
+
+    /// Checks that the entry does not erase a value under a legal hold, whichever subject it names.
+    pub(super) fn check_holds(&self) -> Result<(), EvolveError> {
+        let Body::Erase(body) = &self.entry.body else {
+            return Ok(());
+        };
+        let hold = forbids_erasure(self.view, self.log.rules, &self.entry.tenant, &body.digest)?;
+        hold.map_or(Ok(()), |hold| {
+            let found = format!("a value of {hold}");
+            Err(self.broken(Rule::State, "a value that may be erased", found))
+        })
     }
 
     /// Marks a value as erased. Erasing it again is allowed and appends another entry.

@@ -14,6 +14,7 @@ use candor_verify::fingerprint::Fingerprint;
 mod compact;
 mod digest;
 mod encoding;
+mod holds;
 mod keys;
 mod read;
 mod records;
@@ -21,6 +22,7 @@ mod records;
 pub(crate) use compact::CompactState;
 pub use digest::{StateDigest, StateHasher};
 pub use encoding::RECORD_VERSION;
+pub use holds::{HOLD_KIND, HoldAction, HoldFact, Holds, LegalHold};
 use keys::Kind;
 pub use keys::{Key, Prefix};
 pub use read::{get_lifecycle, get_log, get_result, resolve_prefix};
@@ -88,6 +90,19 @@ pub trait StateView {
     fn finds_again(&self) -> bool {
         true
     }
+
+    /// Returns the legal holds with the values of their subjects, which are not state records.
+    ///
+    /// **Over a view without them, the rules do not check holds.** A node's view has none, because
+    /// its leader checks each erasure before proposing it.
+    fn holds(&self) -> Option<&Holds> {
+        None
+    }
+
+    /// Returns a hold that protects a tenant's value, according to [`StateView::holds`].
+    fn legal_hold(&self, tenant: &str, digest: &[u8; 32]) -> Option<LegalHold> {
+        self.holds()?.protecting(tenant, digest)
+    }
 }
 
 /// The state could not be read. This is a storage error, never the fault of an entry.
@@ -95,9 +110,9 @@ pub trait StateView {
 #[error("the state could not be read: {0}")]
 pub struct ViewError(pub String);
 
-/// A set of insertions and deletions, with at most one per key.
+/// A set of insertions and deletions, with at most one per key, and the entries' [`HoldFact`]s.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changes(BTreeMap<Vec<u8>, (Key, Option<Record>)>);
+pub struct Changes(BTreeMap<Vec<u8>, (Key, Option<Record>)>, Vec<HoldFact>);
 
 /// Insertions and deletions in the order they were made. The last change to a key wins.
 #[derive(Debug, Default)]
@@ -106,6 +121,7 @@ pub(crate) struct Edits {
     /// A result in which only the lifecycle changes, as after a lookup. This is by far the most
     /// frequent change.
     counted: Option<Box<Counted>>,
+    pub(super) hold_fact: Option<HoldFact>,
 }
 
 #[derive(Debug)]
@@ -121,6 +137,7 @@ struct Counted {
 pub struct MemoryState {
     records: BTreeMap<Vec<u8>, Record>,
     digest: StateDigest,
+    holds: Holds,
 }
 
 impl Changes {
@@ -154,6 +171,17 @@ impl Changes {
     /// Merges later changes, which win on conflicts.
     pub fn merge(&mut self, later: Self) {
         self.0.extend(later.0);
+        self.1.extend(later.1);
+    }
+
+    /// Returns the entries' facts about legal holds, in ledger order.
+    pub fn hold_facts(&self) -> &[HoldFact] {
+        &self.1
+    }
+
+    /// Adds the fact of a later entry.
+    pub(super) fn add_hold_fact(&mut self, fact: Option<HoldFact>) {
+        self.1.extend(fact);
     }
 
     /// Adds a later change.
@@ -239,7 +267,17 @@ impl FromIterator<(Key, Option<Record>)> for Changes {
             changes
                 .map(|(key, record)| (key.to_bytes(), (key, record)))
                 .collect(),
+            Vec::new(),
         )
+    }
+}
+
+impl From<Edits> for Changes {
+    fn from(mut edits: Edits) -> Self {
+        let fact = edits.hold_fact.take();
+        let mut changes: Self = edits.into_iter().collect();
+        changes.add_hold_fact(fact);
+        changes
     }
 }
 
@@ -251,6 +289,9 @@ impl MemoryState {
 
     /// Applies insertions and deletions.
     pub fn apply(&mut self, changes: &Changes) {
+        for fact in changes.hold_facts() {
+            self.holds.add(fact);
+        }
         for (bytes, (_, record)) in &changes.0 {
             let before = match record {
                 Some(record) => {
@@ -298,6 +339,10 @@ impl StateView for MemoryState {
         after: Option<&Key>,
     ) -> Result<Option<(Key, Record)>, ViewError> {
         next_in(&self.records, within, after)
+    }
+
+    fn holds(&self) -> Option<&Holds> {
+        Some(&self.holds)
     }
 }
 

@@ -56,19 +56,23 @@ impl World {
         }
     }
 
-    /// Upgrades to the newest rules.
-    pub(crate) fn upgraded(mut self) -> Self {
+    /// Upgrades to the rules that introduced records.
+    pub(crate) fn upgraded(self) -> Self {
+        self.upgraded_to(RULES_V2)
+    }
+
+    pub(crate) fn upgraded_to(mut self, rules: u32) -> Self {
         let admin = Admin {
             actor: "operator".to_owned(),
             request_id: None,
-            change: Change::Rules(RulesChange { rules: RULES_V2 }),
+            change: Change::Rules(RulesChange { rules }),
         };
         let ruling = self.command(&[Item::Admin(Box::new(admin))], false);
         assert!(matches!(
             ruling.outcomes[..],
             [Outcome::Done { seq: Some(_) }]
         ));
-        self.rules = RULES_V2;
+        self.rules = rules;
         self
     }
 

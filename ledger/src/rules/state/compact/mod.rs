@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Counted, Edits, Key, Kind, Lifecycle, ModelSuperseded, Prefix, Record, ResultRecord, StateView,
-    ViewError, next_in, read,
+    Counted, Edits, Holds, Key, Kind, Lifecycle, ModelSuperseded, Prefix, Record, ResultRecord,
+    StateView, ViewError, next_in, read,
 };
 use crate::codec::{Reader, Writer};
 use crate::fast::SubjectKey;
@@ -13,6 +13,7 @@ use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
 
 mod active;
+mod holds;
 mod lookup;
 mod packed;
 mod record;
@@ -21,6 +22,7 @@ mod table;
 mod write;
 
 use active::Active;
+use holds::CompactHolds;
 use packed::{Interner, ModelNumbers, pack, recount, unpack};
 use requests::Requests;
 use table::{Full, Table};
@@ -28,13 +30,15 @@ use table::{Full, Table};
 /// The contents of a [`super::MemoryState`], without its digest, the log's record, and records that
 /// no rule reads.
 ///
-/// Only results and lifecycles grow without bound: there is one for every fingerprint or decision
-/// ever seen. A lifecycle, or a result that was never set, takes about 50 bytes.
+/// Results and lifecycles grow without bound, as do [`CompactHolds`]: there is one for every
+/// fingerprint or decision ever seen.
+/// A lifecycle, or a result that was never set, takes about 50 bytes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CompactState {
     results: Table,
     /// Lifecycles of decisions and models, by [`SubjectKey`].
     lifecycles: Table,
+    holds: CompactHolds,
     requests: Requests,
     strings: Interner,
     active: Active,
@@ -54,6 +58,10 @@ impl CompactState {
     pub(crate) fn apply(&mut self, mut edits: Edits) -> Result<(), ViewError> {
         if let Some(counted) = edits.counted.take() {
             self.count(&counted)?;
+        }
+        if let Some(fact) = edits.hold_fact.take() {
+            let tenant = self.strings.number_for(&fact.tenant);
+            self.holds.add(tenant, fact).map_err(full)?;
         }
         for (key, record) in edits {
             match (key, record) {
@@ -211,6 +219,10 @@ impl StateView for CompactState {
 
     fn finds_again(&self) -> bool {
         false
+    }
+
+    fn holds(&self) -> Option<&Holds> {
+        Some(&self.holds.holds)
     }
 
     fn is_erased(&self, tenant: &str, digest: &[u8; 32]) -> Result<bool, ViewError> {

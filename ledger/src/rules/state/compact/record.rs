@@ -5,7 +5,7 @@
 use super::CompactState;
 use super::lookup::{continued, is_first, may_follow};
 use crate::fast::RecordLine;
-use crate::rules::state::{Lifecycle, LogState, Response};
+use crate::rules::state::{HOLD_KIND, Lifecycle, LogState, Response};
 use candor_verify::entry::Op;
 
 impl CompactState {
@@ -22,12 +22,14 @@ impl CompactState {
             && may_follow(log, envelope)
             && Op::RecordAdd.rules() <= log.rules
             && body.longest_content <= log.params.value_len_max
-            && self.requests.is_new(&log.params, envelope);
+            && self.requests.is_new(&log.params, envelope)
+            && record.kind() != HOLD_KIND;
         let lifecycle = Lifecycle {
             n: envelope.n,
             last: envelope.seq,
         };
         if !is_allowed
+            || !self.holds.try_add(tenant, envelope.subject, &body.digests)
             || self
                 .put_lifecycle(tenant, envelope.subject, lifecycle)
                 .is_err()

@@ -6,9 +6,9 @@ use super::CompactState;
 use super::lookup::{continued, is_first, may_follow};
 use super::packed::pack_first;
 use crate::codec::Writer;
-use crate::fast::{Envelope, ExactWrite};
+use crate::fast::{Envelope, ExactWrite, SubjectKey};
 use crate::rules::state::{LogState, Response};
-use candor_verify::entry::Params;
+use candor_verify::entry::{Op, Params, Subject};
 
 impl CompactState {
     /// Applies a write if the rules certainly allow it. The caller has checked its position,
@@ -28,7 +28,7 @@ impl CompactState {
             && !self.superseded.contains(&model)
             && !self.erased.contains(&write.unique.output_hash)
             && self.requests.is_new(&log.params, envelope);
-        if !is_allowed {
+        if !is_allowed || !self.try_add_output(log, tenant, write) {
             return false;
         }
         let mut packed = Writer::reusing(std::mem::take(&mut self.buffer));
@@ -52,6 +52,18 @@ impl CompactState {
         self.requests
             .remember(&log.params, envelope, write.unique.request, answer);
         true
+    }
+
+    /// Adds the output to the values of the decision that the write names, if any.
+    fn try_add_output(&mut self, log: &LogState, tenant: u64, write: &ExactWrite) -> bool {
+        let decision = write.unique.metadata.decision.as_ref();
+        decision
+            .filter(|_| log.rules >= Op::RecordAdd.rules())
+            .is_none_or(|id| {
+                let subject = SubjectKey::of(&Subject::Decision(id.clone()));
+                self.holds
+                    .try_add(tenant, subject, &[write.unique.output_hash])
+            })
     }
 
     /// Returns whether the entry continues the lifecycle of a fingerprint that has never had a

@@ -66,7 +66,7 @@ fn the_first_entry_and_no_other_is_a_usable_genesis() {
         Rule::Genesis,
     );
     let mut newer = first.clone();
-    with(|g| g.rules = 3)(&mut newer);
+    with(|g| g.rules = 4)(&mut newer);
     let error = evolve(&empty, &newer).unwrap_err();
     assert!(
         matches!(error, EvolveError::NotUnderstood { seq: Seq(0), .. }),
@@ -157,7 +157,7 @@ fn seals_keys_members_and_numbers_change_only_by_the_rules() {
     let back = join(3, 33);
     refused(&world, &ledger(&world, back), Rule::Change);
 
-    let newer = ledger(&world, Body::Rules(RulesChange { rules: 3 }));
+    let newer = ledger(&world, Body::Rules(RulesChange { rules: 4 }));
     let error = evolve(&world.state, &newer).unwrap_err();
     assert!(
         matches!(error, EvolveError::NotUnderstood { .. }),

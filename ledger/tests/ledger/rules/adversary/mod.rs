@@ -17,6 +17,7 @@ use crate::rules::support::{
 };
 
 mod first_writes;
+mod holds;
 mod log;
 mod place;
 mod records;

@@ -1,0 +1,80 @@
+//! The values of every subject, kept compactly in case it is put on hold later.
+//!
+//! An audit reads each entry once, so it must remember them: 36 bytes for each value, and about 50
+//! for each subject that has any. They move to [`Holds`] with the subject's first `hold` record.
+
+use std::collections::BTreeSet;
+
+use super::table::{Full, Table};
+use crate::fast::SubjectKey;
+use crate::rules::state::{HoldFact, Holds};
+use candor_verify::fingerprint::Fingerprint;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct CompactHolds {
+    /// All facts about the subjects in `tracked`.
+    pub(super) holds: Holds,
+    /// The subjects that have a `hold` record, by tenant number and [`SubjectKey`].
+    tracked: BTreeSet<(u64, Fingerprint)>,
+    /// The number of the newest link of every other subject.
+    newest: Table,
+    links: Vec<Link>,
+}
+
+/// An element of a subject's list of values. Links are numbered from 1, and 0 ends a list.
+#[derive(Clone, Copy, Debug)]
+struct Link {
+    digest: [u8; 32],
+    previous: u32,
+}
+
+impl CompactHolds {
+    /// Adds a fact of the tenant with this number.
+    pub(super) fn add(&mut self, tenant: u64, mut fact: HoldFact) -> Result<(), Full> {
+        let subject = SubjectKey::of(&fact.subject);
+        if fact.action.is_some() && self.tracked.insert((tenant, subject.0)) {
+            let mut next = self.newest(tenant, subject);
+            while let Some(link) = self.link(next) {
+                fact.digests.push(link.digest);
+                next = link.previous;
+            }
+        }
+        if self.tracked.contains(&(tenant, subject.0)) {
+            self.holds.add(&fact);
+            return Ok(());
+        }
+        self.push(tenant, subject, &fact.digests)
+    }
+
+    /// Adds a subject's values for a fast path. Returns `false` if that takes [`Self::add`].
+    pub(super) fn try_add(
+        &mut self,
+        tenant: u64,
+        subject: SubjectKey,
+        digests: &[[u8; 32]],
+    ) -> bool {
+        digests.is_empty()
+            || (!self.tracked.contains(&(tenant, subject.0))
+                && self.push(tenant, subject, digests).is_ok())
+    }
+
+    fn push(&mut self, tenant: u64, subject: SubjectKey, digests: &[[u8; 32]]) -> Result<(), Full> {
+        let mut previous = self.newest(tenant, subject);
+        for digest in digests.iter().copied() {
+            self.links.push(Link { digest, previous });
+            previous = u32::try_from(self.links.len()).map_err(|_| Full)?;
+        }
+        self.newest.put(tenant, &subject.0, &previous.to_le_bytes())
+    }
+
+    fn newest(&self, tenant: u64, subject: SubjectKey) -> u32 {
+        let bytes = self.newest.get(tenant, &subject.0);
+        let bytes = bytes.and_then(<[u8]>::first_chunk);
+        bytes.map_or(0, |bytes| u32::from_le_bytes(*bytes))
+    }
+
+    fn link(&self, number: u32) -> Option<Link> {
+        let at = usize::try_from(number.checked_sub(1)?).ok()?;
+        self.links.get(at).copied()
+    }
+}

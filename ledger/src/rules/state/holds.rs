@@ -1,0 +1,164 @@
+//! Legal holds, and the values that they protect from erasure.
+//!
+//! A hold also covers values that were added before it, even under older rules. So holds are not
+//! state records, which must stay the same for older ledgers: each entry yields a [`HoldFact`], and
+//! whoever checks erasures collects the facts that it needs in [`Holds`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use candor_verify::canonical::Value;
+use candor_verify::entry::{Body, Entry, Op, Subject};
+use candor_verify::ids::Seq;
+
+/// The kind of the records that set and lift legal holds.
+pub const HOLD_KIND: &str = "hold";
+
+/// A legal hold that is in force.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LegalHold {
+    /// The held subject, as written in entries.
+    pub subject: String,
+    /// The subject's latest `hold` record.
+    pub seq: Seq,
+}
+
+/// The effect of a `hold` record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HoldAction {
+    /// The subject is no longer held.
+    Lift,
+    /// The subject is held.
+    Set,
+}
+
+/// The part of an entry that matters to legal holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HoldFact {
+    /// The owning tenant.
+    pub tenant: String,
+    /// The record's subject, or the decision that a write names.
+    pub subject: Subject,
+    /// The entry.
+    pub seq: Seq,
+    /// The action, if the entry is a `hold` record.
+    pub action: Option<HoldAction>,
+    /// The values that a hold on the subject protects.
+    pub digests: Vec<[u8; 32]>,
+}
+
+/// A collection of [`HoldFact`]s. Their order and repetitions do not matter.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holds {
+    tenants: BTreeMap<String, TenantHolds>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct TenantHolds {
+    /// The latest `hold` record of each subject.
+    latest: BTreeMap<String, (Seq, HoldAction)>,
+    /// Each value, with each subject that refers to it.
+    references: BTreeSet<([u8; 32], String)>,
+}
+
+impl fmt::Display for LegalHold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { subject, seq } = self;
+        write!(f, "`{subject}`, which is under a legal hold (entry {seq})")
+    }
+}
+
+impl HoldAction {
+    /// Returns the action of a record with this kind and `action` field, or `None` for other kinds.
+    /// Anything but `lift` sets a hold, so that a mistake keeps data instead of exposing it.
+    pub fn of(kind: &str, action: Option<&Value>) -> Option<Self> {
+        (kind == HOLD_KIND).then(|| match action.and_then(Value::as_str) {
+            Some("lift") => Self::Lift,
+            _ => Self::Set,
+        })
+    }
+}
+
+impl HoldFact {
+    /// Returns the fact of an entry that was appended under this rules version, if it has one.
+    pub fn of(entry: &Entry, rules: u32) -> Option<Self> {
+        let (subject, action, digests) = match &entry.body {
+            Body::RecordAdd(add) => {
+                let action = HoldAction::of(&add.kind, add.record.get("action"));
+                if action.is_none() && add.content.is_empty() {
+                    return None;
+                }
+                let digests = add.content.values().map(|content| content.digest);
+                (entry.subject.clone(), action, digests.collect())
+            }
+            // Before records existed, nodes did not index writes by decision, so they could not find them.
+            Body::Write(write) if rules >= Op::RecordAdd.rules() => {
+                let decision = Subject::Decision(write.told.decision.clone()?);
+                (decision, None, vec![write.output_hash])
+            }
+            _ => return None,
+        };
+        Some(Self {
+            tenant: entry.tenant.clone(),
+            subject,
+            seq: entry.seq,
+            action,
+            digests,
+        })
+    }
+}
+
+impl Holds {
+    /// Adds a fact.
+    pub fn add(&mut self, fact: &HoldFact) {
+        let tenant = self.tenants.entry(fact.tenant.clone()).or_default();
+        let subject = fact.subject.to_string();
+        let references = fact.digests.iter().map(|digest| (*digest, subject.clone()));
+        tenant.references.extend(references);
+        if let Some(action) = fact.action {
+            let latest = tenant.latest.entry(subject).or_insert((fact.seq, action));
+            if latest.0 < fact.seq {
+                *latest = (fact.seq, action);
+            }
+        }
+    }
+
+    /// Returns whether the subject's latest `hold` record sets a hold.
+    pub fn is_held(&self, tenant: &str, subject: &Subject) -> bool {
+        let latest = self.latest(tenant, &subject.to_string());
+        matches!(latest, Some((_, HoldAction::Set)))
+    }
+
+    /// Returns a hold that protects the value: of several, the one whose subject sorts first.
+    pub fn protecting(&self, tenant: &str, digest: &[u8; 32]) -> Option<LegalHold> {
+        Self::protecting_in(&[self], tenant, digest)
+    }
+
+    /// Like [`Holds::protecting`], for the union of several collections.
+    pub(in crate::rules) fn protecting_in(
+        all: &[&Self],
+        tenant: &str,
+        digest: &[u8; 32],
+    ) -> Option<LegalHold> {
+        let tenants = all.iter().filter_map(|holds| holds.tenants.get(tenant));
+        let subjects = tenants.flat_map(|tenant| {
+            let from = tenant.references.range((*digest, String::new())..);
+            from.map_while(|(of, subject)| (of == digest).then_some(subject))
+        });
+        let held = subjects.filter_map(|subject| {
+            let records = all.iter().filter_map(|holds| holds.latest(tenant, subject));
+            let (seq, action) = records.max_by_key(|(seq, _)| *seq)?;
+            (action == HoldAction::Set).then_some((subject, seq))
+        });
+        let (subject, seq) = held.min()?;
+        let subject = subject.clone();
+        Some(LegalHold { subject, seq })
+    }
+
+    fn latest(&self, tenant: &str, subject: &str) -> Option<(Seq, HoldAction)> {
+        self.tenants.get(tenant)?.latest.get(subject).copied()
+    }
+}
