@@ -22,8 +22,11 @@ pub mod error_metadata {
     pub const LIMIT: &str = "limit";
     /// ID of the responding node, decimal: with every error of a running node.
     pub const NODE_ID: &str = "node_id";
-    /// Sequence number of a committed entry, decimal: with `NOT_SEALED`.
+    /// Sequence number of a committed entry, decimal: with `NOT_SEALED`, and with `LEGAL_HOLD`,
+    /// where it is the `hold` record.
     pub const SEQ: &str = "seq";
+    /// The held subject: with `LEGAL_HOLD`.
+    pub const SUBJECT: &str = "subject";
 }
 
 /// Whether a failed attempt may have changed the ledger.
@@ -117,6 +120,9 @@ error_codes! {
     /// A request field is malformed.
     InvalidField = "INVALID_FIELD", InvalidArgument, false, None,
         "Correct the field named in the error.";
+    /// The value to erase belongs to a subject under a legal hold, which the error names.
+    LegalHold = "LEGAL_HOLD", FailedPrecondition, false, None,
+        "[Lift the hold](../guides/retention.md#legal-holds) first.";
     /// Another membership change is in progress.
     MembershipBusy = "MEMBERSHIP_BUSY", FailedPrecondition, true, None,
         "Wait for it to finish.";

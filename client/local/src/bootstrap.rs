@@ -6,7 +6,7 @@ use candor_client::operator::messages::{GetIdentityResponse, InitializeRequest, 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{ClusterId, Former, Genesis, LogKeys, Member, Params};
 use candor_ledger::ids::NodeId;
-use candor_ledger::rules::RULES_V2;
+use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::signature::KeySet;
 
 /// Stores the genesis body on every node, then starts Raft on the first.
@@ -31,11 +31,22 @@ pub async fn bootstrap_replacing(
     cluster_id: ClusterId,
     former: Option<Former>,
 ) -> anyhow::Result<()> {
+    bootstrap_with_rules(operators, keys, cluster_id, former, RULES_NEWEST).await
+}
+
+/// Like [`bootstrap_replacing`], with a given version of the rules.
+pub(crate) async fn bootstrap_with_rules(
+    operators: &[Operator],
+    keys: &KeySet,
+    cluster_id: ClusterId,
+    former: Option<Former>,
+    rules: u32,
+) -> anyhow::Result<()> {
     let mut members = Vec::new();
     for operator in operators {
         members.push(member_from_identity(operator.identity().await?)?);
     }
-    let genesis = genesis(&members, keys, cluster_id, former)?;
+    let genesis = genesis(&members, keys, cluster_id, former, rules)?;
     let mut genesis_digest = String::new();
     for operator in operators {
         genesis_digest = operator
@@ -73,6 +84,7 @@ fn genesis(
     keys: &KeySet,
     cluster_id: ClusterId,
     former: Option<Former>,
+    rules: u32,
 ) -> anyhow::Result<Vec<u8>> {
     let member = |node: &Node| {
         let cosigner = <[u8; 32]>::try_from(&node.cosigner_key[..]).with_context(|| {
@@ -90,7 +102,7 @@ fn genesis(
         cluster_id,
         keys: LogKeys::of(keys),
         members,
-        rules: RULES_V2,
+        rules,
         params: Params::DEFAULT,
         former,
     };

@@ -1,20 +1,25 @@
 //! The rights that each call requires. The servers enforce this table, and `docs/operate/access.md`
 //! shows it.
 
-use super::principal::Right::{self, Audit, AuditAll, Backup, Metrics, Operate, Read, Write};
+use super::principal::Right::{
+    self, Append, Audit, AuditAll, Backup, Metrics, Operate, Read, Write,
+};
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
 pub const CALLS: [(&str, &[Right]); 44] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
     ("/candor.cache.v1.CacheService/get_as_of", &[Audit]),
-    ("/candor.cache.v1.CacheService/set", &[Write]),
-    ("/candor.cache.v1.CacheService/batch_set", &[Write]),
+    ("/candor.cache.v1.CacheService/set", &[Append, Write]),
+    ("/candor.cache.v1.CacheService/batch_set", &[Append, Write]),
     ("/candor.cache.v1.CacheService/supersede", &[Write]),
     ("/candor.cache.v1.CacheService/revoke", &[Write]),
     ("/candor.cache.v1.CacheService/reinstate", &[Write]),
     ("/candor.cache.v1.CacheService/supersede_model", &[Write]),
-    ("/candor.record.v1.RecordService/batch_add", &[Write]),
+    (
+        "/candor.record.v1.RecordService/batch_add",
+        &[Append, Write],
+    ),
     ("/candor.record.v1.RecordService/find", &[Read, Audit]),
     (
         "/candor.record.v1.RecordService/read_content",
@@ -28,7 +33,7 @@ pub const CALLS: [(&str, &[Right]); 44] = [
     ),
     (
         "/candor.audit.v1.AuditService/get_receipt",
-        &[Read, Write, Audit, AuditAll],
+        &[Read, Append, Write, Audit, AuditAll],
     ),
     (
         "/candor.audit.v1.AuditService/list_lifecycle",
@@ -40,11 +45,11 @@ pub const CALLS: [(&str, &[Right]); 44] = [
     ),
     (
         "/candor.audit.v1.AuditService/get_checkpoint",
-        &[Read, Write, Audit, AuditAll, Operate, Backup],
+        &[Read, Append, Write, Audit, AuditAll, Operate, Backup],
     ),
     (
         "/candor.audit.v1.AuditService/get_consistency",
-        &[Read, Write, Audit, AuditAll, Operate],
+        &[Read, Append, Write, Audit, AuditAll, Operate],
     ),
     (
         "/candor.audit.v1.AuditService/list_entries",
@@ -62,11 +67,11 @@ pub const CALLS: [(&str, &[Right]); 44] = [
     ),
     (
         "/candor.cluster.v1.ClusterService/get_identity",
-        &[Operate, Read, Write, Audit, AuditAll],
+        &[Operate, Read, Append, Write, Audit, AuditAll],
     ),
     (
         "/candor.cluster.v1.ClusterService/get_policy",
-        &[Operate, Read, Write, Audit, AuditAll],
+        &[Operate, Read, Append, Write, Audit, AuditAll],
     ),
     (
         "/candor.cluster.v1.ClusterService/prepare_genesis",

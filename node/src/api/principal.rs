@@ -12,6 +12,8 @@ pub const NAME_LEN_MAX: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Right {
+    /// Store results and add records, except those that lift a legal hold.
+    Append,
     /// Attest, read the tenant's lifecycles with proofs, and make point-in-time lookups.
     Audit,
     /// Read every tenant's entries.
@@ -24,14 +26,15 @@ pub enum Right {
     Operate,
     /// Look up results, and read the tenant's lifecycles.
     Read,
-    /// Store, supersede, revoke, reinstate.
+    /// Store, supersede, revoke, reinstate, erase, and add any record.
     Write,
 }
 
 impl Right {
     /// Every right.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Read,
+        Self::Append,
         Self::Write,
         Self::Audit,
         Self::AuditAll,
@@ -43,6 +46,7 @@ impl Right {
     /// Returns the name used in the token file.
     pub fn as_str(self) -> &'static str {
         match self {
+            Self::Append => "append",
             Self::Audit => "audit",
             Self::AuditAll => "audit-all",
             Self::Backup => "backup",

@@ -2,6 +2,7 @@
 
 pub mod events;
 pub mod genesis;
+mod holds;
 pub mod identity;
 pub mod invitation;
 pub mod keys;

@@ -9,8 +9,8 @@ use std::io;
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy};
 use candor_ledger::rules::{
-    AddRecord, Answer, EraseValue, Item, ModelSupersede, Operation, Outcome, RULES_V2, Request,
-    Revoke, Supersede,
+    AddRecord, Answer, EraseValue, HOLD_KIND, ModelSupersede, Operation, Outcome, RULES_V2,
+    Request, Revoke, Supersede,
 };
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,7 @@ impl Redo {
     /// same order gives the same final state.
     pub(super) async fn apply<E: Env>(&self, cluster: &Cluster<E>) -> Result<(), ApiError> {
         let rules = || cluster.ledger.applying.borrow().rules;
-        let mut refused = 0;
+        let (mut refused, mut held) = (0, Vec::new());
         for line in &self.entries {
             let entry = Entry::parse(line.as_bytes())
                 .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
@@ -72,14 +72,31 @@ impl Redo {
             if operation.rules() > rules() {
                 cluster.upgrade_rules(ACTOR).await?;
             }
-            if !submit(cluster, &entry.tenant, operation).await? {
-                refused += 1;
-                let (seq, op) = (entry.seq.0, entry.op().as_str());
-                tracing::warn!(
-                    seq,
-                    op,
-                    "a later entry does not apply to the restored ledger"
-                );
+            match submit(cluster, &entry.tenant, operation.clone()).await {
+                Ok(true) => {}
+                Ok(false) => {
+                    refused += 1;
+                    let (seq, op) = (entry.seq.0, entry.op().as_str());
+                    tracing::warn!(
+                        seq,
+                        op,
+                        "a later entry does not apply to the restored ledger"
+                    );
+                }
+                Err(error) if error.code == ErrorCode::LegalHold => held.push((entry, operation)),
+                Err(error) => return Err(error),
+            }
+        }
+        // A later entry may have lifted the hold. `candor backup restore` predicts this outcome.
+        for (entry, erasure) in held {
+            match submit(cluster, &entry.tenant, erasure).await {
+                Ok(applies) => refused += u64::from(!applies),
+                Err(error) if error.code == ErrorCode::LegalHold => {
+                    refused += 1;
+                    let (seq, problem) = (entry.seq.0, error.message);
+                    tracing::warn!(seq, problem, "a later erasure is not repeated");
+                }
+                Err(error) => return Err(error),
             }
         }
         if rules() < RULES_V2 {
@@ -104,13 +121,16 @@ async fn submit<E: Env>(
     tenant: &str,
     operation: Operation,
 ) -> Result<bool, ApiError> {
+    if let Operation::Erase(erase) = &operation {
+        cluster.prepare_erasure(tenant, &erase.digest).await?;
+    }
     let request = Request {
         tenant: tenant.to_owned(),
         actor: ACTOR.to_owned(),
         request_id: events::request_id(&cluster.env),
         operation,
     };
-    let applied = cluster.proposer.submit(Item::Client(request), None).await?;
+    let applied = cluster.queue_request(request, None)?.decided().await?;
     if let Outcome::Malformed(_) = applied.outcome {
         return Ok(false);
     }
@@ -162,7 +182,7 @@ fn operation_of(entry: &Entry) -> Option<Operation> {
             to: supersede.to.clone(),
             reason: supersede.reason.clone(),
         })),
-        Body::RecordAdd(add) if add.kind == "hold" || revokes_a_token(entry, add) => {
+        Body::RecordAdd(add) if add.kind == HOLD_KIND || revokes_a_token(entry, add) => {
             Operation::AddRecord(Box::new(AddRecord {
                 subject: entry.subject.clone(),
                 kind: add.kind.clone(),

@@ -12,6 +12,7 @@ pub mod manifest;
 pub mod marker_queue;
 pub mod markers;
 pub mod outcome;
+pub(crate) mod precondition;
 pub mod proposer;
 mod seal_group;
 pub mod sealer;

@@ -3,6 +3,7 @@
 //! Batching uses no timer: the operations that arrive while earlier commands are in flight form the
 //! next batch. Only seals and ticks have timers.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,12 +20,13 @@ use crate::commit::applied::{Applied, ApplyStatus, ItemApplied};
 use crate::commit::clock::ClockView;
 use crate::commit::command::{Batch, BatchItem, Command};
 use crate::commit::consensus::{Leadership, ProposeError};
+use crate::commit::precondition::{Precondition, Refusal};
 use crate::commit::seal_group::SealGroup;
 use crate::config::{LimitsSection, SealingSection};
 use crate::data::storage::{DiskSpeed, StorageHealth};
 use crate::data::store::{Damage, ledger_damage};
 use crate::env::Env;
-use crate::error::SubmitError;
+use crate::error::{ApiError, SubmitError};
 
 /// The minimum interval between ticks, which advance ledger time and process expiries.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,6 +43,7 @@ pub struct Proposer {
 #[derive(Debug)]
 struct QueuedOperation {
     item: BatchItem,
+    precondition: Option<Precondition>,
     reply: Reply,
     _bytes: OwnedSemaphorePermit,
 }
@@ -63,6 +66,25 @@ impl Proposer {
     /// # Errors
     /// [`SubmitError`] if the queue is full or closed.
     pub fn queue(&self, item: Item, value: Option<Bytes>) -> Result<Pending, SubmitError> {
+        self.enqueue(item, value, None)
+    }
+
+    /// Queues an operation that is proposed only if its precondition is met.
+    pub(crate) fn queue_if(
+        &self,
+        item: Item,
+        precondition: (Precondition, Refusal),
+    ) -> Result<Pending, SubmitError> {
+        self.enqueue(item, None, Some(precondition))
+    }
+
+    fn enqueue(
+        &self,
+        item: Item,
+        value: Option<Bytes>,
+        precondition: Option<(Precondition, Refusal)>,
+    ) -> Result<Pending, SubmitError> {
+        let (precondition, refusal) = precondition.unzip();
         let size = value.as_ref().map_or(0, Bytes::len);
         let cost = OPERATION_BYTES.saturating_add(u64::try_from(size).unwrap_or(u64::MAX));
         let permits = u32::try_from(cost).map_err(|_| SubmitError::QueueFull)?;
@@ -72,6 +94,7 @@ impl Proposer {
         let (reply, response) = oneshot::channel();
         let waiting = QueuedOperation {
             item: BatchItem { item, value },
+            precondition,
             reply,
             _bytes: bytes,
         };
@@ -79,7 +102,7 @@ impl Proposer {
             mpsc::error::TrySendError::Full(_) => SubmitError::QueueFull,
             mpsc::error::TrySendError::Closed(_) => SubmitError::Stopping,
         })?;
-        Ok(Pending(response))
+        Ok(Pending(response, refusal))
     }
 
     /// Returns the number of queued operations.
@@ -92,7 +115,10 @@ impl Proposer {
 
 /// An operation that is queued or in flight.
 #[derive(Debug)]
-pub struct Pending(oneshot::Receiver<Result<ItemApplied, SubmitError>>);
+pub struct Pending(
+    oneshot::Receiver<Result<ItemApplied, SubmitError>>,
+    Option<Refusal>,
+);
 
 impl Pending {
     /// Waits for the operation's result. `Ok` means that it is committed: a quorum has it on disk.
@@ -101,6 +127,16 @@ impl Pending {
     /// [`SubmitError`]
     pub async fn applied(self) -> Result<ItemApplied, SubmitError> {
         self.0.await.unwrap_or(Err(SubmitError::Unknown))
+    }
+
+    /// Like [`Pending::applied`], but also reports a precondition that was not met.
+    pub(crate) async fn decided(mut self) -> Result<ItemApplied, ApiError> {
+        if let Some(refusal) = self.1.take()
+            && let Ok(error) = refusal.await
+        {
+            return Err(error);
+        }
+        Ok(self.applied().await?)
     }
 }
 
@@ -158,7 +194,8 @@ pub fn proposer<E: Env, P: Propose>(
         inputs,
         limits,
         waiting,
-        carried_over: None,
+        carried_over: VecDeque::new(),
+        is_exclusive: false,
         term: None,
         closing: None,
         group: SealGroup::new(sealing, now),
@@ -176,8 +213,10 @@ struct Task<E, P> {
     inputs: Inputs,
     limits: LimitsSection,
     waiting: mpsc::Receiver<QueuedOperation>,
-    /// An operation that was dequeued but did not fit in the last command. It starts the next one.
-    carried_over: Option<QueuedOperation>,
+    /// Operations that were dequeued but could not join the last command. They start the next one.
+    carried_over: VecDeque<QueuedOperation>,
+    /// Whether the last batch had preconditions, so that no other may be in flight beside it.
+    is_exclusive: bool,
     /// The term that this node leads, once it has applied its own blank entry.
     term: Option<u64>,
     /// The closing command in flight, or the seal that is waiting for its checkpoint.
@@ -215,7 +254,8 @@ impl<E: Env, P: Propose> Task<E, P> {
                 continue;
             }
             let refuses = self.term.is_none() || self.storage_error().is_some();
-            let dequeues = refuses || (can_propose && !self.blocked());
+            let may_overlap = in_flight.is_empty() || !self.needs_empty_pipeline();
+            let dequeues = refuses || (can_propose && may_overlap && !self.blocked());
             let wake = self.next_wake(now);
             tokio::select! {
                 biased;
@@ -235,7 +275,7 @@ impl<E: Env, P: Propose> Task<E, P> {
                     if changed.is_err() || *self.inputs.readiness.stopping.borrow() { break; }
                 }
                 Some(first) = next(&mut self.carried_over, &mut self.waiting), if dequeues => {
-                    if let Some((command, replies)) = self.take(first) {
+                    if let Some((command, replies)) = self.take(first, in_flight.is_empty()) {
                         in_flight.push(self.send(command, replies));
                     }
                 }
@@ -299,6 +339,12 @@ impl<E: Env, P: Propose> Task<E, P> {
         self.full_group() || self.inputs.applying.borrow().size == TreeSize(0)
     }
 
+    /// Returns whether the next batch must wait for the commands in flight; see [`Precondition`].
+    fn needs_empty_pipeline(&self) -> bool {
+        let next = self.carried_over.front();
+        self.is_exclusive || next.is_some_and(|next| next.precondition.is_some())
+    }
+
     /// Returns the error for new operations if the disk is full or stalled. Existing entries are
     /// still sealed.
     fn storage_error(&self) -> Option<SubmitError> {
@@ -355,7 +401,7 @@ impl<E: Env, P: Propose> Task<E, P> {
         }
         let low = self.storage_error().is_some();
         let seals = !low || applying.unsealed_entries();
-        if self.carried_over.is_none() && self.waiting.is_empty() && seals && self.seal_due(now) {
+        if self.carried_over.is_empty() && self.waiting.is_empty() && seals && self.seal_due(now) {
             return Some(self.batch(Vec::new(), true));
         }
         let tick_due = !low
@@ -391,8 +437,8 @@ impl<E: Env, P: Propose> Task<E, P> {
     }
 
     /// Batches `first` and the operations queued after it into one command, or rejects `first` if
-    /// this node may not propose.
-    fn take(&mut self, first: QueuedOperation) -> Option<(Batch, Replies)> {
+    /// this node may not propose. `is_settled` means that no command is in flight.
+    fn take(&mut self, first: QueuedOperation, mut is_settled: bool) -> Option<(Batch, Replies)> {
         let refusal = if self.term.is_none() {
             Some(SubmitError::NotLeader {
                 leader: leader(&self.inputs.leadership.borrow()),
@@ -409,21 +455,37 @@ impl<E: Env, P: Propose> Task<E, P> {
         let (mut items, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
         let batch_limit = self.batch_limit();
         let mut following = Some(first);
+        let mut deferred = VecDeque::new();
+        self.is_exclusive = false;
         while let Some(waiting) = following {
-            bytes += waiting.item.cost();
-            self.group.add(awaits_seal(&waiting.item.item));
-            items.push(waiting.item);
-            replies.push(waiting.reply);
+            let is_conditional = waiting.precondition.is_some();
+            is_settled &= is_conditional;
+            self.is_exclusive |= is_settled;
+            if is_conditional && !is_settled {
+                // Later operations overtake it, so that it does not break up their batch.
+                deferred.push_back(waiting);
+            } else if waiting.precondition.is_none_or(Precondition::passes) {
+                bytes += waiting.item.cost();
+                self.group.add(awaits_seal(&waiting.item.item));
+                items.push(waiting.item);
+                replies.push(waiting.reply);
+            }
             following = if items.len() < batch_limit {
-                self.waiting.try_recv().ok()
+                let carried_over = self.carried_over.pop_front();
+                carried_over.or_else(|| self.waiting.try_recv().ok())
             } else {
                 None
             };
             if let Some(large) = following
                 .take_if(|next| bytes.saturating_add(next.item.cost()) > self.limits.command_bytes)
             {
-                self.carried_over = Some(large);
+                self.carried_over.push_front(large);
             }
+        }
+        deferred.append(&mut self.carried_over);
+        self.carried_over = deferred;
+        if items.is_empty() {
+            return None;
         }
         let closes = self.seal_due(self.env.monotonic());
         Some((self.batch(items, closes), replies))
@@ -541,10 +603,10 @@ fn leader(leadership: &Leadership) -> Option<u64> {
 }
 
 async fn next(
-    carried_over: &mut Option<QueuedOperation>,
+    carried_over: &mut VecDeque<QueuedOperation>,
     queue: &mut mpsc::Receiver<QueuedOperation>,
 ) -> Option<QueuedOperation> {
-    match carried_over.take() {
+    match carried_over.pop_front() {
         Some(waiting) => Some(waiting),
         None => queue.recv().await,
     }

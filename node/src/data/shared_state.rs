@@ -1,12 +1,13 @@
 //! The live state behind a lock: apply writes it, and the rest of the node reads it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Changes, ViewError};
 use tokio::sync::Notify;
 
+use crate::data::holds::{HoldError, HoldIndex, Protection};
 use crate::data::state::{Engine, FlushBatch, LiveState, Rebuild, StateError, StateStoreError};
 use crate::data::store::LedgerReader;
 use crate::env::Disk;
@@ -18,6 +19,8 @@ pub struct SharedState(Arc<Shared>);
 struct Shared {
     /// Written by apply. The marker thread releases the changes that it has flushed.
     state: RwLock<LiveState>,
+    /// Locked before `state`, if both are needed.
+    holds: Mutex<HoldIndex>,
     /// Recreates the store after a failure.
     engine: Box<dyn Engine>,
     /// The ledger size of the newest durable marker reported so far.
@@ -36,6 +39,7 @@ impl SharedState {
             engine,
             durable: AtomicU64::new(state.claim().size.0),
             state: RwLock::new(state),
+            holds: Mutex::default(),
             ended: AtomicBool::new(false),
             flushed: Notify::new(),
         }))
@@ -49,7 +53,23 @@ impl SharedState {
     /// Applies a command's changes atomically: all of them, or on error none. Only apply calls
     /// this.
     pub fn apply(&self, changes: &Changes) -> Result<(), ViewError> {
-        self.write().apply(changes)
+        self.write().apply(changes)?;
+        let mut holds = self.holds();
+        for fact in changes.hold_facts() {
+            holds.observe(fact);
+        }
+        Ok(())
+    }
+
+    /// Returns whether a value is under a legal hold. Do not call it while holding a guard.
+    pub(crate) fn protection<D: Disk>(
+        &self,
+        ledger: &LedgerReader<D>,
+        tenant: &str,
+        digest: &[u8; 32],
+    ) -> Result<Protection, HoldError> {
+        let mut holds = self.holds();
+        holds.lookup(&self.read(), ledger, tenant, digest)
     }
 
     /// Takes the changes since the last batch, for the marker thread to flush.
@@ -81,6 +101,7 @@ impl SharedState {
     pub(crate) fn replace(&self, state: LiveState) {
         let old = std::mem::replace(&mut *self.write(), state);
         drop(old);
+        *self.holds() = HoldIndex::default();
         self.0.flushed.notify_waiters();
     }
 
@@ -128,6 +149,10 @@ impl SharedState {
         }
         self.0.flushed.notify_waiters();
         written
+    }
+
+    fn holds(&self) -> MutexGuard<'_, HoldIndex> {
+        self.0.holds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, LiveState> {

@@ -18,6 +18,8 @@ use crate::common::session::{Connection, block_on, read_text};
 
 mod create;
 #[cfg(feature = "server")]
+mod holds;
+#[cfg(feature = "server")]
 mod later_entries;
 mod manifest;
 #[cfg(feature = "server")]

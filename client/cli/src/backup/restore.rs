@@ -11,6 +11,7 @@ use candor_node::env::real::RealEnv;
 use clap::Args;
 use serde_json::json;
 
+use super::holds::held_values;
 use super::later_entries::{LaterEntries, Source};
 use super::manifest::{lines, notes};
 use super::storage::Storage;
@@ -65,6 +66,9 @@ pub(super) async fn restore(args: &Arguments, output: Output) -> anyhow::Result<
         for source in &sources {
             later.read(source).await?;
         }
+        let redo = later.redo();
+        let on_hold = held_values(&storage, &manifest, &redo, &later.erased).await?;
+        later.erased.retain(|name| !on_hold.contains(name));
         let mut skipped = 0;
         let value = |tenant: &str, value: &[u8]| {
             if later.erased.contains(&(tenant.to_owned(), sha3_256(value))) {
@@ -78,16 +82,15 @@ pub(super) async fn restore(args: &Arguments, output: Output) -> anyhow::Result<
             node.checkpoints(&notes(&file.load(&storage).await?)?)?;
         }
         audit.finish().await?;
-        let redo = later.redo();
         node.redo(&redo)?;
         node.finish()?;
-        anyhow::Ok((outputs, redo, later.unseen()))
+        anyhow::Ok((outputs, redo, later.unseen(), on_hold.len()))
     };
-    let (outputs, redo, unseen) = written.await.with_context(|| {
+    let (outputs, redo, unseen, held) = written.await.with_context(|| {
         format!("the restore into `{folder}` is incomplete and unusable: delete the directory")
     })?;
     progress.finish_and_clear();
-    let warnings = warnings(&redo, unseen);
+    let warnings = warnings(&redo, unseen, held);
     for warning in &warnings {
         eprintln!("warning: {warning}");
     }
@@ -113,7 +116,7 @@ pub(super) async fn restore(args: &Arguments, output: Output) -> anyhow::Result<
 }
 
 /// Returns the warnings that the operator must see before starting the node.
-fn warnings(redo: &Redo, unseen: u64) -> Vec<String> {
+fn warnings(redo: &Redo, unseen: u64, held: usize) -> Vec<String> {
     const ROLLBACK: &str = "auditors and clients that hold a later checkpoint will see a rollback";
     const UNDONE: &str = "erased contents, revoked results and revoked tokens can come back";
     let size = Count(redo.backup_size);
@@ -137,6 +140,11 @@ fn warnings(redo: &Redo, unseen: u64) -> Vec<String> {
         let unseen = Count(unseen);
         warnings.push(format!(
             "no source contains {unseen} of the later entries: {UNDONE}"
+        ));
+    }
+    if held > 0 {
+        warnings.push(format!(
+            "values that were erased later, but are restored because of a legal hold: {held}"
         ));
     }
     warnings

@@ -37,8 +37,8 @@ pub(crate) struct TokenArgs {
     /// Actor name recorded in every entry that the token creates.
     #[arg(long)]
     actor: String,
-    /// Comma-separated rights: read, write, audit, audit-all, operate, metrics, backup. No right
-    /// implies another.
+    /// Comma-separated rights: read, append, write, audit, audit-all, operate, metrics, backup.
+    /// No right implies another.
     #[arg(long, default_value = "read,write")]
     rights: String,
     /// Lifetime of the token, such as `12h` or `90d`. Default: valid until revoked.

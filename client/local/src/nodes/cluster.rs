@@ -50,6 +50,8 @@ pub struct Cluster {
     /// The CA that clients verify the nodes with, if TLS is enabled.
     tls: Option<TlsFiles>,
     has_access_trail: bool,
+    /// The rules version of the genesis.
+    pub(crate) rules: u32,
     folders_in: PathBuf,
     root: PathBuf,
     temporary: Option<TempDir>,
@@ -167,6 +169,7 @@ impl Cluster {
                 own: None,
             }),
             has_access_trail: setup.has_access_trail,
+            rules: setup.rules,
             folders_in: setup.folders_in.unwrap_or_else(|| root.clone()),
             root,
             temporary,

@@ -15,7 +15,8 @@ use super::cluster::Cluster;
 use super::node::PROBE_TIMEOUT;
 use super::process::POLL_INTERVAL;
 use super::random::random;
-use crate::{WAIT_TIMEOUT, bootstrap, member_from_identity};
+use crate::bootstrap::bootstrap_with_rules;
+use crate::{WAIT_TIMEOUT, member_from_identity};
 
 /// The timeout for one operator request. Nodes accept deadlines of at most 60 s.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,7 +31,7 @@ impl Cluster {
         let operators = self.nodes().map(|node| self.operator(node));
         let operators = operators.collect::<anyhow::Result<Vec<_>>>()?;
         let id = ClusterId(random());
-        bootstrap(&operators, self.keys.key_set(), id).await?;
+        bootstrap_with_rules(&operators, self.keys.key_set(), id, None, self.rules).await?;
         let deadline = Instant::now() + WAIT_TIMEOUT;
         for operator in &operators {
             while operator.status().await?.sealed_size == 0 {

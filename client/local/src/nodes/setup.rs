@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use candor_ledger::rules::RULES_NEWEST;
 use candor_node::principal::{Right, new_token};
 
 use super::node::{Hosts, Loopback};
@@ -44,6 +45,7 @@ pub struct Setup {
     pub(crate) hosts: Arc<dyn Hosts>,
     pub(crate) is_secured: bool,
     pub(crate) has_access_trail: bool,
+    pub(crate) rules: u32,
 }
 
 impl Setup {
@@ -79,6 +81,7 @@ impl Setup {
             hosts: Arc::new(Loopback),
             is_secured: false,
             has_access_trail: false,
+            rules: RULES_NEWEST,
         };
         let service = &[Right::Read, Right::Write, Right::Audit];
         setup.principal("acme", "service-a", service).principal(
@@ -92,6 +95,13 @@ impl Setup {
     #[must_use]
     pub fn nodes(mut self, nodes: u64) -> Self {
         self.nodes = nodes;
+        self
+    }
+
+    /// Starts the ledger with an older version of the rules, to test upgrades.
+    #[must_use]
+    pub fn rules(mut self, version: u32) -> Self {
+        self.rules = version;
         self
     }
 

@@ -8,7 +8,8 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body, Entry};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{
-    AddRecord, EraseValue, Index, Key, Operation, Prefix, ReadContent, model_name, names,
+    AddRecord, EraseValue, HoldAction, Index, Key, Operation, Prefix, ReadContent, model_name,
+    names,
 };
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Acknowledgement;
@@ -25,6 +26,7 @@ use super::call::Call;
 use super::convert::At;
 use super::pages::{page_size, page_token};
 use super::{Api, convert};
+use crate::api::principal::Right;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -61,6 +63,7 @@ impl<E: Env> Api<E> {
             let at = At::Items(number);
             let request_id = item.request_id.clone();
             let prepared = record(item, len_max.clone()?, at)?;
+            self.authorize_record(call, &prepared.0)?;
             self.queue(call, &log, &request_id, prepared, at)
         });
         let decided = self.wait_for_outcomes(call, queued.collect()).await;
@@ -89,6 +92,20 @@ impl<E: Env> Api<E> {
             results: results.collect(),
             checkpoint: self.proof_if(proved, anchor, &options)?,
         })
+    }
+
+    /// Requires `write` for a record that lifts a legal hold, because that allows erasure.
+    fn authorize_record(&self, call: &Call, operation: &Operation) -> Result<(), ApiError> {
+        let lifts = matches!(operation, Operation::AddRecord(add)
+            if HoldAction::of(&add.kind, add.record.get("action")) == Some(HoldAction::Lift));
+        if !lifts || call.principal.may(Right::Write) {
+            return Ok(());
+        }
+        let message = "lifting a legal hold requires the right `write`";
+        let error = ApiError::new(ErrorCode::PermissionDenied, message);
+        let method = "/candor.record.v1.RecordService/batch_add";
+        self.record_denial(method, Some(&call.principal), &error);
+        Err(error)
     }
 
     pub(super) async fn find(
@@ -254,9 +271,12 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: EraseRequest,
     ) -> Result<EraseResponse, ApiError> {
+        let digest = convert::sha3(&request.digest, "digest")?;
+        let tenant = &call.principal.tenant;
+        self.cluster.prepare_erasure(tenant, &digest).await?;
         let operation = Operation::Erase(Box::new(EraseValue {
             subject: convert::subject(&request.subject, "subject")?,
-            digest: convert::sha3(&request.digest, "digest")?,
+            digest,
             reason: request.reason,
             approver: request.approver,
         }));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::{RequestId, Seq};
-use candor_ledger::rules::{Item, LogState, Operation, Outcome, Request};
+use candor_ledger::rules::{LogState, Operation, Outcome, Request};
 use candor_ledger::time::Micros;
 use candor_proto::error_metadata;
 use tokio::time::Instant;
@@ -124,7 +124,7 @@ impl<E: Env> Api<E> {
         let op = convert::operation_name(&request.operation);
         // Each item of a batch is an operation with its own request ID.
         let span = tracing::debug_span!("operation", op, %request_id);
-        let pending = self.cluster.proposer.queue(Item::Client(request), value);
+        let pending = self.cluster.queue_request(request, value);
         Ok(Queued {
             at,
             subject,
@@ -136,13 +136,13 @@ impl<E: Env> Api<E> {
     }
 
     async fn decided(&self, call: &Call, queued: Queued) -> Result<Submitted, ApiError> {
-        let applied = tokio::time::timeout_at(call.deadline, queued.pending.applied())
+        let applied = tokio::time::timeout_at(call.deadline, queued.pending.decided())
             .await
             .map_err(|_| {
                 let message = "the deadline passed while waiting for the outcome";
                 ApiError::new(ErrorCode::OutcomeUnknown, message)
             })?
-            .map_err(|error| self.with_leader(error.into()))?;
+            .map_err(|error| self.with_leader(error))?;
         if queued.is_new && applied.line.is_some() {
             let now = self.cluster.env.monotonic();
             self.new_subjects.count(&call.principal, now);

@@ -1,7 +1,7 @@
 //! Removes expired outputs from the disk, by mark and sweep.
 //!
 //! Values are stored by hash, so many results and records may share one. It is deleted only when
-//! none of them needs it.
+//! none of them needs it, and no legal hold protects it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,9 +78,14 @@ impl<E: Env> Retention<E> {
             tokio::task::yield_now().await;
         }
         let mut removed = 0;
-        while self.repairer.remove_marked_value()? {
-            removed += 1;
-            self.cluster.metrics.values_removed.inc();
+        while let Some(name) = self.repairer.first_marked_value() {
+            // Check at the last moment, because a hold may be set during the pass.
+            if self.cluster.legal_hold(&name.0, &name.1).await?.is_some() {
+                self.repairer.unmark_value(&name.0, &name.1);
+            } else if self.repairer.remove_value_if_marked(&name)? {
+                removed += 1;
+                self.cluster.metrics.values_removed.inc();
+            }
             tokio::task::yield_now().await;
         }
         Ok(removed)

@@ -116,7 +116,25 @@ impl<D: Disk> Repairer<D> {
     /// # Errors
     /// [`StoreError::Io`].
     pub fn remove_marked_value(&self) -> Result<bool, StoreError> {
-        locked(&self.0.packs).remove_marked(&self.0.values, &self.0.dirty)
+        while let Some(name) = self.first_marked_value() {
+            if self.remove_value_if_marked(&name)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the tenant and hash of a marked value, if any is left.
+    pub(crate) fn first_marked_value(&self) -> Option<(String, [u8; 32])> {
+        self.0.values.first_marked()
+    }
+
+    /// Removes a value from the disk; `false` if it is no longer marked.
+    pub(crate) fn remove_value_if_marked(
+        &self,
+        name: &(String, [u8; 32]),
+    ) -> Result<bool, StoreError> {
+        locked(&self.0.packs).remove_marked(&self.0.values, &self.0.dirty, name)
     }
 
     /// Erases a value that a ledger entry has erased; `false` if it is not stored.

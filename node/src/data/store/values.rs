@@ -222,6 +222,11 @@ impl Values {
         }
     }
 
+    /// Returns the tenant and hash of a marked value, if any is left.
+    pub(super) fn first_marked(&self) -> Option<(String, [u8; 32])> {
+        read_locked(&self.marked).first().cloned()
+    }
+
     /// Removes and returns every location of a value, and prevents it from being stored again.
     fn take_erased(&self, tenant: &str, hash: &[u8; 32]) -> Vec<FrameLocation> {
         write_locked(&self.erased).insert((tenant.to_owned(), *hash));
@@ -345,14 +350,15 @@ impl<D: Disk> PackWriter<D> {
         Ok(!locations.is_empty())
     }
 
-    /// Removes one marked value like [`PackWriter::erase`], but allows it to be stored again.
-    /// Returns `false` if none is left.
+    /// Removes a marked value like [`PackWriter::erase`], but allows it to be stored again.
+    /// Returns `false` if it is not marked.
     pub(super) fn remove_marked(
         &mut self,
         values: &Values,
         dirty: &Dirty<D>,
+        name: &(String, [u8; 32]),
     ) -> Result<bool, StoreError> {
-        let Some((tenant, hash)) = write_locked(&values.marked).pop_first() else {
+        let Some((tenant, hash)) = write_locked(&values.marked).take(name) else {
             return Ok(false);
         };
         for location in values.take(&tenant, &hash) {

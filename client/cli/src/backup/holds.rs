@@ -1,0 +1,55 @@
+//! Finds the later erasures that a restored node will refuse because of a legal hold, so that the
+//! restore keeps their values.
+
+use std::collections::BTreeSet;
+
+use candor_ledger::entry::{Body, Entry};
+use candor_ledger::rules::{HoldFact, Holds};
+use candor_node::cluster::redo::Redo;
+
+use super::manifest::{Manifest, ValueName, lines};
+use super::storage::Storage;
+
+/// Returns those of the `erased` values that stay, because a hold protects them at each of their
+/// erasures in `redo` and at its end.
+pub(super) async fn held_values(
+    storage: &Storage,
+    manifest: &Manifest,
+    redo: &Redo,
+    erased: &BTreeSet<ValueName>,
+) -> anyhow::Result<BTreeSet<ValueName>> {
+    let mut held = erased.clone();
+    if held.is_empty() {
+        return Ok(held);
+    }
+    let (mut holds, mut rules) = (Holds::default(), 0);
+    for file in &manifest.entries {
+        for line in lines(&file.load(storage).await?) {
+            let entry = Entry::parse(line)?;
+            match &entry.body {
+                Body::Genesis(genesis) => rules = genesis.rules,
+                Body::Rules(change) => rules = change.rules,
+                _ => {}
+            }
+            if let Some(mut fact) = HoldFact::of(&entry, rules) {
+                let is_erased = |digest: &_| erased.contains(&(entry.tenant.clone(), *digest));
+                fact.digests.retain(is_erased);
+                holds.add(&fact);
+            }
+        }
+    }
+    for line in &redo.entries {
+        let entry = Entry::parse(line.as_bytes())?;
+        if let Some(mut fact) = HoldFact::of(&entry, rules) {
+            // The node repeats a `hold` record without its contents.
+            fact.digests.clear();
+            holds.add(&fact);
+        } else if let Body::Erase(erase) = &entry.body
+            && holds.protecting(&entry.tenant, &erase.digest).is_none()
+        {
+            held.remove(&(entry.tenant, erase.digest));
+        }
+    }
+    held.retain(|(tenant, digest)| holds.protecting(tenant, digest).is_some());
+    Ok(held)
+}

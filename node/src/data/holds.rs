@@ -1,0 +1,149 @@
+//! The values under a legal hold, in memory.
+//!
+//! A tenant's holds are loaded when they are first needed, from the state's indexes and the entries
+//! that those name. Apply then keeps them current. Nothing is stored, and memory grows only with the
+//! subjects that were put on hold and their values.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::{
+    self, HOLD_KIND, HoldFact, Holds, Index, Key, LegalHold, Prefix, RULES_V2, ViewError,
+};
+
+use crate::data::state::LiveState;
+use crate::data::store::{LedgerReader, StoreError};
+use crate::env::Disk;
+
+/// The number of entries that one step reads from an index.
+const PAGE_LEN: usize = 32;
+/// The number of steps in one lookup, during which apply may have to wait.
+const STEPS_MAX: usize = 8;
+
+/// The holds of the tenants that needed them so far.
+#[derive(Default)]
+pub(crate) struct HoldIndex {
+    holds: Holds,
+    /// The tracked tenants, each with the entries that remain to be read.
+    unread: BTreeMap<String, Vec<Scan>>,
+}
+
+/// Whether a value is under a legal hold.
+pub(crate) enum Protection {
+    Held(LegalHold),
+    /// The tenant's holds are not completely loaded. Each lookup loads more of them.
+    Loading,
+    None,
+}
+
+/// The holds could not be loaded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HoldError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    View(#[from] ViewError),
+}
+
+/// A series of entries, read newest first, with the last one read.
+#[derive(Clone)]
+enum Scan {
+    /// The entries under a name in an index. A decision's include the writes that name it.
+    Indexed(Index, String, Option<Seq>),
+    /// A model's own entries, with the next to read. Its index also lists all of its decisions.
+    Lifecycle(Subject, Option<Seq>),
+}
+
+impl HoldIndex {
+    /// Takes note of an entry that is already in the state.
+    pub(super) fn observe(&mut self, fact: &HoldFact) {
+        let Some(unread) = self.unread.get_mut(&fact.tenant) else {
+            return;
+        };
+        let was_held = self.holds.is_held(&fact.tenant, &fact.subject);
+        if was_held || fact.action.is_some() {
+            self.holds.add(fact);
+        }
+        if !was_held && self.holds.is_held(&fact.tenant, &fact.subject) {
+            unread.push(match &fact.subject {
+                Subject::Decision(id) => Scan::Indexed(Index::Decision, id.clone(), None),
+                other => Scan::Lifecycle(other.clone(), None),
+            });
+        }
+    }
+
+    /// Looks a value up, after a bounded amount of loading.
+    pub(super) fn lookup<D: Disk>(
+        &mut self,
+        state: &LiveState,
+        ledger: &LedgerReader<D>,
+        tenant: &str,
+        digest: &[u8; 32],
+    ) -> Result<Protection, HoldError> {
+        for _ in 0..STEPS_MAX {
+            let all_holds = || vec![Scan::Indexed(Index::Kind, HOLD_KIND.to_owned(), None)];
+            let unread = self.unread.entry(tenant.to_owned());
+            let unread = unread.or_insert_with(all_holds);
+            let Some(scan) = unread.last() else {
+                let hold = self.holds.protecting(tenant, digest);
+                return Ok(hold.map_or(Protection::None, Protection::Held));
+            };
+            // The scan is removed only after it was read, so an error loses nothing.
+            let (entries, rest) = scan.read(state, ledger, tenant)?;
+            unread.pop();
+            unread.extend(rest);
+            // Only entries from rules version 2 on are indexed.
+            for fact in entries.iter().filter_map(|it| HoldFact::of(it, RULES_V2)) {
+                self.observe(&fact);
+            }
+        }
+        Ok(Protection::Loading)
+    }
+}
+
+impl Scan {
+    /// Reads the next entries, and returns them with the rest of the scan.
+    fn read<D: Disk>(
+        &self,
+        state: &LiveState,
+        ledger: &LedgerReader<D>,
+        tenant: &str,
+    ) -> Result<(Vec<Entry>, Option<Self>), HoldError> {
+        match self {
+            Self::Indexed(by, name, after) => {
+                let after = after.map(|seq| Key::Indexed {
+                    tenant: tenant.to_owned(),
+                    by: *by,
+                    name: name.clone(),
+                    seq,
+                });
+                let within = Prefix::indexed(tenant, *by, name);
+                let mut entries = Vec::new();
+                for key in state.keys(&within, after.as_ref(), PAGE_LEN)? {
+                    if let Key::Indexed { seq, .. } = key {
+                        entries.push(read_entry(ledger, seq)?);
+                    }
+                }
+                let last = entries.get(PAGE_LEN - 1);
+                let rest = last.map(|last| Self::Indexed(*by, name.clone(), Some(last.seq)));
+                Ok((entries, rest))
+            }
+            Self::Lifecycle(subject, next) => {
+                let newest = rules::lifecycle(state, tenant, subject)?;
+                let Some(seq) = next.or(newest.map(|newest| newest.last)) else {
+                    return Ok((Vec::new(), None));
+                };
+                let entry = read_entry(ledger, seq)?;
+                let rest = entry.subject_prev;
+                let rest = rest.map(|seq| Self::Lifecycle(subject.clone(), Some(seq)));
+                Ok((vec![entry], rest))
+            }
+        }
+    }
+}
+
+fn read_entry<D: Disk>(ledger: &LedgerReader<D>, seq: Seq) -> Result<Entry, HoldError> {
+    let entry = Entry::parse(&ledger.entry(seq)?);
+    Ok(entry.map_err(|error| ViewError(format!("invalid ledger entry `{seq}`: {error}")))?)
+}
