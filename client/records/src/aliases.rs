@@ -1,10 +1,13 @@
 //! Former names of public items. They keep existing programs compiling and are hidden from the
 //! documentation.
 
+pub use crate::legacy::{
+    DateOrder as Dates, ImportFormat as Spelling, ImportedRecord as Spelled,
+    detect_date_order as order_of, import_row as read, parse_time,
+};
 pub use crate::{
-    DateOrder as Dates, ImportFormat as Spelling, ImportedRecord as Spelled, Violation as Problem,
-    check_model_event as follows, detect_date_order as order_of, import_row as read,
-    is_subject_column as names_subject, is_time_column as names_time, parse_subject as subject,
+    Violation as Problem, check_model_event as follows, is_subject_column as names_subject,
+    is_time_column as names_time, parse_subject as subject,
 };
 
 #[cfg(test)]

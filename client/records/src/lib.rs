@@ -7,22 +7,37 @@
 use std::fmt;
 
 mod aliases;
-mod import;
+mod fields;
+#[cfg(feature = "files")]
+pub mod file;
+pub mod json;
+#[doc(hidden)]
+pub mod legacy;
 mod lifecycle;
 mod mapping;
+mod number;
+mod personal;
 pub mod privacy;
 #[cfg(all(test, feature = "check"))]
 mod reference;
-mod timestamp;
+mod schemas;
+mod subject;
+mod time;
+#[cfg(all(test, feature = "check"))]
+mod typescript;
 #[cfg(feature = "check")]
 mod validate;
 
 #[doc(hidden)]
 pub use aliases::*;
-pub use import::{ImportFormat, ImportedRecord, import_row, parse_subject};
+pub use fields::{is_known_kind, is_subject_column, is_time_column, unknown_kind_warning};
 pub use lifecycle::check_model_event;
-pub use mapping::{is_subject_column, is_time_column};
-pub use timestamp::{DateOrder, detect_date_order, parse as parse_time};
+pub use mapping::{
+    Alternatives, Columns, MappedRecord, MappedRow, Mapper, Mapping, PRESETS, Source, apply_aliases,
+};
+pub use number::DecimalMark;
+pub use subject::parse_subject;
+pub use time::{DateOrder, parse_timestamp};
 #[cfg(feature = "check")]
 pub use validate::{check, check_text};
 

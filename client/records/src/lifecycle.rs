@@ -38,7 +38,7 @@ pub fn check_model_event<'s>(
         .rfind(|event| **event != "evaluation_completed");
     let Some((_, predecessors)) = TRANSITIONS.iter().find(|(name, _)| *name == event) else {
         return match last {
-            Some(&"retired") => Err("the model is retired".to_owned()),
+            Some(&"retired") => Err(format!("`{event}` follows `retired`")),
             _ => Ok(()),
         };
     };
@@ -46,13 +46,13 @@ pub fn check_model_event<'s>(
     match last {
         Some(last) if predecessors.contains(last) => Ok(()),
         Some(last) => Err(format!(
-            "`{event}` cannot follow `{last}`: it must follow `{expected}`"
+            "`{event}` follows `{last}` instead of `{expected}`"
         )),
         // A third-party model was trained elsewhere, so an evaluation is enough for its approval.
         None if event.starts_with("training_") => Ok(()),
         None if event == "deployment_approved" && !before.is_empty() => Ok(()),
         None => Err(format!(
-            "`{event}` cannot be the first step: record `{}` first",
+            "`{event}` has no `{}` before it",
             prerequisite(event)
         )),
     }

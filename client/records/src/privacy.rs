@@ -1,33 +1,49 @@
-//! Decides whether a record's field is stored permanently, as a pseudonym, or as erasable content.
+//! The privacy policy: the one place that decides which fields become permanent.
 //!
-//! The ledger is append-only, so it holds only labels and numbers. The SDK applies these rules to
-//! every record, whether it comes from a program, an import or the gateway: first [`split`], then
-//! [`pseudonymize`] just before sending.
-//!
-//! The rules look at a field's name and the shape of its value, not at its meaning. An e-mail
-//! address in a field called `email` is a label, and is therefore permanent.
+//! The SDK applies it to every record, whether that comes from a program, the CLI, an import or the
+//! gateway.
 
-use candor_ledger::canonical::{Object, Value};
+use std::collections::BTreeSet;
+use std::mem;
+
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use serde_json::{Map, Value};
+
+use crate::fields::{self, FieldType, snake_case};
+use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
 
 /// The role of the content that holds a record's erasable fields, as one JSON object.
 pub const ERASABLE_FIELDS_ROLE: &str = "texts";
 
-/// Maximum length of a label in bytes.
-const LABEL_LEN_MAX: usize = 200;
+/// The longest text in a permanent field: bytes of an identifier, or characters of a listed field.
+pub(crate) const TEXT_LEN_MAX: usize = 200;
 
-/// The field that identifies the person concerned.
-const PERSON: &str = "person";
+/// More words than this are prose, which may name people.
+const LABEL_WORDS_MAX: usize = 6;
 
-/// Fields that are stored as pseudonyms. `source_id` is usually a digest of the source row, which
-/// would otherwise allow guessing the names in that row.
-const PSEUDONYM_FIELDS: [&str; 2] = [PERSON, "source_id"];
+/// Fields that hold what a model received or produced, or free text.
+const ALWAYS_ERASABLE: [&str; 16] = [
+    "comment",
+    "comments",
+    "completion",
+    "context_data",
+    "explanation",
+    "features",
+    "input",
+    "inputs",
+    "messages",
+    "note",
+    "notes",
+    "output",
+    "outputs",
+    "override_reason",
+    "prompt",
+    "response",
+];
 
-/// Fields that reveal a lot about a person, and so are erasable whatever their value.
-const ERASABLE_FIELDS: [&str; 1] = ["features"];
-
-/// Fields that hold a name. They are percent-encoded, so that a name with spaces remains a label.
-pub(crate) const NAME_FIELDS: [&str; 8] = [
+/// Fields that name who or what is accountable. They are permanent even as e-mail addresses.
+const ACCOUNTABLE: [&str; 9] = [
+    "actor",
     "approved_by",
     "approver",
     "model",
@@ -38,76 +54,243 @@ pub(crate) const NAME_FIELDS: [&str; 8] = [
     "tool",
 ];
 
-/// The form in which a field is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Storage {
-    /// In the ledger entry, forever.
+/// Hashes of erasable data, with which a guess of that data could be confirmed.
+const CONTENT_DIGESTS: [&str; 6] = [
+    "args_hash",
+    "input_hash",
+    "output_hash",
+    "prompt_hash",
+    "result_hash",
+    "system_prompt_hash",
+];
+
+/// How a field is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Storage {
+    /// In the ledger, as plain text.
     Permanent,
-    /// In the ledger entry, as a digest of the value.
+    /// In the ledger, as a hash of the value. The hash is keyed if there is a tenant key.
     Pseudonym,
-    /// Encrypted outside the ledger, where it can be erased.
+    /// In the ledger. The value is a hash already, and is hashed again if there is a tenant key.
+    KeyedDigest,
+    /// Encrypted beside the ledger, where it can be erased.
     Erasable,
 }
 
-/// A record's fields, divided by where they are stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct SplitRecord {
-    /// The fields for the ledger entry. They still have to go through [`pseudonymize`].
-    pub ledger: Object,
-    /// The fields for the content with the role [`ERASABLE_FIELDS_ROLE`].
-    pub erasable: Object,
-}
-
-/// Decides how a field is stored. A name must already be percent-encoded.
-pub(crate) fn classify(field: &str, value: &Value) -> Storage {
-    if field == PERSON {
-        Storage::Pseudonym
-    } else if ERASABLE_FIELDS.contains(&field) || !has_only_labels(value) {
-        Storage::Erasable
-    } else if PSEUDONYM_FIELDS.contains(&field) && value.as_str().is_some() {
-        Storage::Pseudonym
-    } else {
-        Storage::Permanent
-    }
-}
-
-/// Divides a record's fields into those for the ledger entry and those that must stay erasable.
-///
-/// # Errors
-/// Fails if `person` is neither a string nor an integer, because it could not be pseudonymized.
-pub fn split(record: &Object) -> Result<SplitRecord, String> {
-    let (mut ledger, mut erasable) = (Object::new(), Object::new());
-    for (field, value) in record.iter() {
-        let value = match (field, value) {
-            (_, Value::Str(name)) if NAME_FIELDS.contains(&field) => encode_name(name).into(),
-            (PERSON, Value::Str(_)) => value.clone(),
-            (PERSON, Value::Int(id)) => id.to_string().into(),
-            (PERSON, _) => {
-                return Err("has an invalid `person`: expected a string or an integer".to_owned());
-            }
-            _ => value.clone(),
-        };
-        let target = match classify(field, &value) {
-            Storage::Permanent | Storage::Pseudonym => &mut ledger,
-            Storage::Erasable => &mut erasable,
-        };
-        target.insert(field.to_owned(), value);
-    }
-    Ok(SplitRecord { ledger, erasable })
-}
-
-/// Replaces the identifying fields with their [`pseudonym`]. This is a separate step because it
-/// needs the tenant key, and because callers may add `source_id` after [`split`].
-pub fn pseudonymize(record: &Object, apply_key: impl Fn(TaggedDigest) -> TaggedDigest) -> Object {
-    let mut record = record.clone();
-    for field in PSEUDONYM_FIELDS {
-        if let Some(name) = record.get(field).and_then(Value::as_str) {
-            let pseudonym = pseudonym(name, &apply_key);
-            record.insert(field.to_owned(), pseudonym.into());
+impl Storage {
+    /// Returns the word for this in output.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Permanent => "permanent",
+            Self::Pseudonym => "pseudonym",
+            Self::KeyedDigest => "keyed hash",
+            Self::Erasable => "erasable",
         }
     }
-    record
+}
+
+/// A record's fields, divided by where they are stored.
+///
+/// Fields that a caller names explicitly start as permanent. Imported fields that no schema names
+/// start as erasable. [`PrivacyPolicy::apply`] has the last word on both.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Fields {
+    /// Fields for the ledger entry, before pseudonyms are computed.
+    pub permanent: Map<String, Value>,
+    /// Fields for the erasable content `texts`.
+    pub erasable: Map<String, Value>,
+}
+
+impl Fields {
+    /// Creates fields in their starting positions.
+    pub fn new(permanent: Map<String, Value>, erasable: Map<String, Value>) -> Self {
+        Self {
+            permanent,
+            erasable,
+        }
+    }
+}
+
+/// Decides how each field is stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PrivacyPolicy {
+    /// Custom fields that the user wants to be permanent, in snake case.
+    listed: BTreeSet<String>,
+    /// Every other custom field is erasable.
+    is_strict: bool,
+}
+
+impl PrivacyPolicy {
+    /// Creates a policy under which only these custom fields are permanent.
+    pub fn strict(permanent_fields: &[String]) -> Self {
+        Self {
+            listed: BTreeSet::new(),
+            is_strict: true,
+        }
+        .with_permanent(permanent_fields)
+    }
+
+    /// Lists more custom fields as permanent.
+    #[must_use]
+    pub fn with_permanent(mut self, fields: &[String]) -> Self {
+        self.listed
+            .extend(fields.iter().map(|field| snake_case(field)));
+        self
+    }
+
+    /// Whether any custom field is listed as permanent.
+    pub fn lists_fields(&self) -> bool {
+        !self.listed.is_empty()
+    }
+
+    /// Moves each field to where it must be stored. Applying a policy twice changes nothing more.
+    pub fn apply(&self, kind: &str, fields: &mut Fields) {
+        let is_promoted =
+            |name: &str| self.is_listed(name) && fields::type_of(kind, name).is_none();
+        if self.lists_fields() {
+            let (promoted, rest): (Map<_, _>, _) = mem::take(&mut fields.erasable)
+                .into_iter()
+                .partition(|(name, _)| is_promoted(name) && !fields.permanent.contains_key(name));
+            fields.erasable = rest;
+            fields.permanent.extend(promoted);
+        }
+        for (name, value) in mem::take(&mut fields.permanent) {
+            let is_name = ACCOUNTABLE.contains(&name.as_str())
+                || fields::type_of(kind, &name) == Some(&FieldType::Name);
+            match (self.storage(kind, &name, &value), value) {
+                (Storage::Erasable, value) => insert_unique(&mut fields.erasable, &name, value),
+                (Storage::Permanent, Value::String(text)) if is_name => {
+                    fields.permanent.insert(name, encode_name(&text).into());
+                }
+                (_, value) => {
+                    fields.permanent.insert(name, value);
+                }
+            }
+        }
+    }
+
+    /// Decides how a field that starts as permanent is stored.
+    pub fn storage(&self, kind: &str, name: &str, value: &Value) -> Storage {
+        let storage = storage_in_entry(name);
+        let is_permanent = match (name, fields::type_of(kind, name)) {
+            _ if storage == Storage::Pseudonym => true,
+            ("explanation", _) => value.as_str().is_some_and(is_reference),
+            // The digest by which the gateway recognises a dead letter.
+            ("original", _) if kind == "unfit" => all_texts(value, &is_identifier),
+            _ if ACCOUNTABLE.contains(&name) && value.is_string() => all_texts(value, &is_name),
+            (_, Some(field_type)) => is_permanent_schema_value(field_type, value),
+            (_, None) => self.is_permanent_custom_field(name, value),
+        };
+        if is_permanent {
+            storage
+        } else {
+            Storage::Erasable
+        }
+    }
+
+    fn is_permanent_custom_field(&self, name: &str, value: &Value) -> bool {
+        if ALWAYS_ERASABLE.contains(&snake_case(name).as_str()) {
+            return false;
+        }
+        if self.is_listed(name) {
+            return all_texts(value, &is_single_line);
+        }
+        !self.is_strict
+            && all_texts(value, &is_identifier)
+            && !is_personal_name(name)
+            && !is_personal_value(value)
+    }
+
+    fn is_listed(&self, name: &str) -> bool {
+        self.lists_fields() && self.listed.contains(&snake_case(name))
+    }
+}
+
+/// Returns how a field is written, given that it goes into the ledger entry.
+pub fn storage_in_entry(name: &str) -> Storage {
+    match name {
+        // `source_id` is a hash of a whole imported row, the person included.
+        "person" | "source_id" => Storage::Pseudonym,
+        _ if CONTENT_DIGESTS.contains(&name) => Storage::KeyedDigest,
+        _ => Storage::Permanent,
+    }
+}
+
+/// A value of the wrong type counts as permanent too, so that schema validation rejects the record.
+fn is_permanent_schema_value(field_type: &FieldType, value: &Value) -> bool {
+    let fits = match field_type {
+        FieldType::Name if value.is_string() => is_name,
+        FieldType::Label | FieldType::List(true) => is_label,
+        _ => is_identifier,
+    };
+    all_texts(value, &|text| fits(text) && !is_personal_text(text)) && !has_personal_member(value)
+}
+
+/// Inside a schema's field, `name` is that of a guardrail, tool or agent.
+fn has_personal_member(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_personal_member),
+        Value::Object(members) => members.iter().any(|(name, value)| {
+            (name != "name" && is_personal_name(name))
+                || is_personal_text(name)
+                || has_personal_member(value)
+        }),
+        _ => false,
+    }
+}
+
+fn all_texts(value: &Value, accept: &dyn Fn(&str) -> bool) -> bool {
+    match value {
+        Value::String(text) => accept(text),
+        Value::Array(items) => items.iter().all(|item| all_texts(item, accept)),
+        Value::Object(members) => members.values().all(|member| all_texts(member, accept)),
+        _ => true,
+    }
+}
+
+pub(crate) fn is_identifier(text: &str) -> bool {
+    text.len() <= TEXT_LEN_MAX && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+fn is_name(text: &str) -> bool {
+    is_identifier(text) || (is_label(text) && encode_name(text).len() <= TEXT_LEN_MAX)
+}
+
+fn is_single_line(text: &str) -> bool {
+    text.chars().count() <= TEXT_LEN_MAX && !text.chars().any(char::is_control)
+}
+
+/// Whether a text is a short label, such as `manual review`, and not prose.
+pub(crate) fn is_label(text: &str) -> bool {
+    // Scripts without spaces need a limit of their own.
+    let is_short = text.split_whitespace().count() <= LABEL_WORDS_MAX && text.len() <= 80;
+    is_identifier(text) || (is_short && is_single_line(text))
+}
+
+/// Whether a text is a URL, path or digest that points to an explanation stored elsewhere.
+pub(crate) fn is_reference(text: &str) -> bool {
+    is_identifier(text) && text.contains([':', '/']) && !is_personal_text(text)
+}
+
+/// Inserts a field, with a numeric suffix if its name is taken.
+pub(crate) fn insert_unique(fields: &mut Map<String, Value>, name: &str, value: Value) {
+    fields.insert(unique_name(fields, name), value);
+}
+
+pub(crate) fn unique_name(fields: &Map<String, Value>, name: &str) -> String {
+    if !fields.contains_key(name) {
+        return name.to_owned();
+    }
+    // Starting from the size keeps a header of equal names linear.
+    let mut names = [2, 3]
+        .into_iter()
+        .chain(fields.len()..)
+        .map(|number| format!("{name}_{number}"));
+    names
+        .find(|name| !fields.contains_key(name))
+        .unwrap_or_default()
 }
 
 /// Computes the pseudonym of a name: its SHA3-256, passed through `apply_key`. That function
@@ -133,59 +316,4 @@ pub fn encode_name(name: &str) -> String {
         _ => format!("%{byte:02X}"),
     };
     name.bytes().map(encode).collect()
-}
-
-/// Whether every string in a value is a label: short, printable ASCII without spaces.
-fn has_only_labels(value: &Value) -> bool {
-    match value {
-        Value::Str(text) => {
-            text.len() <= LABEL_LEN_MAX && text.bytes().all(|byte| byte.is_ascii_graphic())
-        }
-        Value::Array(items) => items.iter().all(has_only_labels),
-        Value::Object(fields) => fields.iter().all(|(_, value)| has_only_labels(value)),
-        _ => true,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "test")]
-    use candor_ledger::canonical;
-
-    use super::*;
-
-    fn object(json: &str) -> Object {
-        let value = canonical::parse(json.as_bytes()).unwrap();
-        value.as_object().unwrap().clone()
-    }
-
-    #[test]
-    fn labels_and_names_are_permanent_and_free_text_and_features_are_erasable() {
-        let (longest, too_long) = ("x".repeat(200), "x".repeat(201));
-        let record = object(&format!(
-            r#"{{"features":[1],"longest":"{longest}","note":"two words","person":"Anna B",
-                "reviewer":"Jo Li","source_id":"a b","steps":[{{"a":"é"}}],"too_long":"{too_long}"}}"#
-        ));
-        let SplitRecord { ledger, erasable } = split(&record).unwrap();
-        let expected =
-            format!(r#"{{"longest":"{longest}","person":"Anna B","reviewer":"Jo%20Li"}}"#);
-        assert_eq!(ledger, object(&expected));
-        let erasable: Vec<_> = erasable.iter().map(|(field, _)| field).collect();
-        assert_eq!(
-            erasable,
-            ["features", "note", "source_id", "steps", "too_long"]
-        );
-    }
-
-    #[test]
-    fn a_person_and_a_source_id_become_pseudonyms_exactly_once() {
-        let digest = |name: &str| TaggedDigest::sha3(sha3_256(name.as_bytes())).to_string();
-        let record = split(&object(r#"{"n":1,"person":17,"source_id":"row"}"#)).unwrap();
-        let stored = pseudonymize(&record.ledger, |digest| digest);
-        let (person, source) = (digest("17"), digest("row"));
-        let expected = format!(r#"{{"n":1,"person":"{person}","source_id":"{source}"}}"#);
-        assert_eq!(stored, object(&expected));
-        assert_eq!(pseudonymize(&stored, |digest| digest), stored);
-        assert!(split(&object(r#"{"person":["Anna"]}"#)).is_err());
-    }
 }

@@ -4,12 +4,11 @@
 
 use std::fmt::Write as _;
 
-use candor_ledger::canonical;
 use serde_json::Value;
 
-use crate::mapping::{COLUMNS, ValueType};
-use crate::privacy::{NAME_FIELDS, Storage, classify};
-use crate::validate::{COMMON, SCHEMAS};
+use crate::fields::{self, FieldType};
+use crate::privacy::{PrivacyPolicy, Storage};
+use crate::schemas::{COMMON, SCHEMAS};
 
 const INTRODUCTION: &str = "\
 # Record fields
@@ -21,38 +20,26 @@ The default schema of a kind is `candor.<kind>/1`; the JSON Schema files are in 
 A record may also have fields that are not listed here. \
 See the [records guide](../guides/records.md) and the [import guide](../guides/import.md) for examples.
 
-## How fields are stored
+[Privacy](../concepts/privacy.md#what-is-permanent) explains the column *Stored as*, and how fields outside the schema are stored. \
+A value that is prose or recognisably personal is erasable even in a permanent field, and counts as missing if the schema requires that field. \
+A *percent-encoded* field stores `Jo Li` as `Jo%20Li`.
 
-| Stored as | Meaning |
-| --- | --- |
-| permanent | In the ledger entry. It can never be changed or erased. |
-| pseudonym | In the ledger entry as a SHA3-256 digest, keyed if the client has a tenant key. Without a tenant key, anyone who can guess the value can confirm it. |
-| erasable | Encrypted outside the ledger, in the record's content `texts`. It can be erased. |
-
-A *label* is a string of at most 200 printable ASCII characters without spaces. \
-A field is permanent only if every string in its value is a label. \
-Otherwise the whole field is erasable, and it counts as missing if the schema requires it. \
-Fields marked *percent-encoded* are encoded first, so `Jo Li` is stored permanently as `Jo%20Li`. \
-`person` is always a pseudonym, and `features` is always erasable.
-
-The same rules apply to fields that are not listed. They do not recognize personal data: \
-an e-mail address or a birth date in a field of your own is a label, and is therefore permanent. \
-Put such values in `features` or in a content. See [privacy](../concepts/privacy.md).
-
-The ledger has no floating-point numbers, so fractions are stored as decimal strings. Null fields are omitted.
+The ledger has no floating-point numbers, so fractions are stored as decimal strings. Null fields are omitted. \
+`client/records/typescript/records.d.ts` has TypeScript types for these records.
 ";
 
-const IMPORT: &str = "
-## Import columns
+const ALIASES: &str = "
+## Aliases
 
-Import ignores case and punctuation in column names: `Model Version`, `modelVersion` and `model_version` are the same column. \
-If several columns map to one field, the field's own name wins, then the aliases in the order listed. \
-The losing columns and all unknown columns keep their names, converted to `snake_case`.
+Case and punctuation in a name are ignored: `Model Version`, `modelVersion` and `model_version` are the same field. \
+If several names map to one field, the field's own name wins, then the aliases in the order listed. The others keep their names.
 
-Three columns are not stored as fields. `decision` is the record's subject, and `kind` is its kind. \
+Exact aliases apply everywhere. Loose ones are common words: they apply only to import and ingestion, and only if the column's values fit the field.
+
+In an import, `decision` is the record's subject and `kind` is its kind. \
 A row with `event` but no `decision` is about a model: `model` and `model_version` then form its subject.
 
-| Field | Aliases | Conversion |
+| Field | Exact aliases | Loose aliases |
 | --- | --- | --- |
 ";
 
@@ -72,13 +59,15 @@ fn field_table(schema: &Value, common: &Value) -> String {
         } else {
             "no"
         };
-        let storage = match classify(field, &canonical::Value::from("label")) {
-            Storage::Permanent if NAME_FIELDS.contains(&field.as_str()) => {
-                "permanent, percent-encoded"
-            }
-            Storage::Permanent => "permanent",
-            Storage::Pseudonym => "pseudonym",
-            Storage::Erasable => "erasable",
+        let is_name = fields::any_type_of(field) == Some(&FieldType::Name)
+            && property["$ref"].to_string().contains("/name");
+        let mut kinds = SCHEMAS.iter().map(|(kind, _)| *kind);
+        let kind = kinds
+            .find(|kind| fields::type_of(kind, field).is_some())
+            .unwrap();
+        let storage = match PrivacyPolicy::default().storage(kind, field, &"label".into()) {
+            Storage::Permanent if is_name => "permanent, percent-encoded",
+            storage => storage.name(),
         };
         let row = [value_type, required, storage, description.unwrap()].join(" | ");
         writeln!(table, "| `{field}` | {row} |").unwrap();
@@ -97,23 +86,26 @@ fn resolve<'a>(schema: &'a Value, common: &'a Value) -> &'a Value {
     }
 }
 
-fn import_table() -> String {
-    let mut table = IMPORT.to_owned();
-    for (field, aliases, value_type) in COLUMNS {
-        let aliases: Vec<_> = aliases.iter().map(|alias| format!("`{alias}`")).collect();
-        let conversion = match value_type {
-            ValueType::Boolean => "boolean, from values such as `true`, `yes`, `no`, `1` and `0`",
-            ValueType::Decimal => "number, from values such as `0.91`, `0,91`, `91 %` and `1,240`",
-            ValueType::Keyword => "lower case",
-            ValueType::Text => "none",
-            ValueType::Time => "UTC time, from ISO 8601, a numeric date or a Unix timestamp",
-        };
-        writeln!(
-            table,
-            "| `{field}` | {} | {conversion} |",
-            aliases.join(", ")
-        )
-        .unwrap();
+fn alias_table() -> String {
+    let mut aliases: std::collections::BTreeMap<&str, [Vec<_>; 2]> =
+        std::collections::BTreeMap::new();
+    for (name, found) in fields::NAMES
+        .iter()
+        .filter(|(name, found)| **name != fields::squash(found.field))
+    {
+        aliases.entry(found.field).or_default()[usize::from(found.is_loose)]
+            .push((found.rank, format!("`{name}`")));
+    }
+    let mut table = ALIASES.to_owned();
+    for (field, lists) in aliases {
+        let [exact, loose] = lists.map(|mut list| {
+            list.sort();
+            list.into_iter()
+                .map(|(_, name)| name)
+                .collect::<Vec<_>>()
+                .join(", ")
+        });
+        writeln!(table, "| `{field}` | {exact} | {loose} |").unwrap();
     }
     table
 }
@@ -156,7 +148,7 @@ fn the_record_fields_reference_is_up_to_date() {
         inherit_required_fields(&mut schema, &common);
         page.push_str(&field_table(&schema, &common));
     }
-    page.push_str(&import_table());
+    page.push_str(&alias_table());
     expect_test::expect_file!["../../../docs/reference/record-fields.md"].assert_eq(&page);
 }
 

@@ -7,31 +7,11 @@ use jsonschema::json::JsonText;
 use jsonschema::{Registry, ValidationError, Validator};
 use serde_json::Value;
 
+use crate::schemas::{COMMON, SCHEMAS};
 use crate::{Verdict, Violation};
 
 /// The base URI of the schemas' ids. Nothing is ever fetched from it.
 const BASE: &str = "https://candor.invalid/records/";
-
-/// The definitions that the other schemas refer to.
-pub(crate) const COMMON: &str = include_str!("../schemas/common-1.json");
-
-/// The schemas, by record kind.
-pub(crate) const SCHEMAS: [(&str, &str); 11] = [
-    ("access", include_str!("../schemas/access-1.json")),
-    ("agent", include_str!("../schemas/agent-1.json")),
-    (
-        "cluster_event",
-        include_str!("../schemas/cluster_event-1.json"),
-    ),
-    ("decision", include_str!("../schemas/decision-1.json")),
-    ("hold", include_str!("../schemas/hold-1.json")),
-    ("inference", include_str!("../schemas/inference-1.json")),
-    ("model", include_str!("../schemas/model-1.json")),
-    ("outcome", include_str!("../schemas/outcome-1.json")),
-    ("removal", include_str!("../schemas/removal-1.json")),
-    ("review", include_str!("../schemas/review-1.json")),
-    ("tool", include_str!("../schemas/tool-1.json")),
-];
 
 static VALIDATORS: LazyLock<Validators> = LazyLock::new(Validators::compile);
 
@@ -216,8 +196,8 @@ mod tests {
             ),
             (
                 "note",
-                json!("called on Monday"),
-                "`note`: expected any JSON of labels and integers (a label has at most 200",
+                json!("called on Monday\nno answer"),
+                "`note`: expected any JSON of short texts and integers (a text is one line",
             ),
             (
                 "person",

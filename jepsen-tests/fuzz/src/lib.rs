@@ -14,8 +14,5 @@ mod events;
 #[path = "../../../node/src/data/wal/frame.rs"]
 mod frame;
 #[allow(dead_code, unreachable_pub, reason = "only the parser is used")]
-#[path = "../../../client/cli/src/record/table.rs"]
-mod table;
-
 pub use formats::{canonical_json, entry, evidence, note, policy};
 pub use streams::{import, server_sent_events, wal_frame};

@@ -1,26 +1,36 @@
 //! Files and streams that nodes, gateways and the import read.
 
+use std::io::Write as _;
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
-use candor_records::{Spelling, names_subject, names_time, order_of};
+use candor_records::file::RowReader;
+use candor_records::privacy::PrivacyPolicy;
+use candor_records::{Mapper, Mapping};
 
 use crate::events::{self, Events};
 use crate::frame::{self, HEADER_LEN, Header, RECORD_HEADER_LEN};
-use crate::table::{self, Table};
 
 /// Checks that every row of a file becomes a record or an error, as in `candor record import`.
 pub fn import(bytes: &[u8]) -> bool {
-    let text = table::decode(bytes.to_vec()).unwrap_or_default();
-    let Ok(table) = Table::read(&text, names_subject) else {
-        return false;
-    };
-    let rows = || table.rows().filter_map(|row| row.members.ok());
-    let times = rows().flatten().filter(|(name, _)| names_time(name));
-    let spelling = Spelling {
-        decimal_comma: table.has_decimal_comma(),
-        dates: order_of(times.filter_map(|(_, time)| time.as_str().map(str::to_owned))),
-    };
-    let records = rows().filter_map(|row| candor_records::read(row, "decision", &spelling).ok());
-    records.count() > 0
+    let mut file = tempfile::tempfile().expect("invariant: the temporary directory is writable");
+    file.write_all(bytes)
+        .expect("invariant: the temporary directory has room");
+    let mapper = Mapper::new(&Mapping::default()).expect("invariant: the default mapping is valid");
+    let mut records = 0;
+    let read = RowReader::open(file).and_then(|reader| {
+        reader.read(&mapper, &mut |row, _| {
+            let result = row
+                .columns
+                .and_then(|columns| Mapper::map_one(mapper.mapping(), columns));
+            for mut record in result.into_iter().flat_map(|row| row.records) {
+                PrivacyPolicy::default().apply(&record.kind, &mut record.fields);
+                records += 1;
+            }
+            ControlFlow::Continue(())
+        })
+    });
+    read.is_ok() && records > 0
 }
 
 /// Checks that splitting loses no bytes, and finds the same events for any chunking of the stream.

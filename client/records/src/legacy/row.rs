@@ -1,11 +1,11 @@
 //! Converts rows from spreadsheets and other systems into records.
 
 use candor_ledger::entry::{Model, Subject};
-use candor_ledger::escape::escaped;
 use serde_json::{Map, Value};
 
-use crate::mapping::{ValueType, find_field, rank, to_snake_case};
-use crate::timestamp::{self, DateOrder};
+use super::columns::{ValueType, find_field, rank, to_snake_case};
+use super::timestamp::{self, DateOrder};
+use crate::subject::parse_subject;
 
 /// The number and date conventions of one file or source.
 #[derive(Clone, Debug, Default)]
@@ -83,25 +83,6 @@ pub fn import_row(
         kind,
         record,
     })
-}
-
-/// Parses a record's subject: a bare decision id, `decision:<id>` or `model:<name>/<version>`.
-///
-/// # Errors
-/// Returns a message that explains why the subject is invalid.
-pub fn parse_subject(text: &str) -> Result<Subject, String> {
-    let text = text.trim();
-    let has_prefix = |kinds: [&str; 2]| kinds.iter().any(|kind| text.starts_with(kind));
-    if has_prefix(["decision:", "model:"]) {
-        return Subject::parse(text).map_err(|error| error.to_string());
-    }
-    if text.is_empty() || text == "ledger" || has_prefix(["fingerprint:", "sha3-256:"]) {
-        let expected = "expected a decision id, `decision:<id>` or `model:<name>/<version>`";
-        return Err(format!("invalid subject `{}`: {expected}", escaped(text)));
-    }
-    let subject = Subject::Decision(text.to_owned());
-    // Parse it again to reject characters that an id cannot contain.
-    Subject::parse(&subject.to_string()).map_err(|error| error.to_string())
 }
 
 fn convert_value(

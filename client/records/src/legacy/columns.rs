@@ -60,16 +60,6 @@ pub(crate) enum ValueType {
     Keyword,
 }
 
-/// Whether a column identifies a record's subject, under any of its aliases.
-pub fn is_subject_column(name: &str) -> bool {
-    find_field(name).is_some_and(|(field, _)| ["decision", "event"].contains(&field))
-}
-
-/// Whether a column holds the time of the event, under any of its aliases.
-pub fn is_time_column(name: &str) -> bool {
-    find_field(name).is_some_and(|(_, value_type)| value_type == ValueType::Time)
-}
-
 /// Ranks a column name: 0 for a field's own name, then its aliases in order. Unknown names come
 /// last.
 pub(crate) fn rank(name: &str) -> usize {

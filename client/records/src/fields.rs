@@ -1,0 +1,298 @@
+//! The fields that the schemas name, their types, and their aliases.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+use crate::schemas::{COMMON, SCHEMAS};
+
+/// Words that name the person a decision is about, alone or before a word like `id`.
+pub(crate) const PEOPLE: [&str; 13] = [
+    "applicant",
+    "borrower",
+    "candidate",
+    "cardholder",
+    "claimant",
+    "customer",
+    "defendant",
+    "employee",
+    "member",
+    "patient",
+    "person",
+    "student",
+    "user",
+];
+
+/// A field's type, as far as mapping and privacy need it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum FieldType {
+    /// One of a fixed list of words.
+    Choice(Vec<String>),
+    Count,
+    Decimal,
+    Digest,
+    Flag,
+    /// Short text that may have spaces and any script, or a structure of such texts.
+    Label,
+    /// A list of objects or names. `true` if its texts are labels.
+    List(bool),
+    /// An identifier. Spaces and non-ASCII characters are percent-encoded.
+    Name,
+    Person,
+    /// An identifier, a number, or a structure of them.
+    Plain,
+    /// A number from 0 to 1.
+    Share,
+    Time,
+    Tokens,
+}
+
+/// Other names of a field, in lower case and without punctuation.
+pub(crate) struct Aliases {
+    pub(crate) field: &'static str,
+    /// Names that can mean nothing else. They apply everywhere.
+    pub(crate) exact: &'static [&'static str],
+    /// Common words. They apply only to imports, and only if the column's values fit the field.
+    pub(crate) loose: &'static [&'static str],
+}
+
+const fn aliases(
+    field: &'static str,
+    exact: &'static [&'static str],
+    loose: &'static [&'static str],
+) -> Aliases {
+    Aliases {
+        field,
+        exact,
+        loose,
+    }
+}
+
+pub(crate) const ALIASES: [Aliases; 24] = [
+    aliases("alternatives", &["alternativepredictions"], &[]),
+    aliases("category", &["decisioncategory"], &[]),
+    aliases("confidence", &[], &["score", "probability"]),
+    aliases("consequence", &["consequencelevel"], &[]),
+    aliases("context_data", &[], &[]),
+    aliases("decision", &["decisionid"], &["id", "requestid"]),
+    aliases("evaluations", &["evaluationresults"], &[]),
+    aliases("event", &["eventtype"], &[]),
+    aliases("features", &["inputfeatures"], &[]),
+    aliases(
+        "latency_ms",
+        &[],
+        &["latency", "latencys", "latencysec", "latencyseconds"],
+    ),
+    aliases("model", &["modelid", "modelname"], &[]),
+    aliases("model_version", &[], &["version"]),
+    aliases(
+        "occurred",
+        &["timestamp"],
+        &["datetime", "createdat", "time", "date"],
+    ),
+    aliases("override", &["humanoverride"], &[]),
+    aliases("override_reason", &[], &[]),
+    aliases(
+        "person",
+        &["affecteduserid", "userid", "customerid", "personid"],
+        &[],
+    ),
+    aliases("policy", &["policyid"], &[]),
+    aliases("prediction", &[], &["result", "answer"]),
+    aliases("review_required", &["humanreviewrequired"], &[]),
+    aliases("reviewed", &["humanreviewed"], &[]),
+    aliases("reviewer", &["humanreviewerid"], &[]),
+    aliases("risk", &["risktier"], &[]),
+    aliases("tokens", &["tokenusage"], &[]),
+    aliases("trace_id", &[], &["trace"]),
+];
+
+/// The field that a name stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Match {
+    pub(crate) field: &'static str,
+    /// Of several names for one field, the lowest rank wins.
+    pub(crate) rank: usize,
+    pub(crate) is_loose: bool,
+}
+
+type Types = BTreeMap<String, FieldType>;
+
+static KINDS: LazyLock<BTreeMap<&str, Types>> = LazyLock::new(|| {
+    SCHEMAS
+        .iter()
+        .map(|(kind, schema)| (*kind, types_of(schema)))
+        .collect()
+});
+
+pub(crate) static NAMES: LazyLock<BTreeMap<String, Match>> = LazyLock::new(|| {
+    let own = KINDS.values().flat_map(Types::keys).map(String::as_str);
+    let own = own
+        .chain(ALIASES.iter().map(|aliases| aliases.field))
+        .chain(["kind"]);
+    let mut names = BTreeMap::new();
+    let mut add = |name: String, field, rank, is_loose| {
+        names.insert(
+            name,
+            Match {
+                field,
+                rank,
+                is_loose,
+            },
+        )
+    };
+    for (rank, word) in (10..).zip(PEOPLE) {
+        add(format!("{word}id"), "person", rank, false);
+    }
+    for field in own {
+        add(squash(field), field, 0, false);
+    }
+    for Aliases {
+        field,
+        exact,
+        loose,
+    } in &ALIASES
+    {
+        for (rank, name) in (1..).zip(exact.iter().chain(*loose)) {
+            add((*name).to_owned(), field, rank, rank > exact.len());
+        }
+    }
+    for (name, field) in [
+        ("prompt", "tokens.input"),
+        ("input", "tokens.input"),
+        ("completion", "tokens.output"),
+        ("output", "tokens.output"),
+    ] {
+        add(format!("{name}tokens"), field, 1, true);
+    }
+    add("trainingdataref".to_owned(), "training_data", 1, false);
+    // A column called `decision` often holds the verdict, so `decision_id` takes precedence.
+    add("decision".to_owned(), "decision", 2, false);
+    add("id".to_owned(), "decision", 3, true);
+    add("requestid".to_owned(), "decision", 4, true);
+    names
+});
+
+/// Whether a column of this name identifies a decision or a model event.
+pub fn is_subject_column(name: &str) -> bool {
+    lookup(name).is_some_and(|found| matches!(found.field, "decision" | "event"))
+}
+
+/// Whether a column of this name holds the time of the event.
+pub fn is_time_column(name: &str) -> bool {
+    lookup(name).is_some_and(|found| found.field == "occurred")
+}
+
+/// Looks up a name in any spelling: `Decision ID`, `decisionId` and `decision_id` are the same.
+pub(crate) fn lookup(name: &str) -> Option<&'static Match> {
+    NAMES.get(&squash(name))
+}
+
+/// Returns the type of a field of this kind. A kind without a schema has the fields of a decision.
+pub(crate) fn type_of(kind: &str, field: &str) -> Option<&'static FieldType> {
+    let decision = KINDS.get("decision")?;
+    let own = KINDS.get(kind).unwrap_or(decision).get(field);
+    // Searches index these two in records of every kind.
+    own.or_else(|| {
+        decision
+            .get(field)
+            .filter(|_| matches!(field, "model" | "model_version"))
+    })
+}
+
+/// Returns a field's type in whichever schema has it.
+pub(crate) fn any_type_of(field: &str) -> Option<&'static FieldType> {
+    type_of("decision", field).or_else(|| KINDS.values().find_map(|types| types.get(field)))
+}
+
+/// Whether Candor has a schema for this kind of record.
+pub fn is_known_kind(kind: &str) -> bool {
+    KINDS.contains_key(kind)
+}
+
+/// Returns the warning for a kind without a schema, which may be a typing error.
+pub fn unknown_kind_warning(kind: &str) -> String {
+    let known: Vec<&str> = KINDS
+        .keys()
+        .copied()
+        .filter(|kind| !["cluster_event", "removal"].contains(kind))
+        .collect();
+    format!(
+        "kind `{}` has no schema, so its records are not validated and reports ignore them; known kinds: {}",
+        candor_ledger::escape::escaped(kind),
+        known.join(", ")
+    )
+}
+
+fn types_of(schema: &str) -> Types {
+    let parse = |text| serde_json::from_str::<Value>(text).expect("invariant: a schema is JSON");
+    let (schema, common) = (parse(schema), parse(COMMON));
+    let included = schema
+        .get("allOf")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
+    let included = included.filter_map(|part| common.get("$defs")?.get(definition(part)?));
+    let properties = included
+        .chain([&schema])
+        .filter_map(|part| part.get("properties")?.as_object());
+    properties
+        .flatten()
+        .map(|(name, property)| (name.clone(), field_type(property)))
+        .collect()
+}
+
+fn definition(property: &Value) -> Option<&str> {
+    property.get("$ref")?.as_str()?.rsplit('/').next()
+}
+
+fn field_type(property: &Value) -> FieldType {
+    if let Some(words) = property.get("enum").and_then(Value::as_array) {
+        return FieldType::Choice(
+            words
+                .iter()
+                .filter_map(Value::as_str)
+                .map(str::to_owned)
+                .collect(),
+        );
+    }
+    match definition(property) {
+        Some("count") => FieldType::Count,
+        Some("decimal") => FieldType::Decimal,
+        Some("digest") => FieldType::Digest,
+        Some("label" | "labels" | "policy") => FieldType::Label,
+        Some("name") => FieldType::Name,
+        Some("pseudonym") => FieldType::Person,
+        Some("share") => FieldType::Share,
+        Some("time") => FieldType::Time,
+        Some("tokens") => FieldType::Tokens,
+        Some("truth") => FieldType::Flag,
+        None if property.get("items").is_some() => {
+            FieldType::List(property.to_string().contains("/label"))
+        }
+        _ => FieldType::Plain,
+    }
+}
+
+/// Converts `Sales Region` or `salesRegion` to `sales_region`.
+pub(crate) fn snake_case(name: &str) -> String {
+    let (mut snake, mut after_lower) = (String::new(), false);
+    for char in name.trim().chars() {
+        let begins_word = !char.is_alphanumeric() || (char.is_uppercase() && after_lower);
+        if begins_word && !snake.is_empty() && !snake.ends_with('_') {
+            snake.push('_');
+        }
+        if char.is_alphanumeric() {
+            snake.extend(char.to_lowercase());
+        }
+        after_lower = char.is_lowercase() || char.is_numeric();
+    }
+    snake.trim_end_matches('_').to_owned()
+}
+
+/// Removes case and punctuation.
+pub(crate) fn squash(name: &str) -> String {
+    let letters = name.chars().filter(|char| char.is_alphanumeric());
+    letters.flat_map(char::to_lowercase).collect()
+}

@@ -1,0 +1,70 @@
+//! Decodes a text file to UTF-8. Invalid bytes are an error, never a replacement character.
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+
+use super::invalid;
+
+/// A byte order mark takes precedence over `label`.
+pub(super) fn utf8(bytes: impl Read, label: Option<&str>) -> io::Result<impl Read> {
+    let mut bytes = BufReader::with_capacity(1 << 16, bytes);
+    let encoding = match (label, bytes.fill_buf()?) {
+        (Some(label), _) => {
+            Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
+                invalid(format!(
+                    "unknown encoding `{label}`: expected one such as windows-1252"
+                ))
+            })?
+        }
+        (None, [1..=255, 0, _, 0, ..]) => UTF_16LE,
+        (None, [0, 1..=255, 0, _, ..]) => UTF_16BE,
+        (None, _) => UTF_8,
+    };
+    let decoded = io::Cursor::new(Vec::new());
+    Ok(Utf8Reader {
+        bytes,
+        decoder: encoding.new_decoder(),
+        decoded,
+        line: 1,
+        is_finished: false,
+    })
+}
+
+struct Utf8Reader<R> {
+    bytes: R,
+    decoder: Decoder,
+    decoded: io::Cursor<Vec<u8>>,
+    line: usize,
+    is_finished: bool,
+}
+
+impl<R: BufRead> Utf8Reader<R> {
+    fn refill(&mut self) -> io::Result<()> {
+        let bytes = self.bytes.fill_buf()?;
+        self.is_finished = bytes.is_empty();
+        let mut text = String::with_capacity(3 * bytes.len() + 16);
+        let (result, read) =
+            self.decoder
+                .decode_to_string_without_replacement(bytes, &mut text, self.is_finished);
+        self.bytes.consume(read);
+        self.line += text.matches('\n').count();
+        if matches!(result, DecoderResult::Malformed(..)) {
+            let (line, name) = (self.line, self.decoder.encoding().name());
+            return Err(invalid(format!(
+                "line {line} is not {name}: save the file as UTF-8, or pass its encoding, such as `--encoding windows-1252`"
+            )));
+        }
+        self.decoded = io::Cursor::new(text.into_bytes());
+        Ok(())
+    }
+}
+
+impl<R: BufRead> Read for Utf8Reader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.decoded.fill_buf()?.is_empty() && !self.is_finished {
+            self.refill()?;
+        }
+        self.decoded.read(buffer)
+    }
+}

@@ -1,0 +1,131 @@
+//! Turns the cells of a CSV file or a worksheet into rows with column names.
+
+use serde_json::Value;
+
+use super::Row;
+use crate::mapping::{Columns, Mapper};
+
+/// Title rows can stand above the header. It is looked for in this many rows.
+pub(super) const HEADER_WITHIN: usize = 30;
+
+/// Returns the index of the header, and a score by which two separators can be compared.
+///
+/// The header is the first row with the most known names. Without any, it is the first of the widest.
+pub(super) fn find_header(
+    rows: &[Vec<String>],
+    mapper: &Mapper,
+) -> Option<(usize, (usize, usize))> {
+    let width = |cells: &[String]| cells.iter().filter(|cell| !cell.is_empty()).count();
+    let widest = rows.iter().map(|cells| width(cells)).max()?;
+    let known = |cells: &[String]| {
+        // A title such as `Model: credit-risk` is narrower than its table.
+        let is_wide = 2 * width(cells) > widest;
+        cells
+            .iter()
+            .filter(|cell| is_wide && mapper.knows_column(cell))
+            .count()
+    };
+    let most = rows.iter().map(|cells| known(cells)).max()?;
+    let at = rows.iter().position(|cells| {
+        if most > 0 {
+            known(cells) == most
+        } else {
+            width(cells) == widest
+        }
+    })?;
+    Some((at, (most, widest))).filter(|_| widest > 0)
+}
+
+/// Removes what exports add around a cell's value.
+pub(super) fn clean(cell: &str) -> String {
+    let cell = cell.trim_matches(|char: char| char.is_whitespace() || char == '\u{feff}');
+    // `="007"` stops a spreadsheet from dropping the zeros.
+    let formula = cell
+        .strip_prefix("=\"")
+        .and_then(|cell| cell.strip_suffix('"'));
+    formula.unwrap_or(cell).to_owned()
+}
+
+/// The current header.
+pub(super) struct Table {
+    header: Vec<String>,
+}
+
+impl Table {
+    pub(super) fn new(header: Vec<String>) -> Self {
+        Self { header }
+    }
+
+    /// Returns `None` for an empty row or a repeated header. `is_cut` says that the text ended
+    /// without a line break.
+    pub(super) fn row(&mut self, line: u64, cells: Vec<String>, is_cut: bool) -> Option<Row> {
+        if cells.iter().all(String::is_empty) {
+            return None;
+        }
+        if self.is_header(&cells) {
+            // Concatenated exports repeat the header, and may order their columns differently.
+            self.header = cells
+                .iter()
+                .map(|cell| cell.trim_matches('"').to_owned())
+                .collect();
+            return None;
+        }
+        Some(Row {
+            line,
+            columns: self.columns(cells, is_cut),
+            json: None,
+        })
+    }
+
+    fn is_header(&self, cells: &[String]) -> bool {
+        let is_name = |cell: &&String| {
+            !cell.is_empty()
+                && self
+                    .header
+                    .iter()
+                    .any(|name| name == cell.trim_matches('"'))
+        };
+        // A sample keeps wide tables linear.
+        let sample = cells.iter().take(16);
+        let names = sample.clone().filter(is_name).count();
+        2 * names > sample.len().min(self.header.len())
+    }
+
+    fn columns(&self, cells: Vec<String>, is_cut: bool) -> Result<Columns, String> {
+        let (len, expected) = (cells.len(), self.header.len());
+        let has_extra = cells.iter().skip(expected).any(|cell| !cell.is_empty());
+        // Spreadsheets omit empty cells at the end of a row, so other short rows are valid.
+        let is_truncated = len < expected && (is_cut || (len == 1 && expected > 2));
+        if has_extra || is_truncated {
+            return Err(format!(
+                "the row has {len} cells, but the header has {expected}"
+            ));
+        }
+        let named = self
+            .header
+            .iter()
+            .zip(cells)
+            .enumerate()
+            .filter_map(|(at, (name, cell))| {
+                let name = match (at, name.as_str()) {
+                    _ if cell.is_empty() => return None,
+                    // The row index of pandas and R differs between exports of the same rows.
+                    (0, "" | "Unnamed: 0")
+                        if crate::number::is_digits(&cell) && self.has_id_column() =>
+                    {
+                        return None;
+                    }
+                    (_, "") => format!("column_{}", at + 1),
+                    _ => name.clone(),
+                };
+                Some((name, Value::String(cell)))
+            });
+        Ok(named.collect())
+    }
+
+    fn has_id_column(&self) -> bool {
+        self.header
+            .iter()
+            .any(|name| crate::fields::lookup(name).is_some_and(|found| found.field == "decision"))
+    }
+}

@@ -1,0 +1,70 @@
+//! Applies aliases to fields that a caller names explicitly.
+
+use jiff::tz::TimeZone;
+use serde_json::{Map, Value};
+
+use super::convert::{Format, convert, identifier};
+use crate::fields::{self, FieldType, Match};
+use crate::privacy::is_reference;
+use crate::time::{ALL_ORDERS, Clock};
+
+/// Renames fields such as `modelId` and `affectedUserId` to the names of the kind's schema.
+///
+/// Only unambiguous aliases apply: a field called `score` or `date` keeps its name. So does an alias
+/// whose field is present already, or whose value does not have the field's type. A `timestamp` needs
+/// an offset.
+pub fn apply_aliases(kind: &str, fields: &mut Map<String, Value>) {
+    let aliases = fields.keys().filter_map(|name| {
+        let found = fields::lookup(name).filter(|found| !found.is_loose && found.field != name)?;
+        fields::type_of(kind, name)
+            .is_none()
+            .then(|| (found, name.clone()))
+    });
+    let mut aliases: Vec<(&Match, String)> = aliases.collect();
+    aliases.sort_by_key(|(found, _)| found.rank);
+    for (found, name) in aliases {
+        let value = fields
+            .get(&name)
+            .and_then(|value| converted(kind, found.field, value));
+        if let Some(value) = value.filter(|_| !fields.contains_key(found.field)) {
+            fields.remove(&name);
+            fields.insert(found.field.to_owned(), value);
+        }
+    }
+    move_explanation_reference(fields);
+}
+
+/// Stores a URL or path in `explanation`, where readers of earlier records look for it.
+pub(crate) fn move_explanation_reference(fields: &mut Map<String, Value>) {
+    let is_movable = fields
+        .get("explanation_ref")
+        .and_then(Value::as_str)
+        .is_some_and(is_reference);
+    if is_movable
+        && !fields.contains_key("explanation")
+        && let Some(reference) = fields.remove("explanation_ref")
+    {
+        fields.insert("explanation".to_owned(), reference);
+    }
+}
+
+fn converted(kind: &str, field: &str, value: &Value) -> Option<Value> {
+    match fields::type_of(kind, field) {
+        Some(FieldType::Person) => identifier(value).ok().map(Value::from),
+        Some(field_type) => {
+            let clock = Clock::new(TimeZone::UTC);
+            let format = Format {
+                clock: &clock,
+                orders: ALL_ORDERS.to_vec(),
+                mark: Some(crate::number::DecimalMark::Point),
+                unit: None,
+            };
+            let converted = convert(field_type, value, &format).ok()?;
+            // Unlike an import, a call has no way to say that it assumed a time zone.
+            (!converted.is_assumed || *field_type != FieldType::Time).then_some(converted.value)
+        }
+        None => {
+            matches!(field, "features" | "context_data" | "override_reason").then(|| value.clone())
+        }
+    }
+}

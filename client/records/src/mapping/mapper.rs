@@ -1,0 +1,403 @@
+//! Chooses a column for each field, and builds the records of a row.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::escape::escaped;
+use jiff::tz::TimeZone;
+use serde_json::Value;
+
+use super::Columns;
+use super::convert::{Format, duration_shift, is_missing};
+use super::evidence::Evidence;
+use super::options::Mapping;
+use super::path::{self, resolve, text_of};
+use super::record::MappedRow;
+use crate::fields::{self, FieldType, Match, squash};
+use crate::number::DecimalMark;
+use crate::time::{ALL_ORDERS, Clock, is_time_of_day, parse_zone};
+
+mod build;
+
+/// Spellings of known names are few, but a hostile file could have a new one in every row.
+const OBSERVED_COLUMNS_MAX: usize = 10_000;
+
+/// Maps rows to records. Call [`Mapper::observe`] with every row of a file first.
+pub struct Mapper {
+    mapping: Mapping,
+    clock: Clock,
+    /// By column or path.
+    evidence: BTreeMap<String, Evidence>,
+    /// Fields that the user mapped, and for which no row has had a value yet.
+    unresolved: BTreeSet<String>,
+    /// The mark that the file's format implies, if its values show none.
+    format_mark: Option<DecimalMark>,
+}
+
+/// A value on its way to a field.
+struct Assignment {
+    field: String,
+    /// `None` for a constant.
+    column: Option<String>,
+    value: Value,
+    /// The column was recognised by its name, and not named in the mapping.
+    is_automatic: bool,
+}
+
+impl Mapper {
+    /// Creates a mapper for one file.
+    ///
+    /// # Errors
+    /// Names an unknown preset, time zone or unit.
+    pub fn new(mapping: &Mapping) -> Result<Self, String> {
+        let unresolved = mapping.map.keys().cloned().collect();
+        let mapping = mapping.with_preset()?;
+        let zone = match &mapping.timezone {
+            None => TimeZone::UTC,
+            Some(zone) => parse_zone(zone).ok_or_else(|| {
+                format!("unknown time zone `{zone}`: expected UTC, Europe/Berlin or +05:30")
+            })?,
+        };
+        for (name, unit) in &mapping.units {
+            check_unit(&mapping, name, unit)?;
+        }
+        let format_mark = Some(DecimalMark::Point);
+        Ok(Self {
+            mapping,
+            clock: Clock::new(zone),
+            evidence: BTreeMap::new(),
+            unresolved,
+            format_mark,
+        })
+    }
+
+    /// Maps one object that is not part of a file, such as a log line.
+    ///
+    /// # Errors
+    /// As [`Mapper::new`] and [`Mapper::map`].
+    pub fn map_one(mapping: &Mapping, columns: Columns) -> Result<MappedRow, String> {
+        let mut mapper = Self::new(mapping)?;
+        mapper.observe(&columns);
+        mapper.map(columns)
+    }
+
+    /// Returns the mapping, combined with its preset.
+    pub fn mapping(&self) -> &Mapping {
+        &self.mapping
+    }
+
+    /// Stops assuming a decimal point. Files that are separated by semicolons or tabs use either mark.
+    pub fn expect_either_decimal_mark(&mut self) {
+        self.format_mark = None;
+    }
+
+    /// Whether a header cell names a column that this mapper would use.
+    pub fn knows_column(&self, name: &str) -> bool {
+        let mut paths = self
+            .mapping
+            .map
+            .values()
+            .flat_map(super::Alternatives::as_slice);
+        fields::lookup(name).is_some()
+            || paths.any(|path| path.split(['.', '+']).any(|part| part == name) || path == name)
+    }
+
+    /// Learns from one row how its columns are formatted.
+    pub fn observe(&mut self, columns: &Columns) {
+        let recognised = columns
+            .iter()
+            .filter_map(|(name, value)| Some((fields::lookup(name)?.field, name, value)));
+        let mapped: Vec<_> = self.mapped(columns).collect();
+        let mapped = mapped
+            .iter()
+            .filter_map(|one| Some((one.field.as_str(), one.column.as_ref()?, &one.value)));
+        let mut joined = None;
+        if let Some(path) = date_and_time(columns) {
+            joined = resolve(columns, &path).map(|value| (path, value));
+        }
+        let joined = joined
+            .as_ref()
+            .map(|(path, value)| ("occurred", path, &**value));
+        for (field, _, _) in mapped.clone() {
+            self.unresolved.remove(field);
+        }
+        for (field, column, value) in recognised.chain(mapped).chain(joined) {
+            let field_type = type_of_target(field);
+            if is_missing(field_type, value) || self.evidence.len() > OBSERVED_COLUMNS_MAX {
+                continue;
+            }
+            let evidence = self.evidence.entry(column.clone()).or_default();
+            match field {
+                "decision" => evidence.observe_id(value),
+                _ => evidence.observe(column, field_type, value, &self.clock),
+            }
+        }
+    }
+
+    /// Checks the mapping against the observed rows.
+    ///
+    /// # Errors
+    /// If no row has a value in a column that the user mapped, which is probably a typing error.
+    pub fn check(&self) -> Result<(), String> {
+        let Some((field, paths)) = self
+            .unresolved
+            .first()
+            .and_then(|field| self.mapping.map.get_key_value(field))
+        else {
+            return Ok(());
+        };
+        Err(format!(
+            "no row has a value in `{}`, which is mapped to `{field}`",
+            paths.as_slice().join("` or `")
+        ))
+    }
+
+    /// Builds the records of one row.
+    ///
+    /// # Errors
+    /// Names the column whose value is invalid or ambiguous, and the option that settles it.
+    pub fn map(&self, mut columns: Columns) -> Result<MappedRow, String> {
+        if !self.is_selected(&columns) {
+            return Ok(MappedRow::default());
+        }
+        let constant = |(field, value): (&String, &String)| Assignment {
+            field: field.clone(),
+            column: None,
+            value: value.as_str().into(),
+            is_automatic: false,
+        };
+        let mut assignments: Vec<_> = self.mapping.set.iter().map(constant).collect();
+        assignments.extend(
+            self.mapped(&columns)
+                .filter(|one| !self.mapping.set.contains_key(&one.field)),
+        );
+        let used = assignments
+            .iter()
+            .filter(|one| !self.mapping.values.contains_key(&one.field));
+        for path in used
+            .filter_map(|one| one.column.as_ref())
+            .chain(&self.mapping.ignore)
+        {
+            path::remove(&mut columns, path);
+        }
+        let mut notes = Vec::new();
+        if self.mapping.auto != Some(false) {
+            self.recognise(&mut columns, &mut assignments, &mut notes);
+        }
+        for default in self.mapping.default.iter().map(constant) {
+            if !assignments.iter().any(|one| one.field == default.field) {
+                assignments.push(default);
+            }
+        }
+        let records = build::records(self, assignments, columns, &mut notes)?;
+        Ok(MappedRow { records, notes })
+    }
+
+    fn is_selected(&self, columns: &Columns) -> bool {
+        self.mapping.only.iter().all(|(path, wanted)| {
+            let value = resolve(columns, path);
+            let text = value.as_deref().and_then(text_of).unwrap_or_default();
+            wanted.as_slice().iter().any(|wanted| *wanted == text)
+        })
+    }
+
+    /// Returns the values of the columns that the mapping names.
+    fn mapped(&self, columns: &Columns) -> impl Iterator<Item = Assignment> {
+        self.mapping.map.iter().filter_map(|(field, paths)| {
+            paths.as_slice().iter().find_map(|path| {
+                let value = resolve(columns, path)
+                    .filter(|value| !is_missing(type_of_target(field), value))?;
+                let (field, column) = (field.clone(), Some(path.clone()));
+                Some(Assignment {
+                    field,
+                    column,
+                    value: value.into_owned(),
+                    is_automatic: false,
+                })
+            })
+        })
+    }
+
+    /// Assigns columns by their names. Of several names for one field, the closest wins.
+    fn recognise(
+        &self,
+        columns: &mut Columns,
+        assignments: &mut Vec<Assignment>,
+        notes: &mut Vec<String>,
+    ) {
+        if let Some(path) = date_and_time(columns)
+            && let Some(value) = resolve(columns, &path).map(std::borrow::Cow::into_owned)
+        {
+            path.split('+').for_each(|part| path::remove(columns, part));
+            columns.push((path, value));
+        }
+        let has_other_id = self.mapping.map.contains_key("decision")
+            || columns.iter().any(|(name, _)| squash(name) == "decisionid");
+        let candidates = columns
+            .iter()
+            .enumerate()
+            .filter_map(|(at, (name, value))| {
+                let found = self.field_of(name, has_other_id, columns, notes)?;
+                (!is_missing(type_of_target(found.field), value)).then_some((found, at))
+            });
+        let mut candidates: Vec<_> = candidates.collect();
+        candidates.sort_by_key(|(found, _)| found.rank);
+        for (Match { field, .. }, at) in candidates {
+            let is_taken = self.mapping.map.contains_key(field)
+                || assignments.iter().any(|one| one.field == field);
+            if let Some((name, value)) = columns.get_mut(at).filter(|_| !is_taken) {
+                let (field, column) = (field.to_owned(), Some(name.clone()));
+                assignments.push(Assignment {
+                    field,
+                    column,
+                    value: value.take(),
+                    is_automatic: true,
+                });
+            }
+        }
+    }
+
+    fn field_of(
+        &self,
+        name: &str,
+        has_other_id: bool,
+        columns: &Columns,
+        notes: &mut Vec<String>,
+    ) -> Option<Match> {
+        if name
+            .split_once('+')
+            .is_some_and(|(date, time)| squash(date) == "date" && squash(time) == "time")
+        {
+            return Some(Match {
+                field: "occurred",
+                rank: 2,
+                is_loose: false,
+            });
+        }
+        let found = fields::lookup(name)?;
+        let evidence = self.evidence.get(name)?;
+        if found.field == "decision" && squash(name) == "decision" {
+            let is_id = |name: &String| {
+                fields::lookup(name)
+                    .is_some_and(|other| other.is_loose && other.field == "decision")
+            };
+            let has_loose_id = columns.iter().any(|(name, _)| is_id(name));
+            if has_other_id || !evidence.fits() || (has_loose_id && !evidence.has_id) {
+                return Some(Match {
+                    field: "prediction",
+                    rank: 1,
+                    is_loose: true,
+                });
+            }
+        } else if found.is_loose
+            && found.field != "decision"
+            && !evidence.fits()
+            && self.unit(found.field, name).is_none()
+        {
+            let (name, field) = (escaped(name), found.field);
+            notes.push(format!(
+                "column `{name}` is erasable content, because its values do not look like `{field}`; \
+                 `--map {field}={name}` overrides that"
+            ));
+            return None;
+        }
+        Some(found.clone())
+    }
+
+    fn unit(&self, field: &str, column: &str) -> Option<&str> {
+        let stated = self
+            .mapping
+            .units
+            .get(column)
+            .or_else(|| self.mapping.units.get(field));
+        let in_name =
+            ["latencys", "latencysec", "latencyseconds"].contains(&squash(column).as_str());
+        stated.map(String::as_str).or(in_name.then_some("s"))
+    }
+
+    fn format(&self, field: &str, column: &str) -> Format<'_> {
+        let evidence = self.evidence.get(column);
+        let own = evidence
+            .map(Evidence::marks)
+            .filter(|marks| !marks.is_empty());
+        let mut marks = own.map_or_else(
+            || {
+                self.evidence
+                    .values()
+                    .flat_map(Evidence::marks)
+                    .copied()
+                    .collect()
+            },
+            <[DecimalMark]>::to_vec,
+        );
+        marks.dedup();
+        let mark = match marks.as_slice() {
+            [] => self.format_mark,
+            [mark] => Some(*mark),
+            _ => None,
+        };
+        let orders = match self.mapping.dates {
+            Some(order) => vec![order],
+            None => evidence.map_or_else(|| ALL_ORDERS.to_vec(), Evidence::orders),
+        };
+        Format {
+            clock: &self.clock,
+            orders,
+            mark: self.mapping.decimal.or(mark),
+            unit: self.unit(field, column),
+        }
+    }
+}
+
+/// Returns the type of anything that a column can be mapped to.
+fn type_of_target(target: &str) -> Option<&'static FieldType> {
+    match target.split_once('.') {
+        Some(("tokens", _)) => Some(&FieldType::Count),
+        Some(("content", _)) => Some(&FieldType::Label),
+        Some((kind, field)) => fields::type_of(kind, field),
+        None if target == "ended" => Some(&FieldType::Time),
+        None => fields::any_type_of(target),
+    }
+}
+
+/// Returns the path `date+time` if the row has its timestamp in two columns.
+fn date_and_time(columns: &Columns) -> Option<String> {
+    let named = |wanted: &str| {
+        columns
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(wanted))
+    };
+    let ((date, _), (time, value)) = named("date").zip(named("time"))?;
+    is_time_of_day(value.as_str()?).then(|| format!("{date}+{time}"))
+}
+
+fn check_unit(mapping: &Mapping, name: &str, unit: &str) -> Result<(), String> {
+    let mapped = mapping
+        .map
+        .iter()
+        .find(|(_, paths)| paths.as_slice().iter().any(|path| path == name));
+    let field = mapped
+        .map(|(field, _)| field.as_str())
+        .or_else(|| Some(fields::lookup(name)?.field));
+    let (is_valid, expected) = match type_of_target(field.unwrap_or(name)) {
+        Some(FieldType::Time) => (
+            ["s", "ms", "us", "ns", "excel"].contains(&unit),
+            "s, ms, us, ns or excel",
+        ),
+        Some(FieldType::Decimal) if field.unwrap_or(name).ends_with("_ms") => {
+            (duration_shift(unit).is_some(), "s, ms, us or ns")
+        }
+        Some(FieldType::Share) => (unit == "percent", "percent"),
+        _ => {
+            return Err(format!(
+                "`{name}` has no unit: only timestamps, durations and `confidence` do"
+            ));
+        }
+    };
+    if is_valid {
+        Ok(())
+    } else {
+        Err(format!(
+            "invalid unit `{unit}` for `{name}`: expected {expected}"
+        ))
+    }
+}

@@ -1,0 +1,338 @@
+//! Converts a row's assigned values, and assembles its records.
+
+use candor_ledger::entry::{Model, Subject};
+use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+use serde_json::{Map, Value};
+
+use super::{Assignment, Mapper, type_of_target};
+use crate::fields::{self, FieldType, snake_case};
+use crate::mapping::Columns;
+use crate::mapping::convert::{convert, identifier, is_missing};
+use crate::mapping::explicit::move_explanation_reference;
+use crate::mapping::path::{embedded_json, text_of};
+use crate::mapping::record::{MappedRecord, Source};
+use crate::number;
+use crate::personal::is_personal_text;
+use crate::privacy::{Fields, unique_name};
+
+/// Kinds of which a row can have a second record, through fields such as `outcome.truth`.
+const COMPANIONS: [&str; 2] = ["review", "outcome"];
+
+/// Fields with names so common that another meaning is likely. A value that does not fit is stored
+/// as erasable content, where for other fields it is an error.
+const COMMON_NAMES: [&str; 7] = [
+    "capture",
+    "context",
+    "risk",
+    "served_from",
+    "status",
+    "step",
+    "tokens",
+];
+
+pub(super) fn records(
+    mapper: &Mapper,
+    mut assignments: Vec<Assignment>,
+    rest: Columns,
+    notes: &mut Vec<String>,
+) -> Result<Vec<MappedRecord>, String> {
+    for assignment in &mut assignments {
+        replace_value(mapper, assignment);
+        strip_arn(assignment);
+    }
+    assignments.retain(|one| one.value != "");
+    let mut main = empty_record(mapper, &mut assignments)?;
+    if !fields::is_known_kind(&main.kind) {
+        notes.push(fields::unknown_kind_warning(&main.kind));
+    }
+    let mut companions = COMPANIONS.map(|kind| MappedRecord {
+        kind: kind.to_owned(),
+        sources: Vec::new(),
+        ..main.clone()
+    });
+    for mut assignment in assignments {
+        let target = assignment.field.clone();
+        let (prefix, field) = target.split_once('.').unwrap_or_default();
+        let record = match companions.iter_mut().find(|record| record.kind == prefix) {
+            Some(record) => {
+                field.clone_into(&mut assignment.field);
+                record
+            }
+            None => &mut main,
+        };
+        assign(mapper, record, &assignment, notes)?;
+    }
+    for (column, value) in rest {
+        if !value.is_null() {
+            keep_as_content(&mut main, &snake_case(&column), Some(column), value);
+        }
+    }
+    finish(&mut main);
+    // Constants alone do not make a review or an outcome.
+    let companions = companions
+        .into_iter()
+        .filter(|record| record.sources.iter().any(|source| source.column.is_some()));
+    Ok([main]
+        .into_iter()
+        .chain(companions.map(finish_companion))
+        .collect())
+}
+
+fn replace_value(mapper: &Mapper, assignment: &mut Assignment) {
+    let Some(values) = mapper
+        .mapping
+        .values
+        .get(&assignment.field)
+        .filter(|_| assignment.column.is_some())
+    else {
+        return;
+    };
+    let exact = text_of(&assignment.value).and_then(|text| values.get(&*text));
+    if let Some(replacement) = exact.or_else(|| values.get("*")) {
+        assignment.value = replacement.as_str().into();
+    }
+}
+
+/// An Amazon resource name ends with the model's id. The account number before it is not needed.
+fn strip_arn(assignment: &mut Assignment) {
+    let arn = assignment
+        .value
+        .as_str()
+        .filter(|name| assignment.field == "model" && name.starts_with("arn:"));
+    if let Some((_, id)) = arn.and_then(|arn| arn.rsplit_once('/')) {
+        assignment.value = id.into();
+    }
+}
+
+/// Takes the assignments that determine the kind and the subject.
+fn empty_record(
+    mapper: &Mapper,
+    assignments: &mut Vec<Assignment>,
+) -> Result<MappedRecord, String> {
+    let has = |field: &str| assignments.iter().any(|one| one.field == field);
+    let is_model_event =
+        has("event") && (!has("decision") || mapper.mapping.kind.as_deref() == Some("model"));
+    let mut sources = Vec::new();
+    let mut take = |field: &str| {
+        let one = assignments.remove(assignments.iter().position(|one| one.field == field)?);
+        sources.push(Source {
+            column: one.column.clone(),
+            field: one.field.clone(),
+        });
+        Some(one)
+    };
+    let text = |one: Assignment| text_of(&one.value).map(std::borrow::Cow::into_owned);
+    let default = if is_model_event {
+        "model"
+    } else {
+        mapper.mapping.kind.as_deref().unwrap_or("decision")
+    };
+    let kind = take("kind")
+        .and_then(text)
+        .unwrap_or_else(|| default.to_owned());
+    let lower = kind.to_lowercase();
+    let kind = if fields::is_known_kind(&lower) {
+        lower
+    } else {
+        kind
+    };
+    let subject = if is_model_event {
+        let model = take("model")
+            .and_then(text)
+            .zip(take("model_version").and_then(text));
+        let (name, version) = model.ok_or("a model event needs `model` and `model_version`")?;
+        let encode = crate::privacy::encode_name;
+        Subject::Model(Model {
+            name: encode(&name),
+            version: encode(&version),
+        })
+    } else {
+        decision(&take("decision").ok_or("no decision id: pass `--map decision=COLUMN`")?)?
+    };
+    Ok(MappedRecord {
+        subject,
+        kind,
+        fields: Fields::default(),
+        contents: Vec::new(),
+        sources,
+    })
+}
+
+fn decision(assignment: &Assignment) -> Result<Subject, String> {
+    let id = identifier(&assignment.value).map_err(|error| invalid(assignment, &error))?;
+    if ["total", "totals", "sum", "summe", "gesamt"].contains(&id.to_lowercase().as_str()) {
+        return Err(invalid(assignment, "is a row of totals, not a decision"));
+    }
+    if is_personal_text(&id) {
+        return Err(invalid(
+            assignment,
+            "is personal data, and a decision id is permanent: pass `--map decision=COLUMN`",
+        ));
+    }
+    crate::subject::parse_subject(&id)
+}
+
+fn assign(
+    mapper: &Mapper,
+    record: &mut MappedRecord,
+    assignment: &Assignment,
+    notes: &mut Vec<String>,
+) -> Result<(), String> {
+    let Assignment {
+        field,
+        column,
+        value,
+        is_automatic,
+    } = assignment;
+    if let Some(role) = field.strip_prefix("content.") {
+        let content = embedded_json(value).unwrap_or_else(|| value.clone());
+        record.contents.push((role.to_owned(), content));
+        record.sources.push(Source {
+            column: column.clone(),
+            field: field.clone(),
+        });
+        return Ok(());
+    }
+    let (outer, member) = field.split_once('.').unwrap_or((field, ""));
+    let field_type = match (fields::type_of(&record.kind, outer), member) {
+        _ if field == "ended" => type_of_target(field),
+        // The importer computes this one.
+        _ if field == "source_id" => None,
+        (field_type, "") => field_type,
+        (field_type, _) => field_type
+            .filter(|field_type| **field_type == FieldType::Tokens)
+            .and(Some(&FieldType::Count)),
+    };
+    let Some(field_type) = field_type.filter(|field_type| !is_missing(Some(field_type), value))
+    else {
+        let name = column
+            .as_ref()
+            .filter(|_| *is_automatic && field != "features")
+            .unwrap_or(field);
+        keep_as_content(record, &snake_case(name), column.clone(), value.clone());
+        return Ok(());
+    };
+    let name = column.as_deref().unwrap_or_default();
+    match convert(field_type, value, &mapper.format(field, name)) {
+        Ok(converted) if field == "context" && !is_context(&converted.value) => {
+            keep_as_content(record, field, column.clone(), value.clone());
+        }
+        Ok(converted) => {
+            notes.extend(assumption(mapper, field, name).filter(|_| converted.is_assumed));
+            insert(&mut record.fields.permanent, outer, member, converted.value);
+            record.sources.push(Source {
+                column: column.clone(),
+                field: field.clone(),
+            });
+        }
+        Err(_) if *is_automatic && COMMON_NAMES.contains(&field.as_str()) => {
+            notes.push(format!(
+                "values of column `{}` that are not valid for `{field}` are erasable content",
+                escaped(name)
+            ));
+            keep_as_content(record, field, column.clone(), value.clone());
+        }
+        Err(error) => return Err(invalid(assignment, &error)),
+    }
+    Ok(())
+}
+
+/// The schema's `context` lists sources. Any other is what the model was given, which is content.
+fn is_context(value: &Value) -> bool {
+    let is_source = |item: &Value| {
+        let mut names = item.as_object().into_iter().flat_map(Map::keys);
+        item.get("source").is_some()
+            && names.all(|name| ["source", "snapshot", "digest"].contains(&name.as_str()))
+    };
+    value
+        .as_array()
+        .is_some_and(|items| items.iter().all(is_source))
+}
+
+fn assumption(mapper: &Mapper, field: &str, column: &str) -> Option<String> {
+    let (is_named, column) = (fields::squash(column).ends_with("ms"), escaped(column));
+    match field {
+        "occurred" if mapper.mapping.timezone.is_none() => Some(format!(
+            "column `{column}` has no time zone and is read as UTC; `--timezone` sets another"
+        )),
+        _ if field.ends_with("_ms") && !is_named => Some(format!(
+            "column `{column}` has no unit and is read as milliseconds; `--unit {field}=s` sets seconds"
+        )),
+        _ => None,
+    }
+}
+
+fn insert(fields: &mut Map<String, Value>, field: &str, member: &str, value: Value) {
+    let slot = fields.entry(field).or_insert(Value::Null);
+    match (slot, value) {
+        (Value::Object(members), Value::Object(more)) => members.extend(more),
+        (Value::Object(members), value) => drop(members.insert(member.to_owned(), value)),
+        (slot, value) if member.is_empty() => *slot = value,
+        (slot, value) => *slot = Map::from_iter([(member.to_owned(), value)]).into(),
+    }
+}
+
+fn keep_as_content(record: &mut MappedRecord, name: &str, column: Option<String>, value: Value) {
+    let field = unique_name(
+        &record.fields.erasable,
+        if name.is_empty() { "column" } else { name },
+    );
+    record.fields.erasable.insert(field.clone(), value);
+    record.sources.push(Source { column, field });
+}
+
+/// Derives the latency from the pseudo-field `ended`.
+fn finish(record: &mut MappedRecord) {
+    let fields = &mut record.fields.permanent;
+    move_explanation_reference(fields);
+    let time = |value: Option<&Value>| Some(Micros::parse(value?.as_str()?).ok()?.0);
+    let (started, ended) = (
+        time(fields.get("occurred")),
+        time(fields.remove("ended").as_ref()),
+    );
+    let micros = started
+        .zip(ended)
+        .and_then(|(started, ended)| ended.checked_sub(started));
+    let latency = micros.and_then(|micros| number::normalize(&micros.to_string(), -3));
+    if let Some(latency) = latency.filter(|_| !fields.contains_key("latency_ms")) {
+        fields.insert("latency_ms".to_owned(), number::to_json(latency));
+        let ended = record
+            .sources
+            .iter_mut()
+            .filter(|source| source.field == "ended");
+        ended.for_each(|source| "latency_ms".clone_into(&mut source.field));
+    }
+    record.sources.retain(|source| source.field != "ended");
+}
+
+fn finish_companion(mut record: MappedRecord) -> MappedRecord {
+    if record.kind == "outcome" {
+        record
+            .fields
+            .permanent
+            .entry("action")
+            .or_insert_with(|| "observed".into());
+    }
+    record
+}
+
+fn invalid(assignment: &Assignment, error: &str) -> String {
+    let value = text_of(&assignment.value).map_or_else(
+        || assignment.value.to_string(),
+        std::borrow::Cow::into_owned,
+    );
+    let value: String = value.chars().take(60).collect();
+    match &assignment.column {
+        Some(column) => format!(
+            "column `{}`: `{}` {error}",
+            escaped(column),
+            escaped(&value)
+        ),
+        None => format!(
+            "field `{}`: `{}` {error}",
+            assignment.field,
+            escaped(&value)
+        ),
+    }
+}

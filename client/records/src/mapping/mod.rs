@@ -1,0 +1,22 @@
+//! Maps the columns of a row, or the members of a JSON object, to the fields of a record.
+//!
+//! A [`Mapping`] holds the user's options. A [`Mapper`] first observes all rows, so that each
+//! column is read in one way, and then maps them.
+
+mod convert;
+mod evidence;
+mod explicit;
+mod mapper;
+mod options;
+mod path;
+mod record;
+
+pub use explicit::apply_aliases;
+pub use mapper::Mapper;
+pub use options::{Alternatives, Mapping, PRESETS};
+pub use record::{MappedRecord, MappedRow, Source};
+
+/// A row's columns, in the order of the file. A name can occur more than once.
+pub type Columns = Vec<(String, serde_json::Value)>;
+
+pub(crate) use path::resolve;

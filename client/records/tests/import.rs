@@ -1,0 +1,289 @@
+//! Files as people and programs save them, read without a cluster.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
+
+use std::io::Write as _;
+use std::ops::ControlFlow;
+
+use candor_records::file::RowReader;
+use candor_records::privacy::{Fields, PrivacyPolicy};
+use candor_records::{Mapper, Mapping, PRESETS, apply_aliases};
+use serde_json::{Map, Value, json};
+
+/// Returns each record as its permanent fields, with `id` and `erasable`, and each error as text.
+fn import(bytes: impl AsRef<[u8]>, mapping: &str) -> Result<Vec<Value>, String> {
+    let mapping = Mapping::parse(mapping)?;
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(bytes.as_ref()).unwrap();
+    let reader = RowReader::open(file).map_err(|error| error.to_string())?;
+    let (mut mapper, mut rows, mut is_comma) = (Mapper::new(&mapping)?, Vec::new(), true);
+    let read = reader.read(&mapper, &mut |row, layout| {
+        is_comma = layout.separator.is_none_or(|separator| separator == b',');
+        rows.push(row);
+        ControlFlow::Continue(())
+    });
+    read.map_err(|error| error.to_string())?;
+    if !is_comma {
+        mapper.expect_either_decimal_mark();
+    }
+    rows.iter()
+        .flat_map(|row| &row.columns)
+        .for_each(|columns| mapper.observe(columns));
+    mapper.check()?;
+    let policy = PrivacyPolicy::default().with_permanent(&mapping.permanent);
+    let mut results = Vec::new();
+    for row in rows {
+        match row.columns.and_then(|columns| mapper.map(columns)) {
+            Err(error) => results.push(json!(format!("line {}: {error}", row.line))),
+            Ok(valid) => results.extend(valid.records.into_iter().map(|mut record| {
+                policy.apply(&record.kind, &mut record.fields);
+                let mut result = Value::from(record.fields.permanent);
+                result["id"] = json!(record.subject.to_string().replace("decision:", ""));
+                result["erasable"] = record.fields.erasable.into();
+                result
+            })),
+        }
+    }
+    Ok(results)
+}
+
+/// Returns one field of each record, or the record's error.
+fn column(text: &str, mapping: &str, field: &str) -> Value {
+    let pick = |result: Value| {
+        if result.is_string() {
+            result
+        } else {
+            result[field].clone()
+        }
+    };
+    import(text, mapping)
+        .unwrap()
+        .into_iter()
+        .map(pick)
+        .collect()
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[test]
+fn every_way_of_saving_a_table_gives_the_same_records() {
+    let plain = "id,model,score,note\na-1,m,0.915,très tard\na-2,m,0.095,\n";
+    let expected = import(plain, "").unwrap();
+    assert_eq!(
+        expected[0],
+        json!({"id": "a-1", "model": "m", "confidence": "0.915", "erasable": {"note": "très tard"}})
+    );
+    let objects = [
+        r#"{"id": "a-1", "model": "m", "score": 0.915, "note": "très tard"}"#,
+        r#"{"id": "a-2", "model": "m", "score": 9.5e-2, "note": NaN}"#,
+    ];
+    let utf16 = format!("\u{feff}{plain}")
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
+    let texts = [
+        "\u{feff}sep=;\r\nExport of May;;;\r\n\r\nID;Model;Score;Note\r\na-1;m;91,5 %;très tard\r\n;;;\r\na-2;m;9.5%;\r\n".to_owned(),
+        "id\tmodel\tscore\tnote\ra-1\tm\t0,915\ttrès tard\ra-2\tm\t0,095\r".to_owned(),
+        ",id,model,score,note\n0,a-1,m,0.915,très tard\n1,a-2,m,0.095,\n".to_owned(),
+        "id,model,score,note\na-1,m,0.915,très tard\n\u{feff}model,note,score,id\nm,,0.095,a-2\n".to_owned(),
+        objects.join("\n"),
+        objects.concat(),
+        format!("[\n{}\n]\n[{}]", objects[0].replace(", ", ",\n"), objects[1]),
+    ];
+    let concatenated = [gzip(objects[0].as_bytes()), gzip(objects[1].as_bytes())].concat();
+    for bytes in texts.map(String::into_bytes).into_iter().chain([
+        utf16,
+        gzip(plain.as_bytes()),
+        concatenated,
+    ]) {
+        assert_eq!(
+            import(&bytes, ""),
+            Ok(expected.clone()),
+            "{}",
+            String::from_utf8_lossy(&bytes)
+        );
+    }
+    let latin = b"id,model,score,note\na-1,m,0.915,tr\xe8s tard\na-2,m,0.095,\n";
+    assert!(
+        import(latin, "")
+            .unwrap_err()
+            .contains("line 2 is not UTF-8")
+    );
+    assert_eq!(import(latin, "encoding = 'windows-1252'"), Ok(expected));
+}
+
+#[test]
+fn a_broken_file_fails_as_a_whole_and_names_the_line() {
+    let long = format!("{{\"id\": \"{}\"}}", "x".repeat(17 << 20));
+    for (bytes, expected) in [
+        (
+            b"id,model,note\na,m,\"big spender\nb,m,fine\n".to_vec(),
+            "line 2: a quote",
+        ),
+        (
+            b"id,model,note\n\na,m,\"big\nb,m,\"fine\"\n".to_vec(),
+            "line 3: a quote",
+        ),
+        (b"[{\"id\": 1},\n{\"id\": ".to_vec(), "line 2: invalid JSON"),
+        (gzip(long.as_bytes()), "more than 8 MiB"),
+        (long.into_bytes(), "line 1: the row has more than 8 MiB"),
+    ] {
+        let error = import(bytes, "").unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    let error = import("id,model\na,m\n", "map.person = 'custmer'").unwrap_err();
+    assert!(error.contains("no row has a value in `custmer`"), "{error}");
+}
+
+#[test]
+fn a_column_is_read_as_a_whole_and_ambiguity_names_its_option() {
+    let days = json!(["2026-03-05T00:00:00.000000Z", "2026-03-28T00:00:00.000000Z"]);
+    assert_eq!(
+        column("id,date\na,05/03/26\nb,28/03/26\n", "", "occurred"),
+        days
+    );
+    assert_eq!(
+        column("id,date\na,03/05/2026\nb,03/28/2026\n", "", "occurred"),
+        days
+    );
+    assert_eq!(
+        column("id;latency\na;1,240\nb;0,5\n", "", "latency_ms"),
+        json!(["1.24", "0.5"])
+    );
+    assert_eq!(
+        column("id;latency\na;1.240\nb;12,5\n", "", "latency_ms"),
+        json!([1240, "12.5"])
+    );
+    assert_eq!(
+        column(
+            "id,latency\na,4.333\nb,12 ms\n",
+            "units.latency_ms = 's'",
+            "latency_ms"
+        ),
+        json!([4333, 12])
+    );
+    let local = column(
+        "id,date,time\na,2026-07-01,12:00\n",
+        "timezone = 'Europe/Berlin'",
+        "occurred",
+    );
+    assert_eq!(local, json!(["2026-07-01T10:00:00.000000Z"]));
+    for (text, option) in [
+        ("id,date\na,01/02/2026\n", "--dates"),
+        ("id;latency\na;1,240\n", "--decimal"),
+        ("id,confidence\na,91\n", "--unit confidence=percent"),
+        ("application_id,decision\nA-1,approved\n", "--map decision="),
+        ("id,model\nanna@example.org,m\n", "--map decision="),
+        ("id,model\n2.02603E+22,m\n", "export the column as text"),
+        ("id,model,prediction\na,m", "2 cells"),
+    ] {
+        let error = column(text, "", "id")[0].to_string();
+        assert!(error.contains(option), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_name_that_means_something_else_loses_no_value_and_changes_none() {
+    let text = "decision_id,decision,score,status,reason,reason,user_id,customer_id\n\
+                l-1,manual review,712,success,income,arrears,7.0,C-9\nl-2,refusé,0,open,,,nan,\n";
+    let erasable =
+        json!({"score": "712", "reason": "income", "reason_2": "arrears", "customer_id": "C-9"});
+    let expected = [
+        json!({"id": "l-1", "prediction": "manual review", "status": "ok", "person": "7", "erasable": erasable}),
+        json!({"id": "l-2", "prediction": "refusé", "erasable": {"score": "0", "status": "open", "user_id": "nan"}}),
+    ];
+    assert_eq!(import(text, "").unwrap(), expected);
+    assert_eq!(column("id;user_id\na;7,0\n", "", "person"), json!(["7"]));
+    let long = r#"{"decisionId": 20260301000000000000001, "amount": 1234567890123456.78}"#;
+    let expected =
+        json!({"id": "20260301000000000000001", "erasable": {"amount": "1234567890123456.78"}});
+    assert_eq!(import(long, "").unwrap(), [expected]);
+}
+
+#[test]
+fn a_mapping_reaches_into_nested_values_and_adds_an_outcome() {
+    let page = r#"{"data": [{"type": "skip"}, {"type": "call", "ref": 7, "paid": false, "region": "North West", "secret": "x",
+        "call": "{\"steps\": [{}, {\"llm.name\": \"m\"}]}", "start": 1773483300, "end": "2026-03-14T10:15:01.5Z"}]}"#;
+    let mapping = "rows = 'data'\nonly.type = 'call'\npermanent = ['Region']\nignore = ['secret', 'call', 'type']\n\
+                   set.model_version = '2'\n[map]\ndecision = 'ref'\nmodel = ['name', 'call.steps.*.llm.name']\n\
+                   occurred = 'start'\nended = 'end'\n'outcome.truth' = 'paid'";
+    let expected = [
+        json!({"id": "7", "model": "m", "model_version": "2", "occurred": "2026-03-14T10:15:00.000000Z",
+               "latency_ms": 1500, "region": "North West", "erasable": {}}),
+        json!({"id": "7", "action": "observed", "truth": false, "erasable": {}}),
+    ];
+    assert_eq!(import(page, mapping).unwrap(), expected);
+    let mapping = Mapping::parse(mapping).unwrap();
+    assert_eq!(Mapping::parse(&mapping.to_toml()), Ok(mapping));
+}
+
+#[test]
+fn every_preset_is_valid_and_a_failed_call_is_not_ok() {
+    for (name, text) in PRESETS {
+        let mapping = Mapping::parse(text).unwrap();
+        assert!(
+            mapping.map.contains_key("decision") && Mapper::new(&mapping).is_ok(),
+            "{name}"
+        );
+    }
+    let rows = r#"{"requestId": "r-1", "modelId": "arn:aws:bedrock:eu:123:inference-profile/m", "errorCode": "ThrottlingException", "accountId": "123"}"#;
+    let record = import(rows, "preset = 'bedrock'").unwrap().remove(0);
+    assert_eq!(
+        [
+            &record["model"],
+            &record["status"],
+            &record["erasable"]["account_id"]
+        ],
+        ["m", "error", "123"]
+    );
+}
+
+fn explicit(policy: &PrivacyPolicy, fields: &Value) -> Fields {
+    let mut fields = fields.as_object().unwrap().clone();
+    apply_aliases("decision", &mut fields);
+    let mut fields = Fields::new(fields, Map::new());
+    policy.apply("decision", &mut fields);
+    let once = fields.clone();
+    policy.apply("decision", &mut fields);
+    assert_eq!(fields, once);
+    fields
+}
+
+#[test]
+fn personal_data_that_a_caller_names_is_erasable_unless_it_is_listed() {
+    let permanent = json!({"prediction": "manual review", "reviewer": "dpo@example.org", "score": 712, "cache_age": 3,
+                           "guardrails": [{"name": "toxicity check", "verdict": "pass"}], "explanation": "s3://shap/1"});
+    let personal = json!({"dateOfBirth": "1984-02-29", "race": "x", "contact": "orla@example.org", "ref": "900-12-3456",
+                          "payee": "DE89370400440532013000", "paid_with": 4_111_111_111_111_111_u64, "from": "10.1.2.3",
+                          "details": {"last_name": "Q"}, "note": "late", "purpose": "write to orla@example.org",
+                          "human_decision": "Dear Orla Quillfeather, we regret to decline your loan"});
+    for (fields, erasable) in [(&permanent, &json!({})), (&personal, &personal)] {
+        assert_eq!(
+            Value::from(explicit(&PrivacyPolicy::default(), fields).erasable),
+            *erasable
+        );
+    }
+    let strict = PrivacyPolicy::strict(&["date_of_birth".to_owned(), "note".to_owned()]);
+    assert_eq!(
+        Value::from(explicit(&strict, &personal).permanent),
+        json!({"dateOfBirth": "1984-02-29"})
+    );
+    assert_eq!(
+        Value::from(explicit(&strict, &permanent).erasable),
+        json!({"score": 712, "cache_age": 3})
+    );
+
+    let seed = json!({"modelId": "m", "traceId": "t 7", "affectedUserId": 58, "userId": "u", "inputFeatures": {"a": 1}});
+    let fields = explicit(&PrivacyPolicy::default(), &seed);
+    assert_eq!(
+        Value::from(fields.permanent),
+        json!({"model": "m", "trace_id": "t%207", "person": "58"})
+    );
+    assert_eq!(
+        Value::from(fields.erasable),
+        json!({"features": {"a": 1}, "userId": "u"})
+    );
+}
