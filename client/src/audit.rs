@@ -58,13 +58,16 @@ impl AttestSigner for candor_ledger::signature::AttestKey {
 }
 
 impl Client {
-    /// Reads and verifies the lifecycle of a subject, entry by entry. A fingerprint may be in any
-    /// common notation, or a prefix of at least 8 hex digits.
+    /// Reads and verifies the lifecycle of a subject, entry by entry. A decision may be named by its id.
+    /// A fingerprint may be in any common notation, or a prefix of at least 8 hex digits.
     ///
     /// # Errors
     /// [`Error::Ambiguous`] if a prefix matches several fingerprints. See [`Error`] for the rest.
     pub async fn auditlog(&self, subject: &str) -> Result<AuditTrail, Error> {
-        let subject = self.subject(subject).await?;
+        self.lifecycle(self.subject(subject).await?).await
+    }
+
+    async fn lifecycle(&self, subject: Subject) -> Result<AuditTrail, Error> {
         let deadline = self.inner.deadline(None);
         // The ledger's own entries belong to no tenant.
         let tenant = match subject {
@@ -141,27 +144,56 @@ impl Client {
         Ok(ComplianceReport::of(self.auditlog(subject).await?))
     }
 
-    /// Resolves a fingerprint, a fingerprint prefix or the text form of a subject.
+    /// Resolves a decision id, a fingerprint, a fingerprint prefix or the text form of a subject.
     ///
     /// # Errors
     /// [`Error::Ambiguous`], [`Error::Field`], [`Error::Rejected`] with `UNKNOWN_FINGERPRINT`.
     pub async fn subject(&self, text: &str) -> Result<Subject, Error> {
+        let text = text.trim();
         if let Some(digits) = hex_digits(text) {
             return match Fingerprint::parse(&digits) {
                 Ok(fingerprint) => Ok(Subject::Fingerprint(fingerprint)),
-                Err(_) => self.resolve(&digits).await.map(Subject::Fingerprint),
+                Err(_) => self.resolve_digits(text, &digits).await,
             };
         }
-        let subject = Subject::parse(text).map_err(|error| FieldError {
+        let invalid = |problem| FieldError {
             field: "subject",
-            problem: match text.trim() {
-                "" => "is empty: expected a fingerprint, at least its first 8 digits, \
-                     `decision:<id>`, `model:<name>/<version>` or `ledger`"
+            problem,
+        };
+        match Subject::parse(text) {
+            Ok(subject) => Ok(subject),
+            Err(_) if text.is_empty() => Err(invalid(
+                "is empty: expected a decision id, a fingerprint or its first 8 digits, `model:<name>/<version>` or `ledger`"
                     .to_owned(),
-                _ => format!("is invalid: {error}"),
-            },
-        });
-        Ok(subject?)
+            ))?,
+            Err(error) => Ok(candor_records::parse_subject(text).map_err(|_| invalid(format!("is invalid: {error}")))?),
+        }
+    }
+
+    /// Hex digits can begin a fingerprint or be the id of a decision.
+    async fn resolve_digits(&self, text: &str, digits: &str) -> Result<Subject, Error> {
+        match self.resolve(digits).await {
+            Err(Error::Rejected {
+                code,
+                field,
+                endpoint,
+                ..
+            }) if code == ErrorCode::UnknownFingerprint.as_str() && text.len() == digits.len() => {
+                let decision = Subject::Decision(text.to_owned());
+                if !self.lifecycle(decision.clone()).await?.entries.is_empty() {
+                    return Ok(decision);
+                }
+                let message =
+                    format!("no decision has the id `{text}`, and no fingerprint begins with it");
+                Err(Error::Rejected {
+                    code,
+                    message,
+                    field,
+                    endpoint,
+                })
+            }
+            resolved => resolved.map(Subject::Fingerprint),
+        }
     }
 
     /// Returns the only fingerprint that starts with these 8 to 64 hex digits.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use candor_ledger::policy::Policy;
 use candor_ledger::signature::KeySet;
 use candor_proto::tls::TlsFiles;
+use candor_records::privacy::PrivacyPolicy;
 
 use crate::config::{Config, ConfigError, Connection};
 use crate::environment::Environment;
@@ -40,6 +41,7 @@ const RETRIES_MAX: u32 = 1_000;
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
+    pub(crate) privacy: Arc<PrivacyPolicy>,
 }
 
 /// Builder for a [`Client`]. Endpoints, tenant and policy are required.
@@ -48,6 +50,7 @@ pub struct ClientBuilder {
     endpoints: Vec<String>,
     tenant: Option<String>,
     tenant_key: Option<Arc<TenantKey>>,
+    privacy: PrivacyPolicy,
     origin: Option<String>,
     token: Option<String>,
     policy: Option<String>,
@@ -73,7 +76,8 @@ impl Client {
     /// [`Error::Config`] for an invalid configuration, or [`Error::Memory`] for an unusable
     /// checkpoint file.
     pub fn from_config(path: &Path) -> Result<Self, Error> {
-        let builder = ClientBuilder::from(Config::read(path)?);
+        let builder = ClientBuilder::from(Config::read(path)?)
+            .privacy_policy(crate::config::read_privacy_policy(path)?);
         match Connection::read(path)?.tls {
             Some(files) => builder.tls(files).build(),
             None => builder.build(),
@@ -142,6 +146,14 @@ impl ClientBuilder {
     #[must_use]
     pub fn tenant_key(mut self, key: impl Into<Arc<TenantKey>>) -> Self {
         self.tenant_key = Some(key.into());
+        self
+    }
+
+    /// Sets which custom fields of records are permanent. [`crate::read_privacy_policy`] reads it from
+    /// a `client.toml`; [`Config`] does not carry it.
+    #[must_use]
+    pub fn privacy_policy(mut self, policy: PrivacyPolicy) -> Self {
+        self.privacy = policy;
         self
     }
 
@@ -289,7 +301,10 @@ impl ClientBuilder {
             env,
         };
         let inner = Arc::new(inner);
-        Ok(Client { inner })
+        Ok(Client {
+            inner,
+            privacy: Arc::new(self.privacy),
+        })
     }
 }
 

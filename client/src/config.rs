@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use candor_ledger::text;
 use candor_proto::tls::{TlsError, TlsFiles};
+use candor_records::privacy::PrivacyPolicy;
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
@@ -127,6 +128,10 @@ struct ConfigFile {
     /// outputs, and the pseudonyms of people are keyed. On Unix, the file must not be accessible to
     /// other users (mode 600).
     tenant_key_file: Option<PathBuf>,
+    /// The custom record fields that are stored permanently, such as `["region", "product"]`. With this
+    /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
+    /// custom field that a caller names explicitly is permanent, unless it looks personal.
+    permanent_fields: Option<Vec<String>>,
     /// A file with the trust policy: the public keys that responses are verified against. Get it
     /// from someone you trust, not from the cluster.
     policy_file: PathBuf,
@@ -218,6 +223,18 @@ impl Connection {
             tls: tls?,
         })
     }
+}
+
+/// Reads the privacy policy of a `client.toml`, which its `permanent_fields` defines.
+///
+/// # Errors
+/// See [`Config::read`].
+pub fn read_privacy_policy(path: &Path) -> Result<PrivacyPolicy, ConfigError> {
+    let fields = ConfigFile::read(path)?.permanent_fields;
+    Ok(fields
+        .as_deref()
+        .map(PrivacyPolicy::strict)
+        .unwrap_or_default())
 }
 
 impl ConfigFile {

@@ -93,6 +93,7 @@ pub use audit::AttestSigner;
 pub use client::{ATTEMPT_TIMEOUT, Client, ClientBuilder, MAX_AGE, TIMEOUT};
 pub use config::{
     CONFIG_VARIABLE, Config, ConfigError, Connection, DEV_CONFIG, TOKEN_VARIABLE, find_config,
+    read_privacy_policy,
 };
 pub use environment::{Environment, tls_from_environment};
 pub use error::{Error, Fault};
@@ -102,6 +103,7 @@ pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};
 pub use proof::unproven::Unproven;
 pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::deduplicate::Deduplicator;
+pub use record::erase::{ErasedValue, Erasure, Remaining, RemainingReason};
 pub use record::{NextPage, SearchPage};
 pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,
@@ -123,6 +125,9 @@ pub use response::story::{Chapter, Step, Story};
 pub use response::trail::{AuditTrail, TrailEntry};
 pub use source::Source;
 pub use transport::penalty::EndpointPenalty;
+
+/// The policy that decides which fields of a record are permanent.
+pub use candor_records::privacy::PrivacyPolicy;
 
 /// Paths of the certificates and keys for `https` endpoints.
 pub use candor_proto::tls::{OwnFiles, TlsError, TlsFiles};

@@ -10,14 +10,14 @@ use candor_ledger::entry::{Body, Content, Entry, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_proto::record_v1 as wire;
-use candor_records::privacy;
+use candor_records::privacy::{self, PrivacyPolicy};
 use zeroize::Zeroizing;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
-use crate::record::schema::ModelLifecycles;
+use crate::record::conceal::conceal;
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::request::privacy::TenantKey;
 use crate::request::record::{KEY_ROLE, NewContent, NewRecord, Search};
@@ -33,7 +33,9 @@ use crate::verify::entry::{proved, recorded};
 use crate::verify::own_entry::own_entry;
 use crate::verify::{operation, tagged};
 
+mod conceal;
 pub(crate) mod deduplicate;
+pub(crate) mod erase;
 mod schema;
 
 /// Maximum records per call. Larger batches are split.
@@ -71,6 +73,8 @@ pub struct NextPage {
     /// The first page's checkpoint. All pages are verified against it, even if the client has since
     /// seen a newer one.
     checkpoint: Option<Arc<VerifiedCheckpoint>>,
+    /// Another pseudonym of the same person, to search for afterwards.
+    then: Option<String>,
 }
 
 /// A record that is validated, encrypted and ready to send.
@@ -106,14 +110,9 @@ impl Client {
         records: Vec<NewRecord>,
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
-        let mut lifecycles = ModelLifecycles::default();
         let (mut errors, mut valid) = (Vec::new(), Vec::new());
         for record in records {
-            let prepared = match lifecycles.admit(self, &record).await {
-                Ok(()) => self.prepare(record).map_err(Error::from),
-                Err(error) => Err(error),
-            };
-            match prepared {
+            match self.prepare(&record).map_err(Error::from) {
                 Ok(record) => {
                     valid.push(record);
                     errors.push(None);
@@ -144,15 +143,33 @@ impl Client {
         privacy::pseudonym(person, |digest| self.inner.apply_tenant_key(digest))
     }
 
-    /// Returns a record's fields as the ledger will store them. `person` becomes a pseudonym, and
-    /// so does `source_id`, because a plain digest of the source would allow guessing names.
+    /// Returns the policy that decides which fields of this client's records are permanent.
+    pub fn privacy_policy(&self) -> &PrivacyPolicy {
+        &self.privacy
+    }
+
+    /// Returns a client that also stores these custom fields permanently.
+    #[must_use]
+    pub fn with_permanent_fields(mut self, fields: &[String]) -> Self {
+        self.privacy = Arc::new((*self.privacy).clone().with_permanent(fields));
+        self
+    }
+
+    /// Returns a record's fields as the ledger will store them: without erasable fields, with
+    /// pseudonyms, and with keyed hashes of its contents if the client has a tenant key.
     pub fn ledger_fields(&self, record: &NewRecord) -> Object {
-        privacy::pseudonymize(&record.record, |digest| self.inner.apply_tenant_key(digest))
+        conceal(
+            record.under(&self.privacy).record,
+            self.inner.tenant_key.as_deref(),
+            true,
+        )
     }
 
     /// Encrypts the contents with a new per-record key, which is stored as one more content. Then
     /// applies pseudonyms and validates the record.
-    fn prepare(&self, mut record: NewRecord) -> Result<PreparedRecord, FieldError> {
+    fn prepare(&self, record: &NewRecord) -> Result<PreparedRecord, FieldError> {
+        schema::check_subject(record)?;
+        let mut record = record.under(&self.privacy);
         let inner = &*self.inner;
         if !record.contents.is_empty() {
             let invalid = |field, problem: String| FieldError { field, problem };
@@ -189,7 +206,7 @@ impl Client {
                 value,
             });
         }
-        record.record = self.ledger_fields(&record);
+        record.record = conceal(record.record, inner.tenant_key.as_deref(), true);
         let text = Value::Object(record.record.clone()).to_text();
         #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;
@@ -254,17 +271,30 @@ impl Client {
         settled
     }
 
-    /// Returns the newest entries that match all criteria of a search.
+    /// Returns the newest entries that match all criteria of a search. With a tenant key, a search
+    /// for a person also finds the entries that were written without it; these come last.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn find_records(&self, search: &Search) -> Result<SearchPage, Error> {
-        let (mut search, token) = (search.clone(), String::new());
-        search.person = search.person.map(|person| self.pseudonym(&person));
+        let mut search = search.clone();
+        for name in [
+            &mut search.model,
+            &mut search.model_version,
+            &mut search.trace_id,
+        ] {
+            *name = name.as_deref().map(privacy::encode_name);
+        }
+        let person = search.person.take();
+        search.person = person.as_ref().map(|person| self.pseudonym(person));
+        // Records from before the tenant had a key carry the unkeyed pseudonym.
+        let unkeyed = person.map(|person| privacy::pseudonym(&person, |digest| digest));
+        let then = unkeyed.filter(|unkeyed| search.person.as_ref() != Some(unkeyed));
         self.find_more(&NextPage {
             search,
-            token,
+            token: String::new(),
             checkpoint: None,
+            then,
         })
         .await
     }
@@ -274,6 +304,29 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn find_more(&self, page: &NextPage) -> Result<SearchPage, Error> {
+        let mut found = self.find_page(page).await?;
+        if let (None, Some(person)) = (&found.next, &page.then) {
+            let search = Search {
+                person: Some(person.clone()),
+                ..page.search.clone()
+            };
+            let page = NextPage {
+                search,
+                token: String::new(),
+                checkpoint: None,
+                then: None,
+            };
+            let mut older = self.find_page(&page).await?;
+            found.entries.append(&mut older.entries);
+            found
+                .entries
+                .sort_by_key(|item| std::cmp::Reverse(item.seq()));
+            found.next = older.next;
+        }
+        Ok(found)
+    }
+
+    async fn find_page(&self, page: &NextPage) -> Result<SearchPage, Error> {
         let inner = &*self.inner;
         let NextPage { search, token, .. } = page;
         let send = |channel: NodeChannel, _| {
@@ -320,6 +373,7 @@ impl Client {
                     search,
                     token,
                     checkpoint,
+                    then: page.then.clone(),
                 }),
             })
         };
@@ -399,7 +453,7 @@ impl Client {
         Ok(story)
     }
 
-    async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
+    pub(crate) async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
         let mut page = self.find_records(search).await?;
         let mut all = std::mem::take(&mut page.entries);
         while let Some(next) = page.next.take() {

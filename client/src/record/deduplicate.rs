@@ -10,11 +10,15 @@ use futures::future::try_join_all;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::conceal::conceal;
 use crate::request::options::{GetOptions, WaitFor};
 use crate::request::record::{NewRecord, Search};
 
 /// Maximum cached digests. Beyond this, the cache is cleared and the ledger is queried again.
-const KNOWN_MAX: usize = 500_000;
+const KNOWN_MAX: usize = 100_000;
+
+/// Maximum concurrent searches.
+const SEARCHES_MAX: usize = 256;
 
 /// A filter that separates new records from duplicates.
 ///
@@ -44,31 +48,97 @@ impl Deduplicator {
     /// # Errors
     /// See [`Error`].
     pub async fn find_duplicates(&mut self, records: &[NewRecord]) -> Result<Vec<bool>, Error> {
-        if self.len > KNOWN_MAX {
-            self.clear();
-        }
-        if self.known.is_empty() {
-            self.client.read_barrier().await?;
-        }
-        let key = records.iter();
-        let key = key.map(|record| (record.subject.clone(), record.kind.clone()));
-        let unknown: BTreeSet<_> = key.filter(|key| !self.known.contains_key(key)).collect();
-        let searches = unknown
-            .iter()
-            .map(|(subject, kind)| self.client.known_digests(subject, kind));
-        let fetched = try_join_all(searches).await?;
-        for (key, known_digests) in unknown.into_iter().zip(fetched) {
-            self.len += known_digests.len() + 1;
-            self.known.insert(key, known_digests);
-        }
-        let duplicates = records.iter().map(|record| {
-            let digest = digest(&record.schema, self.client.ledger_fields(record));
-            let key = (record.subject.clone(), record.kind.clone());
-            let is_new = self.known.entry(key).or_default().insert(digest);
-            self.len += usize::from(is_new);
-            !is_new
+        // A shipped log line is one record, whichever release mapped its fields.
+        let is_shipped =
+            |record: &NewRecord| record.record.get("capture") == Some(&"shipped".into());
+        self.find_by(records, is_shipped, |_| Vec::new()).await
+    }
+
+    /// Like [`Deduplicator::find_duplicates`], for the results of [`NewRecord::imported`]. They are
+    /// compared by `source_id`, so a changed privacy policy does not make them new. `earlier_forms`
+    /// returns the fields that earlier releases stored for the record at an index.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn find_imported(
+        &mut self,
+        records: &[NewRecord],
+        earlier_forms: impl Fn(usize) -> Vec<Object>,
+    ) -> Result<Vec<bool>, Error> {
+        self.find_by(records, |_| true, earlier_forms).await
+    }
+
+    /// Whether the next check will clear the cache. Records that are new must be added before it.
+    pub fn is_full(&self) -> bool {
+        self.len > KNOWN_MAX
+    }
+
+    async fn find_by(
+        &mut self,
+        records: &[NewRecord],
+        by_source: impl Fn(&NewRecord) -> bool,
+        earlier_forms: impl Fn(usize) -> Vec<Object>,
+    ) -> Result<Vec<bool>, Error> {
+        self.fetch(records).await?;
+        let key = self.client.inner.tenant_key.as_deref();
+        let duplicates = records.iter().enumerate().map(|(at, record)| {
+            let (fields, schema) = (record.under(&self.client.privacy).record, &record.schema);
+            let identity = |fields: Object| match source_digest(&fields) {
+                Some(source) if by_source(record) => source,
+                _ => digest(schema, fields),
+            };
+            let known = self
+                .known
+                .entry((record.subject.clone(), record.kind.clone()))
+                .or_default();
+            let stored = identity(conceal(fields.clone(), key, true));
+            let has_any = |fields: &Object, identity: &dyn Fn(Object) -> [u8; 32]| {
+                // Written by this release, by an earlier one, or before there was a tenant key.
+                let forms = [(key, true), (key, false), (None, false)];
+                forms.iter().any(|(key, digests)| {
+                    known.contains(&identity(conceal(fields.clone(), *key, *digests)))
+                })
+            };
+            let is_duplicate = !known.is_empty()
+                && (has_any(&fields, &identity)
+                    || earlier_forms(at)
+                        .iter()
+                        .any(|fields| has_any(fields, &|fields| digest(schema, fields))));
+            if !is_duplicate {
+                known.insert(stored);
+                self.len += 1;
+            }
+            is_duplicate
         });
         Ok(duplicates.collect())
+    }
+
+    /// Loads what the ledger has about each subject and kind that is not cached yet.
+    async fn fetch(&mut self, records: &[NewRecord]) -> Result<(), Error> {
+        if self.is_full() {
+            self.clear();
+        }
+        if self.known.is_empty() && !records.is_empty() {
+            self.client.read_barrier().await?;
+        }
+        let keys = records
+            .iter()
+            .map(|record| (record.subject.clone(), record.kind.clone()));
+        let unknown: Vec<_> = keys
+            .filter(|key| !self.known.contains_key(key))
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect();
+        for keys in unknown.chunks(SEARCHES_MAX) {
+            let searches = keys
+                .iter()
+                .map(|(subject, kind)| self.client.known_digests(subject, kind));
+            for (key, digests) in keys.iter().zip(try_join_all(searches).await?) {
+                self.len += digests.len() + 1;
+                self.known.insert(key.clone(), digests);
+            }
+        }
+        Ok(())
     }
 
     /// Clears the cache, so that the next check queries the ledger.
@@ -81,7 +151,7 @@ impl Deduplicator {
 impl Client {
     /// Read barrier: makes everything recorded before this call visible to this client's later
     /// searches, which then skip lagging nodes. Appends an entry and waits until it is sealed.
-    async fn read_barrier(&self) -> Result<(), Error> {
+    pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
         let options = GetOptions {
             wait_for: Some(WaitFor::Sealed),
             ..GetOptions::default()
@@ -113,6 +183,7 @@ impl Client {
             for fetched in page.entries {
                 match fetched.entry.body {
                     Body::RecordAdd(record) if fetched.entry.subject == *subject => {
+                        known_digests.extend(source_digest(&record.record));
                         known_digests.insert(digest(&record.schema, record.record));
                     }
                     _ => {}
@@ -124,6 +195,10 @@ impl Client {
             }
         }
     }
+}
+
+fn source_digest(record: &Object) -> Option<[u8; 32]> {
+    Some(sha3_256(record.get("source_id")?.as_str()?.as_bytes()))
 }
 
 fn digest(schema: &str, record: Object) -> [u8; 32] {

@@ -5,9 +5,11 @@ use candor_ledger::canonical::{self, Object, Value};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
-use candor_records::privacy::{self, ERASABLE_FIELDS_ROLE};
+use candor_records::privacy::{ERASABLE_FIELDS_ROLE, Fields, PrivacyPolicy, Storage};
+use candor_records::{MappedRecord, apply_aliases, json, schema_of};
+use serde_json::Map;
 
-use crate::request::json::Json;
+const JSON: &str = "application/json";
 
 /// The content role of the key that encrypts a record's other contents.
 pub(crate) const KEY_ROLE: &str = "key";
@@ -64,9 +66,9 @@ impl NewRecord {
     /// Creates a record from a JSON object. Fractions become decimal strings, because the ledger
     /// has only integers. Null fields are omitted.
     ///
-    /// Fields stay in the ledger permanently, so they hold only labels and numbers. Free text, and
-    /// the `features` that a decision was based on, move to one erasable content with the role
-    /// `texts`. [`candor_records::privacy`] has the exact rules.
+    /// Aliases such as `modelId` become the schema's names. Free text, `features` and recognisably
+    /// personal fields move to one erasable content with the role `texts`. The client applies its
+    /// own [`PrivacyPolicy`] again when it adds the record.
     ///
     /// # Errors
     /// [`FieldError`] if the text is not a JSON object or the ledger cannot store it.
@@ -76,32 +78,119 @@ impl NewRecord {
         schema: &str,
         record: &str,
     ) -> Result<Self, FieldError> {
-        let invalid = |problem: String| FieldError {
-            field: "record",
-            problem,
-        };
-        let parsed: Json = serde_json::from_str(record)
-            .map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
-        let Some(Value::Object(record)) = to_value(parsed) else {
+        let parsed =
+            json::parse(record).map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
+        let serde_json::Value::Object(mut fields) = parsed else {
             return Err(invalid("is not a JSON object".to_owned()));
         };
-        let split = privacy::split(&record).map_err(invalid)?;
-        let (record, erasable) = (split.ledger, split.erasable);
-        // The record may still be nested too deeply.
-        let text = Value::Object(record.clone()).to_bytes();
-        canonical::parse(&text).map_err(|error| invalid(error.to_string()))?;
+        fields.retain(|_, value| !value.is_null());
+        apply_aliases(kind, &mut fields);
+        match fields.get_mut("person") {
+            None | Some(serde_json::Value::String(_)) => {}
+            Some(id @ serde_json::Value::Number(_)) => *id = id.to_string().into(),
+            Some(_) => {
+                return Err(invalid(
+                    "has an invalid `person`: expected a string or an integer".to_owned(),
+                ));
+            }
+        }
+        Self::from_fields(subject, kind, schema, Fields::new(fields, Map::new()))
+    }
+
+    /// Creates a record from an imported row. Its `source_id` lets [`Deduplicator::find_imported`]
+    /// recognise the row later.
+    ///
+    /// [`Deduplicator::find_imported`]: crate::Deduplicator::find_imported
+    ///
+    /// # Errors
+    /// [`FieldError`] if the ledger cannot store it.
+    pub fn imported(row: &MappedRecord) -> Result<Self, FieldError> {
+        let mut fields = row.fields.clone();
+        fields
+            .permanent
+            .insert("source_id".to_owned(), row.source_id().into());
+        let record = Self::from_fields(
+            row.subject.clone(),
+            &row.kind,
+            &schema_of(&row.kind),
+            fields,
+        )?;
+        Ok(row
+            .contents
+            .iter()
+            .fold(record, |record, (role, content)| match content.as_str() {
+                Some(text) => record.with(role, "text/plain; charset=utf-8", text.to_owned()),
+                None => record.with(role, JSON, content.to_string()),
+            }))
+    }
+
+    fn from_fields(
+        subject: Subject,
+        kind: &str,
+        schema: &str,
+        mut fields: Fields,
+    ) -> Result<Self, FieldError> {
+        PrivacyPolicy::default().apply(kind, &mut fields);
+        let (kind, schema) = (kind.to_owned(), schema.to_owned());
         let record = Self {
             subject,
-            kind: kind.to_owned(),
-            schema: schema.to_owned(),
-            record,
+            kind,
+            schema,
+            record: Object::new(),
             contents: Vec::new(),
         };
-        if erasable.is_empty() {
-            return Ok(record);
+        let record = record.with_fields(&fields);
+        // The record may still be nested too deeply.
+        let text = Value::Object(record.record.clone()).to_bytes();
+        canonical::parse(&text).map_err(|error| invalid(error.to_string()))?;
+        Ok(record)
+    }
+
+    /// Moves fields between the entry and the erasable content, as a client's policy demands.
+    pub(crate) fn under(&self, policy: &PrivacyPolicy) -> Self {
+        let mut fields = Fields::new(json::from_canonical(&self.record), Map::new());
+        let is_permanent = |(name, value): (&String, _)| {
+            policy.storage(&self.kind, name, value) != Storage::Erasable
+        };
+        if !policy.lists_fields() && fields.permanent.iter().all(is_permanent) {
+            return self.clone();
         }
-        let erasable = Value::Object(erasable).to_text();
-        Ok(record.with(ERASABLE_FIELDS_ROLE, "application/json", erasable))
+        let mut record = self.clone();
+        if let Some(at) = record
+            .contents
+            .iter()
+            .position(|content| content.role == ERASABLE_FIELDS_ROLE)
+        {
+            let content = record.contents.remove(at);
+            match serde_json::from_slice(&content.value) {
+                Ok(erasable) if content.media_type == JSON => fields.erasable = erasable,
+                // The caller has used the role for something else.
+                _ => record.contents.push(content),
+            }
+        }
+        policy.apply(&self.kind, &mut fields);
+        record.with_fields(&fields)
+    }
+
+    fn with_fields(mut self, fields: &Fields) -> Self {
+        self.record = json::to_canonical(&fields.permanent);
+        if fields.erasable.is_empty() {
+            return self;
+        }
+        let is_taken = self
+            .contents
+            .iter()
+            .any(|content| content.role == ERASABLE_FIELDS_ROLE);
+        let role = if is_taken {
+            "fields"
+        } else {
+            ERASABLE_FIELDS_ROLE
+        };
+        self.with(
+            role,
+            JSON,
+            Value::Object(json::to_canonical(&fields.erasable)).to_text(),
+        )
     }
 
     /// Adds a content.
@@ -137,29 +226,11 @@ impl Search {
     }
 }
 
-/// Converts to the ledger's JSON type. Returns `None` for null.
-fn to_value(json: Json) -> Option<Value> {
-    Some(match json {
-        Json::Null => return None,
-        Json::Bool(flag) => flag.into(),
-        Json::Number(text) => {
-            let integer = text.parse::<i64>().ok();
-            let integer = integer.map(Value::Int);
-            let is_canonical = |value: &Value| canonical::parse(&value.to_bytes()).is_ok();
-            integer.filter(is_canonical).unwrap_or(Value::Str(text))
-        }
-        Json::Text(text) => text.into(),
-        Json::List(items) => items
-            .into_iter()
-            .map(|item| to_value(item).unwrap_or(Value::Null))
-            .collect::<Vec<_>>()
-            .into(),
-        Json::Object(members) => {
-            let members = members.into_iter();
-            let members = members.filter_map(|(name, value)| Some((name, to_value(value)?)));
-            Value::Object(members.collect())
-        }
-    })
+fn invalid(problem: String) -> FieldError {
+    FieldError {
+        field: "record",
+        problem,
+    }
 }
 
 #[cfg(test)]

@@ -165,7 +165,21 @@ impl Story {
             steps: results.collect(),
         });
         chapters.retain(|chapter| !chapter.steps.is_empty());
+        self.flag_model_events(&mut chapters);
         chapters
+    }
+
+    fn flag_model_events(&self, chapters: &mut [Chapter]) {
+        let models = self.models.iter().map(|event| &event.entry);
+        let mut irregular = super::model_events::irregular(models);
+        irregular.extend(self.trail.irregular_model_events());
+        irregular.sort();
+        irregular.dedup();
+        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+            let warnings = irregular.iter().filter(|(seq, _)| *seq == step.seq);
+            step.details
+                .extend(warnings.map(|(_, warning)| ("warning".to_owned(), warning.clone())));
+        }
     }
 
     /// Returns the verification summary: what is proved and what is not.

@@ -68,6 +68,12 @@ impl AuditTrail {
         (action != Some("lift")).then_some(last)
     }
 
+    /// Returns the model events that are irregular, such as a deployment without an approval, each
+    /// with its entry and a description.
+    pub fn irregular_model_events(&self) -> Vec<(Seq, String)> {
+        super::model_events::irregular(self.entries.iter().map(|event| &event.entry))
+    }
+
     /// Returns the digests of a record's contents that have not been erased. The content key comes
     /// last, because the others are unreadable without it.
     pub fn remaining_contents(&self, record: Seq) -> Vec<[u8; 32]> {

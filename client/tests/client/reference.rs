@@ -19,6 +19,7 @@ tenant = "acme"
 token_file = "token"
 policy_file = "policy"
 tenant_key_file = "tenant.key"
+permanent_fields = []
 checkpoint_file = "checkpoint.note"
 ca_file = "ca.crt"
 ```

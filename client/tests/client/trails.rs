@@ -60,7 +60,9 @@ async fn a_lifecycle_is_read_across_pages_and_marks_unsealed_events() {
         );
     }
     assert_code(client.auditlog("00000000").await, "UNKNOWN_FINGERPRINT");
-    assert_code(client.auditlog("what?").await, "INVALID_FIELD");
+    assert_code(client.auditlog("model:m").await, "INVALID_FIELD");
+    let unknown = client.auditlog("loans/1").await.unwrap();
+    assert_eq!(unknown.subject.to_string(), "decision:loans%2F1");
 
     // The sealed events and the value are evidence for anyone with the public keys.
     let evidence = trail.evidence(&[b"Paris"]).unwrap();

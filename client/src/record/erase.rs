@@ -1,0 +1,375 @@
+//! Erases everything that can be erased about a decision or a person.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use candor_ledger::canonical::Value;
+use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_records::privacy::{self, PrivacyPolicy, Storage};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::options::{ChangeOptions, WaitFor};
+use crate::request::record::{KEY_ROLE, Search};
+use crate::response::recorded::Recorded;
+use crate::response::trail::AuditTrail;
+
+/// The outcome of an erasure.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Erasure {
+    /// The contents and cached outputs that this call erased.
+    pub erased: Vec<ErasedValue>,
+    /// What still exists, and why.
+    pub remaining: Vec<Remaining>,
+}
+
+/// One erased content or cached output.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ErasedValue {
+    /// What it was, such as `prompt of entry 7`.
+    pub description: String,
+    /// The SHA3-256 of the stored bytes.
+    pub digest: [u8; 32],
+    /// The `value.erase` entry.
+    pub recorded: Recorded,
+}
+
+/// Something that an erasure did not remove.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Remaining {
+    /// The decision or cached result.
+    pub subject: Subject,
+    /// The reason.
+    pub reason: RemainingReason,
+    /// The details, for people.
+    pub description: String,
+}
+
+/// Why something was not erased.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RemainingReason {
+    /// A legal hold forbids it. Erase again after the hold is lifted.
+    LegalHold,
+    /// The record is about another person on the same decision.
+    OtherPerson,
+    /// Ledger entries are permanent.
+    Permanent,
+}
+
+impl Erasure {
+    /// Whether a legal hold has kept anything from being erased.
+    pub fn is_blocked(&self) -> bool {
+        self.remaining
+            .iter()
+            .any(|item| item.reason == RemainingReason::LegalHold)
+    }
+}
+
+impl RemainingReason {
+    /// Returns the stable name that JSON output uses.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::LegalHold => "legal_hold",
+            Self::OtherPerson => "other_person",
+            Self::Permanent => "permanent",
+        }
+    }
+}
+
+impl fmt::Display for Remaining {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}: {}",
+            escaped(&self.subject.to_string()),
+            self.description
+        )
+    }
+}
+
+impl Client {
+    /// Erases the contents of every decision about a person, and the cached outputs of their calls.
+    /// Repeating it is safe. Both lists of the result are empty if the ledger does not know the person.
+    ///
+    /// # Errors
+    /// See [`Error`]. Some values may have been erased before the error.
+    pub async fn erase_person(
+        &self,
+        person: &str,
+        reason: &str,
+        approver: &str,
+    ) -> Result<Erasure, Error> {
+        // Searches see only sealed entries, and a node may lag.
+        self.read_barrier().await?;
+        let mut eraser = Eraser::new(self, reason, approver, WaitFor::Committed);
+        eraser.pseudonyms = Some([
+            self.pseudonym(person),
+            privacy::pseudonym(person, |digest| digest),
+        ]);
+        let search = Search {
+            person: Some(person.to_owned()),
+            ..Search::default()
+        };
+        let found = self.find_all(&search).await?;
+        let records = found
+            .iter()
+            .filter(|item| matches!(item.entry.body, Body::RecordAdd(_)));
+        for subject in records
+            .map(|item| &item.entry.subject)
+            .collect::<BTreeSet<_>>()
+        {
+            eraser.subject(subject, &[]).await?;
+        }
+        for item in &found {
+            eraser.cached_output(&item.entry).await?;
+        }
+        if !eraser.result.erased.is_empty() {
+            self.read_barrier().await?;
+        }
+        Ok(eraser.result)
+    }
+
+    /// Erases a decision's contents and the cached outputs of its calls, or the latest output of a
+    /// fingerprint. If `roles` is not empty, it erases only the contents with these roles.
+    ///
+    /// # Errors
+    /// See [`Error`]. Some values may have been erased before the error.
+    pub async fn erase_subject(
+        &self,
+        subject: &Subject,
+        roles: &[String],
+        reason: &str,
+        approver: &str,
+    ) -> Result<Erasure, Error> {
+        let mut eraser = Eraser::new(self, reason, approver, WaitFor::Sealed);
+        eraser.subject(subject, roles).await?;
+        Ok(eraser.result)
+    }
+}
+
+struct Eraser<'e> {
+    client: &'e Client,
+    reason: &'e str,
+    approver: &'e str,
+    options: ChangeOptions,
+    /// The person's keyed and unkeyed pseudonym, if a person is being erased.
+    pseudonyms: Option<[String; 2]>,
+    /// Decisions under a hold, whose cached outputs must stay too.
+    held: BTreeSet<String>,
+    seen_outputs: BTreeSet<[u8; 32]>,
+    result: Erasure,
+}
+
+impl<'e> Eraser<'e> {
+    fn new(client: &'e Client, reason: &'e str, approver: &'e str, wait_for: WaitFor) -> Self {
+        let options = ChangeOptions {
+            wait_for: Some(wait_for),
+            ..ChangeOptions::default()
+        };
+        let (held, seen_outputs, result) = Default::default();
+        Self {
+            client,
+            reason,
+            approver,
+            options,
+            pseudonyms: None,
+            held,
+            seen_outputs,
+            result,
+        }
+    }
+
+    async fn subject(&mut self, subject: &Subject, roles: &[String]) -> Result<(), Error> {
+        let trail = self.client.auditlog(&subject.to_string()).await?;
+        if let Some(hold) = trail.hold() {
+            let (time, seq) = (hold.entry.time, hold.entry.seq);
+            self.remains(
+                subject,
+                RemainingReason::LegalHold,
+                format!("under a legal hold since {time} (entry {seq})"),
+            );
+            if let Subject::Decision(id) = subject {
+                self.held.insert(id.clone());
+            }
+            return Ok(());
+        }
+        let mut own = Vec::new();
+        for event in &trail.entries {
+            match &event.entry.body {
+                Body::RecordAdd(record) if self.is_about_another(record) => {
+                    let description = format!("entry {} is about another person", event.entry.seq);
+                    self.remains(subject, RemainingReason::OtherPerson, description);
+                }
+                Body::RecordAdd(record) => {
+                    self.contents(&trail, event.entry.seq, record, roles)
+                        .await?;
+                    own.push(&**record);
+                }
+                _ => {}
+            }
+        }
+        if roles.is_empty() {
+            self.cached_outputs(&trail, &own).await?;
+        }
+        if !own.is_empty() {
+            self.remains(subject, RemainingReason::Permanent, permanent_fields(&own));
+        }
+        Ok(())
+    }
+
+    fn is_about_another(&self, record: &RecordAdd) -> bool {
+        let person = record.record.get("person").and_then(Value::as_str);
+        let pair = person.zip(self.pseudonyms.as_ref());
+        pair.is_some_and(|(person, own)| !own.iter().any(|own| own == person))
+    }
+
+    async fn contents(
+        &mut self,
+        trail: &AuditTrail,
+        seq: Seq,
+        record: &RecordAdd,
+        roles: &[String],
+    ) -> Result<(), Error> {
+        let remaining = trail.remaining_contents(seq);
+        let mut contents: Vec<_> = record.content.iter().collect();
+        // Without the key, contents that an interrupted erasure leaves are unreadable already.
+        contents.sort_by_key(|(role, _)| *role != KEY_ROLE);
+        for (role, content) in contents {
+            if remaining.contains(&content.digest) && (roles.is_empty() || roles.contains(role)) {
+                self.erase(
+                    &trail.subject,
+                    content.digest,
+                    format!("{} of entry {seq}", escaped(role)),
+                )
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Erases what was cached for a decision, what was served to it, or a fingerprint's own output.
+    async fn cached_outputs(
+        &mut self,
+        trail: &AuditTrail,
+        records: &[&RecordAdd],
+    ) -> Result<(), Error> {
+        if let Some((event, _)) = trail.newest_write() {
+            return self.cached_output(&event.entry).await;
+        }
+        let Subject::Decision(id) = &trail.subject else {
+            return Ok(());
+        };
+        let search = Search {
+            decision: Some(id.clone()),
+            ..Search::default()
+        };
+        for item in self.client.find_all(&search).await? {
+            self.cached_output(&item.entry).await?;
+        }
+        for read_seq in records
+            .iter()
+            .filter_map(|record| record.record.get("read_seq")?.as_u64())
+        {
+            match self.client.entry(Seq(read_seq)).await {
+                Ok(read) => self.cached_output(&read.entry).await?,
+                // Any caller can put any number into the field.
+                Err(error) if error.code() == "ENTRY_NOT_FOUND" => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    async fn cached_output(&mut self, entry: &Entry) -> Result<(), Error> {
+        let (digest, decision) = match &entry.body {
+            Body::Write(write) => (write.output_hash, write.told.decision.as_ref()),
+            Body::ReadHit(hit) => (hit.output_hash, None),
+            _ => return Ok(()),
+        };
+        if decision.is_some_and(|id| self.held.contains(id)) || !self.seen_outputs.insert(digest) {
+            return Ok(());
+        }
+        let trail = self.client.auditlog(&entry.subject.to_string()).await?;
+        let mut bodies = trail.entries.iter().map(|event| &event.entry.body);
+        if bodies.any(|body| matches!(body, Body::Erase(erase) if erase.digest == digest)) {
+            return Ok(());
+        }
+        self.erase(
+            &entry.subject,
+            digest,
+            format!("the output of entry {}", entry.seq),
+        )
+        .await
+    }
+
+    async fn erase(
+        &mut self,
+        subject: &Subject,
+        digest: [u8; 32],
+        description: String,
+    ) -> Result<(), Error> {
+        match self
+            .client
+            .erase(subject, digest, self.reason, self.approver, self.options)
+            .await
+        {
+            Ok(recorded) => self.result.erased.push(ErasedValue {
+                description,
+                digest,
+                recorded,
+            }),
+            Err(error) if error.code() == "LEGAL_HOLD" => {
+                self.remains(
+                    subject,
+                    RemainingReason::LegalHold,
+                    format!("{description} is under a legal hold"),
+                );
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn remains(&mut self, subject: &Subject, reason: RemainingReason, description: String) {
+        self.result.remaining.push(Remaining {
+            subject: subject.clone(),
+            reason,
+            description,
+        });
+    }
+}
+
+/// Lists the fields in the ledger, and points out those that today's policy would not put there.
+fn permanent_fields(records: &[&RecordAdd]) -> String {
+    let (mut names, mut sensitive) = (BTreeSet::new(), BTreeSet::new());
+    for record in records {
+        for (name, value) in candor_records::json::from_canonical(&record.record) {
+            let is_sensitive =
+                PrivacyPolicy::default().storage(&record.kind, &name, &value) == Storage::Erasable;
+            if is_sensitive {
+                &mut sensitive
+            } else {
+                &mut names
+            }
+            .insert(escaped(&name).to_string());
+        }
+    }
+    let list = |names: BTreeSet<String>| Vec::from_iter(names).join(", ");
+    let description = format!(
+        "ledger entries are permanent; their fields: {}",
+        list(names)
+    );
+    if sensitive.is_empty() {
+        return description;
+    }
+    format!(
+        "{description}; in plain text, and possibly personal: {}",
+        list(sensitive)
+    )
+}

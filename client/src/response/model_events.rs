@@ -1,0 +1,47 @@
+//! Finds irregularities in the lifecycle of a model.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::entry::{Body, Entry};
+use candor_ledger::ids::Seq;
+use candor_records::{check_model_event, parse_timestamp};
+
+/// Checks each model's events in the order in which they occurred. Entries are in ledger order.
+pub(super) fn irregular<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<(Seq, String)> {
+    let mut models: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut irregular = Vec::new();
+    for entry in entries {
+        let Body::RecordAdd(record) = &entry.body else {
+            continue;
+        };
+        let field = |name| record.record.get(name)?.as_str();
+        let Some(event) = field("event").filter(|_| record.kind == "model") else {
+            continue;
+        };
+        let time = field("occurred")
+            .and_then(|time| parse_timestamp(time).ok())
+            .unwrap_or(entry.time);
+        let events = models.entry(&entry.subject).or_default();
+        let at = events.partition_point(|(other, _, _)| *other <= time);
+        if let Some((_, _, later)) = events.get(at) {
+            irregular.push((
+                entry.seq,
+                format!("`{event}` was recorded after `{later}`, but occurred before it"),
+            ));
+        }
+        events.insert(at, (time, entry.seq, event));
+    }
+    for events in models.values() {
+        let mut earlier: Vec<&str> = Vec::new();
+        for (_, seq, event) in events {
+            irregular.extend(
+                check_model_event(earlier.iter().copied(), event)
+                    .err()
+                    .map(|error| (*seq, error)),
+            );
+            earlier.retain(|other| other != event);
+            earlier.push(event);
+        }
+    }
+    irregular
+}
