@@ -23,6 +23,8 @@ use common::{Installed, candor, output_text};
     reason = "each test program uses only some helpers"
 )]
 mod common;
+#[path = "records/personal_data.rs"]
+mod personal_data;
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -91,8 +93,12 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
     let cluster = cluster().await;
     let root = cluster.root();
     let model = "record add model:credit-risk/4.2.0 --kind model --field event=";
-    let early = run_failing(root, &format!("{model}deployed"));
-    assert_contains(&early, &["`deployment_approved` first"]);
+    let unapproved = "warning: `deployed` has no `deployment_approved` before it";
+    assert_contains(&run(root, &format!("{model}deployed")), &[unapproved]);
+    assert_contains(
+        &run(root, "record add 1 --kind reveiw"),
+        &["warning: kind `reveiw`"],
+    );
     run(
         root,
         &format!("{model}training_completed --field training_data=loans-2025q4"),
@@ -117,6 +123,7 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
         "paid-out, in core-banking",
         "training data: loans-2025q4",
         "actor: risk-board",
+        unapproved,
     ];
     assert_contains(&timeline, &parts);
     assert_contains(&verify_evidence(root, "loan.json"), &["3 records valid"]);
@@ -125,7 +132,7 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
     fs::write(root.join("note.txt"), "<script>alert(1)</script>").unwrap();
     run(
         root,
-        "record add loan-17 --kind outcome --field action=told --content note=note.txt",
+        "record add loan-17 --kind outcome --field action=notified --content note=note.txt",
     );
     run(root, "record show loan-17 --contents --html loan.html");
     let page = fs::read_to_string(root.join("loan.html")).unwrap();
@@ -239,7 +246,7 @@ async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates(
         "line 2: ",
         "--dates day-first",
         "line 3: ",
-        "invalid number `high`",
+        "`high` is not a number",
     ] {
         assert!(text.contains(part), "no `{part}` in {text}");
     }
@@ -267,7 +274,7 @@ async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates(
     let timeline = run(root, "record show pay-1 --contents");
     for part in [
         "training data: cards-2025",
-        "also possible: confidence 0.2, prediction passed",
+        "alternative predictions: confidence 0.2, prediction passed",
         "features: amount 120.5",
         "override reason: He was abroad",
         "sales region: north",

@@ -56,7 +56,7 @@ enum Command {
     Config(config::Command),
     #[cfg(feature = "server")]
     Dev(dev::Arguments),
-    Erase(record::EraseArgs),
+    Erase(record::erase::Arguments),
     Evidence(audit::EvidenceArgs),
     Export(audit::export::Arguments),
     #[cfg(feature = "server")]
@@ -169,7 +169,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Config(command) => config::run(&command),
         #[cfg(feature = "server")]
         Command::Dev(args) => dev::run(&args),
-        Command::Erase(args) => record::erase(&args, output),
+        Command::Erase(args) => record::erase::run(&args, output),
         #[cfg(feature = "server")]
         Command::Gateway(args) => gateway::run(args, output),
         Command::Evidence(args) => audit::evidence(&args, output),

@@ -75,6 +75,11 @@ impl Connection {
         Ok(find_config(self.config.as_deref())?)
     }
 
+    /// Whether there is a client configuration.
+    pub(crate) fn is_configured(&self) -> bool {
+        self.file().is_ok()
+    }
+
     /// Builds a client from the configuration.
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         Ok(self.builder(self.settings()?)?.build()?)
@@ -82,7 +87,8 @@ impl Connection {
 
     /// Returns a client builder for `settings`, with the TLS flags applied.
     pub(crate) fn builder(&self, settings: Config) -> anyhow::Result<ClientBuilder> {
-        let builder = ClientBuilder::from(settings);
+        let policy = candor_client::read_privacy_policy(&self.file()?)?;
+        let builder = ClientBuilder::from(settings).privacy_policy(policy);
         Ok(match self.tls.files(Some(&self.file()?))? {
             Some(files) => builder.tls(files),
             None => builder,

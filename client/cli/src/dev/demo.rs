@@ -219,8 +219,12 @@ impl Demo<'_> {
         client: &Client,
         request: &Request,
     ) -> anyhow::Result<DemoSubject> {
-        let fingerprint = request.fields()?.to_fingerprint_fields()?.fingerprint();
-        let (evidence, _) = crate::audit::fingerprint_evidence(client, fingerprint, true).await?;
+        let fingerprint = client.fingerprint(&request.fields()?)?;
+        // Evidence carries the value as the nodes store it, so this client must not decrypt it.
+        let mut settings = self.folder.client_settings(CALL_TIMEOUT)?;
+        settings.tenant_key = None;
+        let keyless = ClientBuilder::from(settings).build()?;
+        let (evidence, _) = crate::audit::fingerprint_evidence(&keyless, fingerprint, true).await?;
         let seq = tamper::first_with_output(&evidence)?;
         std::fs::write(self.folder.path("evidence.json"), evidence.render())?;
         Ok(DemoSubject { fingerprint, seq })

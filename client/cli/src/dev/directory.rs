@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::session;
 
+use crate::common::secrets::{fill_random, write_secret};
+
 const MARKER: &str = "dev.json";
 const FORMAT: &str = "candor.dev.v1";
 const NODES: u16 = 3;
@@ -112,6 +114,22 @@ impl DevDirectory {
         } else {
             setup.make()
         }
+    }
+
+    /// Gives a new cluster's client configuration a tenant key and a list of permanent fields.
+    pub(crate) fn add_privacy_settings(&self) -> anyhow::Result<()> {
+        let (config, key) = (self.path("client.toml"), self.path("tenant.key"));
+        if !key.exists() {
+            let tenant = Config::read(&config)?.tenant;
+            let secret =
+                candor_client::TenantKey::generate(&tenant, &mut fill_random)?.to_secret_text();
+            write_secret(&key, &secret)?;
+        }
+        let settings = "# Encrypts outputs and contents, and keys pseudonyms and hashes of prompts.\n\
+                        tenant_key_file = \"tenant.key\"\n\
+                        # Custom record fields that are permanent. All others are erasable.\n\
+                        permanent_fields = []\n";
+        Ok(fs::write(&config, fs::read_to_string(&config)? + settings)?)
     }
 
     /// Marks the cluster as initialized, so that later runs reopen it.

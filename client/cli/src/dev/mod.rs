@@ -213,6 +213,7 @@ async fn start_and_demo(
         let id = cluster.bootstrap().await?;
         let nodes = cluster.nodes().count();
         eprintln!("initialized cluster {id} with {nodes} nodes");
+        folder.add_privacy_settings()?;
         folder.mark_initialized()?;
     }
     // A reopened cluster must elect a leader first.

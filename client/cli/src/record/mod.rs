@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, bail};
-use candor_client::{ChangeOptions, Client, NewRecord, Recorded, Search};
-use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Body, Subject};
+use anyhow::Context as _;
+use candor_client::{ChangeOptions, NewRecord};
+use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use clap::{Args, Subcommand};
@@ -14,27 +13,29 @@ use serde_json::json;
 
 use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::error::Usage;
-use crate::common::output::{Lines, Output, write_file};
+use crate::common::output::{Output, write_file};
 use crate::common::session::{self, Connection};
 
+pub(crate) mod erase;
+mod find;
 mod import;
-mod table;
 
 /// Add, import, find and show records of decisions and models.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     Add(AddArgs),
-    Find(FindArgs),
-    Import(import::Arguments),
+    Find(find::Arguments),
+    Import(Box<import::Arguments>),
     Read(ReadArgs),
     Show(ShowArgs),
 }
 
 /// Add a record about a decision or a model.
 ///
-/// Fields stay in the ledger permanently, so use them only for identifiers, numbers and digests,
-/// never for free text. Attach prompts, responses and explanations as contents, which are
-/// encrypted, stored outside the ledger, and erasable.
+/// Fields of the record's schema, such as `model` and `prediction`, are permanent. `person` becomes
+/// a pseudonym. Features, free text and personal data become content, which is encrypted and can be
+/// erased, as do attached files. `permanent_fields` in the client configuration decides about other
+/// fields.
 #[derive(Args)]
 #[command(after_help = "\
 Example:
@@ -60,40 +61,6 @@ pub(crate) struct AddArgs {
     /// Attach a file as content with a role, such as `--content prompt=prompt.txt`. Repeatable.
     #[arg(long, value_name = "ROLE=FILE", value_parser = parse_pair)]
     content: Vec<(String, String)>,
-    #[command(flatten)]
-    connection: Connection,
-}
-
-/// Find records, newest first.
-#[derive(Args)]
-#[command(after_help = "\
-Example:
-  candor record find --model credit-risk --kind decision")]
-pub(crate) struct FindArgs {
-    /// Filter by decision ID.
-    #[arg(long, value_name = "ID")]
-    decision: Option<String>,
-    /// Filter by trace ID.
-    #[arg(long, value_name = "ID")]
-    trace: Option<String>,
-    /// Filter by the person concerned, using the identifier that was recorded.
-    #[arg(long, value_name = "ID")]
-    person: Option<String>,
-    /// Filter by model name.
-    #[arg(long, value_name = "NAME")]
-    model: Option<String>,
-    /// Filter by model version.
-    #[arg(long, requires = "model", value_name = "VERSION")]
-    model_version: Option<String>,
-    /// Filter by the actor that added the record.
-    #[arg(long)]
-    actor: Option<String>,
-    /// Filter by record kind.
-    #[arg(long)]
-    kind: Option<String>,
-    /// Maximum number of records to print.
-    #[arg(long, default_value_t = 50, value_name = "N")]
-    limit: usize,
     #[command(flatten)]
     connection: Connection,
 }
@@ -136,34 +103,10 @@ pub(crate) struct ShowArgs {
     connection: Connection,
 }
 
-/// Permanently erase a decision's contents or a cached output from all nodes.
-///
-/// The ledger entries and their proofs remain valid; only the stored bytes are removed. Older
-/// backups still contain them.
-#[derive(Args)]
-#[command(after_help = "\
-Example:
-  candor erase loan-17 --reason gdpr-17 --approver dpo")]
-pub(crate) struct EraseArgs {
-    /// Decision ID, or a subject. For a fingerprint, the most recent output is erased.
-    subject: String,
-    /// Erase only the contents with this role. Repeatable. Default: all contents.
-    #[arg(long)]
-    role: Vec<String>,
-    /// Reason as a single word, such as `gdpr-17`. It stays in the ledger permanently.
-    #[arg(long)]
-    reason: String,
-    /// Approver as a single word. It stays in the ledger permanently.
-    #[arg(long)]
-    approver: String,
-    #[command(flatten)]
-    connection: Connection,
-}
-
 pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Add(args) => add(args, output),
-        Command::Find(args) => find(args, output),
+        Command::Find(args) => find::run(args, output),
         Command::Import(args) => import::run(args, output),
         Command::Read(args) => read(args, output),
         Command::Show(args) => show(args, output),
@@ -178,8 +121,8 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         }
         Some(path) => session::read_text(path)?,
     };
-    let mut json: serde_json::Value =
-        serde_json::from_str(&text).map_err(|error| Usage(format!("--json: {error}")))?;
+    let mut json = candor_records::json::parse(text.trim_start_matches('\u{feff}'))
+        .map_err(|error| Usage(format!("--json: {error}")))?;
     let Some(fields) = json.as_object_mut() else {
         return Err(Usage("--json: expected a JSON object".to_owned()).into());
     };
@@ -207,8 +150,25 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     }
     let recorded = session::block_on(async {
         let client = args.connection.client()?;
-        Ok(client.add_record(record, ChangeOptions::default()).await?)
+        let recorded = client.add_record(record, ChangeOptions::default()).await?;
+        // The record is in the ledger, so a caller without the right to read it must not see a failure.
+        if args.kind == "model"
+            && let Ok(trail) = client.auditlog(&recorded.entry.subject.to_string()).await
+        {
+            let own = trail
+                .irregular_model_events()
+                .into_iter()
+                .filter(|(seq, _)| *seq == recorded.seq());
+            own.for_each(|(_, warning)| eprintln!("warning: {}", escaped(&warning)));
+        }
+        Ok(recorded)
     })?;
+    if args.schema.is_none() && !candor_records::is_known_kind(&args.kind) {
+        eprintln!(
+            "warning: {}",
+            candor_records::unknown_kind_warning(&args.kind)
+        );
+    }
     output.print(recorded_json(&recorded), || {
         format!(
             "recorded   {}\n{}",
@@ -216,76 +176,6 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
             recorded_text(&recorded)
         )
     })
-}
-
-fn find(args: &FindArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let search = Search {
-        decision: args.decision.clone(),
-        trace_id: args.trace.clone(),
-        person: args.person.clone(),
-        model: args.model.clone(),
-        model_version: args.model_version.clone(),
-        actor: args.actor.clone(),
-        kind: args.kind.clone(),
-    };
-    if search == Search::default() {
-        let filters = "--decision, --trace, --person, --model, --actor or --kind";
-        return Err(Usage(format!("pass at least one filter: {filters}")).into());
-    }
-    let (matches, more, size) = session::block_on(async {
-        let client = args.connection.client()?;
-        let mut page = client.find_records(&search).await?;
-        let size = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
-        let mut matches = std::mem::take(&mut page.entries);
-        while matches.len() <= args.limit
-            && let Some(next) = page.next.take()
-        {
-            page = client.find_more(&next).await?;
-            matches.append(&mut page.entries);
-        }
-        let more = matches.len() > args.limit || page.next.is_some();
-        matches.truncate(args.limit);
-        Ok((matches, more, size))
-    })?;
-    let entries: Result<Vec<serde_json::Value>, _> = matches
-        .iter()
-        .map(|recorded| serde_json::from_slice(&recorded.line))
-        .collect();
-    let size_text = size.map_or("no checkpoint yet".to_owned(), |size| {
-        format!("as of the checkpoint of {size} entries")
-    });
-    let fields = json!({ "entries": entries?, "more": more, "size": size.map(|size| size.0) });
-    output.print(fields, || {
-        let mut text = Lines::default();
-        for recorded in &matches {
-            text.push(format_match(recorded));
-        }
-        let suffix = if more {
-            "; more match, raise --limit to see them"
-        } else {
-            ""
-        };
-        text.push(format_args!("{} found, {size_text}{suffix}", matches.len()));
-        text.into_text()
-    })
-}
-
-/// Formats a search result: time, kind, subject, actor and sequence number.
-fn format_match(recorded: &Recorded) -> String {
-    let entry = &recorded.entry;
-    let kind = match &entry.body {
-        Body::RecordAdd(record) => record.kind.clone(),
-        _ => "result".to_owned(),
-    };
-    let time = entry.time.to_string();
-    let time = time.split('.').next().unwrap_or(&time);
-    format!(
-        "{time}Z {:<10} {}  by {}  entry {}",
-        escaped(&kind).to_string(),
-        escaped(&entry.subject.to_string()),
-        escaped(&entry.actor),
-        entry.seq
-    )
 }
 
 fn read(args: &ReadArgs, output: Output) -> anyhow::Result<ExitCode> {
@@ -315,6 +205,12 @@ fn show(args: &ShowArgs, output: Output) -> anyhow::Result<ExitCode> {
         let client = args.connection.client()?;
         Ok(client.story(&subject, args.contents).await?)
     })?;
+    if timeline.trail.entries.is_empty() && timeline.results.is_empty() {
+        anyhow::bail!(
+            "the ledger has no records about `{}`",
+            escaped(&subject.to_string())
+        );
+    }
     if let Some(path) = &args.evidence {
         write_file(path, timeline.trail.evidence(&[])?.render().as_bytes())?;
         eprintln!(
@@ -342,83 +238,6 @@ fn show(args: &ShowArgs, output: Output) -> anyhow::Result<ExitCode> {
         "contents": contents.collect::<Vec<_>>(),
     });
     output.print(fields, || timeline.to_string())
-}
-
-/// Runs `candor erase`.
-pub(crate) fn erase(args: &EraseArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let erased = session::block_on(async {
-        let client = args.connection.client()?;
-        let subject = match subject(&args.subject) {
-            Ok(subject) => subject,
-            Err(_) => client.subject(&args.subject).await?,
-        };
-        let mut erased = Vec::new();
-        for (description, digest) in to_erase(&client, &subject, &args.role).await? {
-            let options = ChangeOptions::default();
-            let recorded = client.erase(&subject, digest, &args.reason, &args.approver, options);
-            erased.push((description, digest, recorded.await?));
-        }
-        Ok(erased)
-    })?;
-    let fields = erased.iter().map(|(description, digest, recorded)| {
-        json!({ "what": description, "digest": TaggedDigest::sha3(*digest).to_string(),
-                "entry": recorded_json(recorded) })
-    });
-    let fields = json!({ "erased": fields.collect::<Vec<_>>() });
-    output.print(fields, || {
-        let mut text = Lines::default();
-        for (description, _, recorded) in &erased {
-            text.push(format_args!(
-                "erased     {description}\n{}",
-                recorded_text(recorded)
-            ));
-        }
-        text.into_text()
-    })
-}
-
-/// Returns a description and the SHA3-256 of each of the subject's values that is to be erased.
-async fn to_erase(
-    client: &Client,
-    subject: &Subject,
-    roles: &[String],
-) -> anyhow::Result<Vec<(String, [u8; 32])>> {
-    let trail = client.auditlog(&subject.to_string()).await?;
-    if let Some(hold) = trail.hold() {
-        bail!(
-            "`{subject}` has been under a legal hold since {} (entry {}), so its contents \
-                 cannot be erased; to lift the hold, run `candor record add {subject} --kind \
-                 hold --field action=lift --field approver=NAME`",
-            hold.entry.time,
-            hold.entry.seq
-        );
-    }
-    let mut targets = Vec::new();
-    for event in &trail.entries {
-        let Body::RecordAdd(record) = &event.entry.body else {
-            continue;
-        };
-        for (role, content) in &record.content {
-            // The encryption key is erased together with the last content that it protects.
-            if roles.is_empty() || roles.contains(role) {
-                let description = format!("{} of entry {}", escaped(role), event.entry.seq);
-                targets.push((description, content.digest));
-            }
-        }
-    }
-    if let Some((event, write)) = trail.newest_write() {
-        let description = format!("the output of entry {}", event.entry.seq);
-        targets.push((description, write.output_hash));
-    }
-    let is_erased = |digest: &[u8; 32]| {
-        let mut entries = trail.entries.iter();
-        entries.any(|event| matches!(&event.entry.body, Body::Erase(e) if e.digest == *digest))
-    };
-    targets.retain(|(_, digest)| !is_erased(digest));
-    if targets.is_empty() {
-        bail!("`{subject}` has nothing left to erase");
-    }
-    Ok(targets)
 }
 
 /// Parses a bare decision ID or a subject.

@@ -300,7 +300,7 @@ async fn after_quorum_loss_one_node_recovers_and_a_removed_one_is_rejected() {
     cluster.start(1).await.unwrap();
     wait_for_log(&cluster, 1, "was removed from this cluster").await;
     let busy = refused(&root, recover);
-    assert!(busy.contains("folder"), "{busy}");
+    assert!(busy.contains("another process is using"), "{busy}");
     write(&client, 30..40).await;
     cluster.stop_all().await.unwrap();
     audit_ledger(&root, "node-2", "policy.new");

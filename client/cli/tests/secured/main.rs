@@ -186,7 +186,7 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
     cluster.nodes[2] = None;
     cluster.configure(3, 4, 3);
     let refused = cluster.refused("config check node-3.toml");
-    assert!(refused.contains("not for `127.0.0.4`"), "{refused}");
+    assert!(refused.contains("advertised host `127.0.0.4`"), "{refused}");
     cluster.run("certs client 127.0.0.4");
     let config = fs::read_to_string(cluster.config(3)).unwrap();
     fs::write(cluster.config(3), config.replace("3/node.", "4/client.")).unwrap();

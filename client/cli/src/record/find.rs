@@ -1,0 +1,212 @@
+//! `candor record find`.
+
+use std::cmp::Reverse;
+use std::process::ExitCode;
+
+use candor_client::{Client, Recorded, Search};
+use candor_ledger::canonical::Value;
+use candor_ledger::entry::{Body, Subject};
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::TreeSize;
+use candor_ledger::time::Micros;
+use candor_records::parse_timestamp;
+use clap::Args;
+use serde_json::json;
+
+use crate::common::error::Usage;
+use crate::common::output::{Lines, Output};
+use crate::common::session::{self, Connection};
+
+/// The nodes have no index by time, so a time range alone searches these kinds.
+const KINDS: [&str; 9] = [
+    "access",
+    "agent",
+    "decision",
+    "hold",
+    "inference",
+    "model",
+    "outcome",
+    "review",
+    "tool",
+];
+
+/// Find records, newest first.
+#[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor record find --model credit-risk --from 2026-05-01 --to 2026-05-31")]
+pub(crate) struct Arguments {
+    /// Filter by decision ID.
+    #[arg(long, value_name = "ID")]
+    decision: Option<String>,
+    /// Filter by trace ID.
+    #[arg(long, value_name = "ID")]
+    trace: Option<String>,
+    /// Filter by the person concerned, using the identifier that was recorded.
+    #[arg(long, value_name = "ID")]
+    person: Option<String>,
+    /// Filter by model name.
+    #[arg(long, value_name = "NAME")]
+    model: Option<String>,
+    /// Filter by model version.
+    #[arg(long, requires = "model", value_name = "VERSION")]
+    model_version: Option<String>,
+    /// Filter by the actor that added the record.
+    #[arg(long)]
+    actor: Option<String>,
+    /// Filter by record kind.
+    #[arg(long)]
+    kind: Option<String>,
+    /// Only records that occurred at or after this time, such as 2026-05-14 or 2026-05-14T10:00:00Z.
+    /// Records without the field `occurred` go by the time of their entry.
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
+    from: Option<Micros>,
+    /// Only records that occurred at or before this time. A date includes that whole day, in UTC.
+    #[arg(long, value_name = "TIME", value_parser = parse_end)]
+    to: Option<Micros>,
+    /// Maximum number of records to print.
+    #[arg(long, default_value_t = 50, value_name = "N")]
+    limit: usize,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    let searches = args.searches()?;
+    let (mut matches, mut size) = (Vec::new(), None);
+    session::block_on(async {
+        let client = args.connection.client()?;
+        for search in &searches {
+            let covered = args.collect(&client, search, &mut matches).await?;
+            size = size.or(covered);
+        }
+        Ok(())
+    })?;
+    matches.sort_by_key(|recorded| Reverse(recorded.seq()));
+    let more = matches.len() > args.limit;
+    matches.truncate(args.limit);
+    let entries: Result<Vec<serde_json::Value>, _> = matches
+        .iter()
+        .map(|recorded| serde_json::from_slice(&recorded.line))
+        .collect();
+    let size_text = size.map_or("no checkpoint yet".to_owned(), |size| {
+        format!("as of the checkpoint of {size} entries")
+    });
+    let fields = json!({ "entries": entries?, "more": more, "size": size.map(|size| size.0) });
+    output.print(fields, || {
+        let mut text = Lines::default();
+        for recorded in &matches {
+            text.push(format_match(recorded));
+        }
+        let suffix = if more {
+            "; more match, raise --limit to see them"
+        } else {
+            ""
+        };
+        text.push(format_args!("{} found, {size_text}{suffix}", matches.len()));
+        text.into_text()
+    })
+}
+
+impl Arguments {
+    fn searches(&self) -> anyhow::Result<Vec<Search>> {
+        let decision = self
+            .decision
+            .as_deref()
+            .map(|id| match candor_records::parse_subject(id) {
+                Ok(Subject::Decision(id)) => id,
+                _ => id.to_owned(),
+            });
+        let search = Search {
+            decision,
+            trace_id: self.trace.clone(),
+            person: self.person.clone(),
+            model: self.model.clone(),
+            model_version: self.model_version.clone(),
+            actor: self.actor.clone(),
+            kind: self.kind.clone(),
+        };
+        if search != Search::default() {
+            return Ok(vec![search]);
+        }
+        if self.from.or(self.to).is_none() {
+            let filters = "--decision, --trace, --person, --model, --actor, --kind, --from or --to";
+            return Err(Usage(format!("pass at least one filter: {filters}")).into());
+        }
+        Ok(KINDS
+            .map(|kind| Search {
+                kind: Some(kind.to_owned()),
+                ..Search::default()
+            })
+            .into())
+    }
+
+    /// Adds matches until there is one more than the limit, and returns the checkpoint's size.
+    async fn collect(
+        &self,
+        client: &Client,
+        search: &Search,
+        matches: &mut Vec<Recorded>,
+    ) -> anyhow::Result<Option<TreeSize>> {
+        let range = self.from.unwrap_or(Micros(0))..=self.to.unwrap_or(Micros(u64::MAX));
+        let enough = matches.len().saturating_add(self.limit);
+        let mut page = client.find_records(search).await?;
+        let size = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
+        loop {
+            matches.extend(
+                page.entries
+                    .into_iter()
+                    .filter(|recorded| range.contains(&time_of(recorded))),
+            );
+            match page.next.filter(|_| matches.len() <= enough) {
+                Some(next) => page = client.find_more(&next).await?,
+                None => return Ok(size),
+            }
+        }
+    }
+}
+
+fn parse_end(text: &str) -> Result<Micros, String> {
+    let is_date = !text.contains(':') && text.contains(['-', '/']);
+    Ok(Micros(
+        parse_timestamp(text)?.0 + if is_date { 86_399_999_999 } else { 0 },
+    ))
+}
+
+fn field(recorded: &Recorded, name: &str) -> Option<String> {
+    let Body::RecordAdd(record) = &recorded.entry.body else {
+        return None;
+    };
+    Some(match record.record.get(name)? {
+        Value::Str(text) => text.clone(),
+        other => other.to_text(),
+    })
+}
+
+fn time_of(recorded: &Recorded) -> Micros {
+    let occurred = field(recorded, "occurred").and_then(|time| parse_timestamp(&time).ok());
+    occurred.unwrap_or(recorded.entry.time)
+}
+
+fn format_match(recorded: &Recorded) -> String {
+    let entry = &recorded.entry;
+    let kind = match &entry.body {
+        Body::RecordAdd(record) => record.kind.as_str(),
+        _ => "result",
+    };
+    let time = time_of(recorded).to_string();
+    let time = time.split('.').next().unwrap_or(&time);
+    let details = ["model", "prediction"]
+        .map(|name| field(recorded, name).map(|value| format!("  {name}={value}")));
+    let line = format!(
+        "{time}Z {kind:<10} {}{}",
+        entry.subject,
+        details.into_iter().flatten().collect::<String>()
+    );
+    format!(
+        "{}  by {}  entry {}",
+        escaped(&line),
+        escaped(&entry.actor),
+        entry.seq
+    )
+}

@@ -1,0 +1,135 @@
+//! Opens the files of an import, and makes the first of its two passes over them.
+
+use std::fs::File;
+use std::io;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, anyhow, bail};
+use candor_ledger::escape::escaped;
+use candor_records::file::{Container, FILE_BYTES_MAX, Layout, Row, RowReader};
+use candor_records::{MappedRow, Mapper, Mapping};
+
+/// A file whose structure is valid, and whose column formats are known.
+pub(super) struct Input {
+    pub(super) name: String,
+    pub(super) rows: u64,
+    pub(super) layout: Layout,
+    mapper: Mapper,
+    path: PathBuf,
+    /// The copy of a pipe, or of converted Parquet. Other files are reopened, because an import can
+    /// have more files than a process may keep open.
+    copy: Option<RowReader>,
+}
+
+impl Input {
+    pub(super) fn scan_all(paths: &[PathBuf], mapping: &Mapping) -> anyhow::Result<Vec<Self>> {
+        let scan = |path: &PathBuf| {
+            Self::scan(path, mapping).with_context(|| format!("cannot import `{}`", path.display()))
+        };
+        paths.iter().map(scan).collect()
+    }
+
+    fn scan(path: &Path, mapping: &Mapping) -> anyhow::Result<Self> {
+        let (reader, is_copy) = open(path)?;
+        let header_finder = Mapper::new(mapping).map_err(|error| anyhow!(error))?;
+        let mut mapper = Mapper::new(mapping).map_err(|error| anyhow!(error))?;
+        let (mut rows, mut layout) = (0, Layout::default());
+        reader.read(&header_finder, &mut |row, detected| {
+            rows += 1;
+            layout = detected;
+            row.columns
+                .iter()
+                .for_each(|columns| mapper.observe(columns));
+            ControlFlow::Continue(())
+        })?;
+        if layout.separator.is_some_and(|separator| separator != b',') {
+            mapper.expect_either_decimal_mark();
+        }
+        if rows > 0 {
+            mapper.check().map_err(|error| anyhow!(error))?;
+        }
+        let name = escaped(&path.display().to_string()).to_string();
+        Ok(Self {
+            name,
+            rows,
+            layout,
+            mapper,
+            path: path.to_owned(),
+            copy: is_copy.then_some(reader),
+        })
+    }
+
+    /// Makes the second pass. `visit` gets each row with its records, or with why it has none.
+    pub(super) fn each_row(
+        &self,
+        mut visit: impl FnMut(Row, Result<MappedRow, String>) -> ControlFlow<()>,
+    ) -> anyhow::Result<()> {
+        let context = || format!("cannot import `{}`", self.name);
+        let reopened;
+        let reader = if let Some(copy) = &self.copy {
+            copy
+        } else {
+            reopened = open(&self.path).with_context(context)?.0;
+            &reopened
+        };
+        let read = reader.read(&self.mapper, &mut |row, _| {
+            let mapped = row
+                .columns
+                .clone()
+                .and_then(|columns| self.mapper.map(columns));
+            visit(row, mapped)
+        });
+        read.with_context(context)
+    }
+}
+
+/// Returns a reader, and whether it reads a temporary copy.
+fn open(path: &Path) -> anyhow::Result<(RowReader, bool)> {
+    let (file, is_copy) = match path.to_str() {
+        Some("-") => (copy_of(io::stdin())?, true),
+        _ => match File::open(path)? {
+            file if file.metadata()?.is_file() => (file, false),
+            pipe => (copy_of(pipe)?, true),
+        },
+    };
+    match Container::of(&file)? {
+        Container::Parquet => Ok((RowReader::open(parquet_to_json(file)?)?, true)),
+        _ => Ok((RowReader::open(file)?, is_copy)),
+    }
+}
+
+/// The copy has no name, so it disappears with this process however that ends.
+fn copy_of(source: impl io::Read) -> io::Result<File> {
+    let mut copy = tempfile::tempfile()?;
+    io::copy(&mut source.take(FILE_BYTES_MAX + 1), &mut copy)?;
+    Ok(copy)
+}
+
+/// Parquet is decoded by the console, which has that large library already.
+fn parquet_to_json(file: File) -> anyhow::Result<File> {
+    let beside = std::env::current_exe()?.with_file_name("candor-console");
+    let program = if beside.is_file() {
+        beside
+    } else {
+        "candor-console".into()
+    };
+    let mut child = Command::new(program)
+        .arg("parquet-to-json")
+        .stdin(file)
+        .stdout(Stdio::piped())
+        .spawn()
+        .context("Parquet files need the program `candor-console`: install it, or export the table as CSV")?;
+    let copy = copy_of(
+        child
+            .stdout
+            .take()
+            .context("no output from `candor-console`")?,
+    )?;
+    // A copy that is too large has closed the pipe. The reader reports its size.
+    if !child.wait()?.success() && copy.metadata()?.len() <= FILE_BYTES_MAX {
+        bail!("it is not a valid Parquet file");
+    }
+    Ok(copy)
+}
