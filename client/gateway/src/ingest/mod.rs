@@ -139,6 +139,8 @@ fn reply(result: Result<Ingested, ApiError>) -> Response {
 fn objects(body: &[u8]) -> Result<Vec<Map<String, Value>>, String> {
     let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
     let mut objects = Vec::new();
+    // A float would round long ids.
+    let text = candor_records::json::quote_long_numbers(&text);
     for value in serde_json::Deserializer::from_str(&text).into_iter::<Value>() {
         let items = match value.map_err(|error| format!("invalid JSON: {error}"))? {
             Value::Array(items) => items,

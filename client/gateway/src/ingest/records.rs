@@ -1,6 +1,7 @@
 //! Converts the JSON objects that log shippers such as Fluent Bit send.
 
-use candor_records::{Spelled, Spelling, names_subject, names_time};
+use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
+use candor_records::{Mapper, Mapping, is_subject_column, is_time_column};
 use serde_json::{Map, Value, json};
 
 use super::{Ingested, content, digest, objects, subject_of};
@@ -26,35 +27,22 @@ fn record(line: Map<String, Value>) -> PendingRecord {
     // duplicate.
     let has_time = |line: &Map<String, Value>| {
         let mut names = line.keys();
-        names.any(|name| name != READ_TIME_FIELD && names_time(name))
+        names.any(|name| name != READ_TIME_FIELD && is_time_column(name))
     };
     if line.contains_key(READ_TIME_FIELD) && has_time(&line) {
         line.remove(READ_TIME_FIELD);
     }
     let text = Value::Object(line.clone()).to_string();
     let id = digest(&text);
-    let is_record = line.keys().any(|name| names_subject(name));
+    let is_record = line.keys().any(|name| is_subject_column(name));
     if !is_record {
         let trace = line.get("trace_id").and_then(Value::as_str);
         let subject = trace.map_or_else(|| subject_of(&id), str::to_owned);
         line.insert("decision".to_owned(), subject.into());
     }
     let kind = if is_record { "decision" } else { "log" };
-    match candor_records::read(line, kind, &Spelling::default()) {
-        Ok(Spelled {
-            subject,
-            kind,
-            mut record,
-        }) => {
-            record.insert("capture".to_owned(), "shipped".into());
-            record.insert("source_id".to_owned(), id.into());
-            PendingRecord {
-                subject: subject.to_string(),
-                kind,
-                record: Value::Object(record).to_string(),
-                contents: Vec::new(),
-            }
-        }
+    match map(line, kind, &id) {
+        Ok(record) => record,
         // The sender cannot correct the line, so store it unchanged as a dead letter.
         Err(error) => PendingRecord {
             record: json!({ "capture": "shipped", "problem": error, "source_id": id }).to_string(),
@@ -63,6 +51,34 @@ fn record(line: Map<String, Value>) -> PendingRecord {
             contents: vec![content("original", &text)],
         },
     }
+}
+
+/// Maps a line as an import would, so that fields outside the schema are erasable.
+fn map(line: Map<String, Value>, kind: &str, id: &str) -> Result<PendingRecord, String> {
+    let mut mapping = Mapping::default();
+    mapping.kind = Some(kind.to_owned());
+    // The mapper expects numbers in the form that the ledger stores.
+    let Value::Object(line) = candor_records::json::parse(&Value::Object(line).to_string())? else {
+        return Err("not a JSON object".to_owned());
+    };
+    let row = Mapper::map_one(&mapping, line.into_iter().collect())?;
+    let mut record = row
+        .records
+        .into_iter()
+        .next()
+        .ok_or("the line has no record")?;
+    PrivacyPolicy::default().apply(&record.kind, &mut record.fields);
+    let (mut fields, erasable) = (record.fields.permanent, record.fields.erasable);
+    fields.insert("capture".to_owned(), "shipped".into());
+    fields.insert("source_id".to_owned(), id.into());
+    let erasable = (!erasable.is_empty())
+        .then(|| content(ERASABLE_FIELDS_ROLE, &Value::Object(erasable).to_string()));
+    Ok(PendingRecord {
+        subject: record.subject.to_string(),
+        kind: record.kind,
+        record: Value::Object(fields).to_string(),
+        contents: erasable.into_iter().collect(),
+    })
 }
 
 /// Parses the JSON in the `log` field, where Fluent Bit leaves it if no parser is configured.
