@@ -50,6 +50,9 @@ pub(crate) enum Command {
     },
     /// Verify the replica against the ledger's signed checkpoint and the ledger's rules.
     Check,
+    /// Convert the Parquet file on standard input to JSON lines. `candor record import` runs this.
+    #[command(hide = true)]
+    ParquetToJson,
     /// Run a read-only SQL query.
     ///
     /// The `entries` table has all ledger entries. The views `agents`, `calls`, `decisions`,

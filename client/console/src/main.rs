@@ -21,6 +21,7 @@ use tokio::net::TcpListener;
 
 mod args;
 mod bucket;
+mod parquet_rows;
 mod replica;
 mod reports;
 mod retention;
@@ -68,6 +69,7 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
 
 async fn run(arguments: Arguments) -> anyhow::Result<()> {
     let static_output = match &arguments.command {
+        Command::ParquetToJson => return parquet_rows::print(),
         Command::Query { name: None, .. } => Some(saved::list()),
         Command::Retention(RetentionCommand::Example) => {
             Some(retention::EXAMPLE.trim_end().to_owned())
@@ -110,6 +112,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             eprintln!("wrote `{}`: open it in a browser", out.display());
             Ok(())
         }
+        Command::ParquetToJson => unreachable!("it needs no replica, and has returned above"),
         Command::Retention(command) => run_retention(&replica, folder, command).await,
         Command::Sql { sql, args } => run_query(&replica, &sql, args).await,
         Command::Query { name, args } => {

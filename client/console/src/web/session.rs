@@ -112,7 +112,8 @@ pub(super) async fn client(console: &Console, token: &str) -> anyhow::Result<Cli
         checkpoint_file: None,
         ..user_config
     };
-    let builder = ClientBuilder::from(user_config);
+    let builder = ClientBuilder::from(user_config)
+        .privacy_policy(candor_client::read_privacy_policy(config)?);
     let client = match Connection::read(config)?.tls {
         Some(files) => builder.tls(files).build()?,
         None => builder.build()?,
