@@ -28,6 +28,7 @@ use crate::results::{AuditTrail, Recorded, SearchPage, Value};
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct Connection {
     settings: Config,
+    privacy: candor_client::PrivacyPolicy,
     tls: Option<TlsFiles>,
     is_async: bool,
     client: PerProcess<Client>,
@@ -50,6 +51,8 @@ impl Connection {
         let mut settings = Config::read(&path).map_err(|error| raise(error.into()))?;
         let connection = candor_client::Connection::read(&path);
         let tls = connection.map_err(|error| raise(error.into()))?.tls;
+        let privacy =
+            candor_client::read_privacy_policy(&path).map_err(|error| raise(error.into()))?;
         if let Some(endpoint) = endpoint {
             settings.endpoints.retain(|other| *other != endpoint);
             settings.endpoints.insert(0, endpoint);
@@ -65,6 +68,7 @@ impl Connection {
         }
         let connection = Self {
             settings,
+            privacy,
             tls,
             is_async,
             client: PerProcess::new(),
@@ -239,6 +243,32 @@ impl Connection {
             Ok(Recorded::from(erased.await?))
         })
     }
+
+    /// Returns the erasure entries, and the subject, reason and description of what remains.
+    fn erase_person<'py>(
+        &self,
+        py: Python<'py>,
+        person: String,
+        reason: String,
+        approver: String,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let erasure = client.erase_person(&person, &reason, &approver).await?;
+            let erased = erasure
+                .erased
+                .into_iter()
+                .map(|value| Recorded::from(value.recorded));
+            let remaining = erasure.remaining.into_iter();
+            let remaining = remaining.map(|item| {
+                (
+                    item.subject.to_string(),
+                    item.reason.as_str(),
+                    item.description,
+                )
+            });
+            Ok((erased.collect::<Vec<_>>(), remaining.collect::<Vec<_>>()))
+        })
+    }
 }
 
 impl Connection {
@@ -253,7 +283,9 @@ impl Connection {
                     .try_fill_bytes(bytes)
                     .expect("invariant: the OS provides random bytes");
             });
-            let mut builder = ClientBuilder::from(self.settings.clone()).environment(environment);
+            let mut builder = ClientBuilder::from(self.settings.clone())
+                .privacy_policy(self.privacy.clone())
+                .environment(environment);
             if let Some(files) = &self.tls {
                 builder = builder.tls(files.clone());
             }

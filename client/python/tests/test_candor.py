@@ -133,6 +133,11 @@ class Records(unittest.TestCase):
         self.client.erase(self.decision, digest, reason="gdpr-17", approver="dpo")
         with self.assertRaises(candor.CandorError):
             self.client.read(match.seq, "prompt")
+        self.assertIn("two words", str(self.client.read(match.seq, "texts")))
+        erasure = self.client.erase_person(person, reason="gdpr-17", approver="dpo")
+        self.assertEqual([item.reason for item in erasure.remaining], ["permanent"])
+        with self.assertRaises(candor.CandorError):
+            self.client.read(match.seq, "texts")
 
     def test_an_invalid_record_is_reported_and_the_others_are_added(self) -> None:
         good = candor.Record(self.decision, {"model": "m"})

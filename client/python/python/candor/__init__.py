@@ -15,6 +15,7 @@
 from candor._buffered import BufferedClient, SpoolStatus
 from candor._candor import AuditTrail, Fields, Recorded
 from candor._client import AsyncClient, Client
+from candor._erasure import Erasure, Remaining
 from candor._logger import AIAuditLogger, AuditEntry
 from candor._requests import HARDWARE_UNDISCLOSED, Record, request_fields
 from candor.errors import (
@@ -43,6 +44,7 @@ __all__ = [
     "Client",
     "ConfigError",
     "Conflict",
+    "Erasure",
     "FieldError",
     "Fields",
     "Misbehaviour",
@@ -54,6 +56,7 @@ __all__ = [
     "SpoolError",
     "SpoolFull",
     "SpoolStatus",
+    "Remaining",
     "Unavailable",
     "Unproven",
     "request_fields",

@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from candor._aliases import keyword_alias
 from candor._candor import AuditTrail, Connection, Recorded, SearchPage
+from candor._erasure import Erasure, to_erasure
 from candor._requests import (
     FieldsLike,
     Identifier,
@@ -180,6 +181,13 @@ class Client(_Base):
         call = self._connection.erase(subject, digest, reason, approver)
         return cast(Recorded, call)
 
+    def erase_person(self, person: Identifier, *, reason: str, approver: str) -> Erasure:
+        """Erases the contents of every decision about a person, and their calls' cached outputs.
+
+        A legal hold raises no error: check `Erasure.is_blocked`.
+        """
+        return to_erasure(self._connection.erase_person(_to_person(person), reason, approver))
+
 
 class AsyncClient(_Base):
     """The `asyncio` version of `Client`. Its calls can run concurrently and be cancelled."""
@@ -258,6 +266,18 @@ class AsyncClient(_Base):
         """See `Client.erase`."""
         call = self._connection.erase(subject, digest, reason, approver)
         return cast(Recorded, await call)
+
+    async def erase_person(self, person: Identifier, *, reason: str, approver: str) -> Erasure:
+        """See `Client.erase_person`."""
+        return to_erasure(await self._connection.erase_person(_to_person(person), reason, approver))
+
+
+def _to_person(person: Identifier) -> str:
+    """Converts the ID of a person, which must not be missing."""
+    converted = to_identifier(person, "person")
+    if converted is None:
+        raise invalid("person", "is a missing value")
+    return converted
 
 
 def _to_identifiers(*values: Identifier | None) -> list[str | None]:

@@ -43,8 +43,8 @@ class Record:
     subject: Identifier
     """A decision ID, or `model:<name>/<version>`."""
     fields: Mapping[str, Any]
-    """The record's permanent fields: identifiers, numbers, booleans, and lists and dicts of them.
-    A string of several words is stored as erasable content instead."""
+    """The record's fields. Those of the schema are permanent; free text and personal data are
+    stored as erasable content instead."""
     kind: str = "decision"
     """`inference`, `decision`, `tool`, `review`, `outcome`, `model`, `access`, or your own."""
     schema: str | None = None
