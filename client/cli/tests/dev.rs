@@ -320,22 +320,20 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     };
     let plain = "she may leave the house";
     fs::write(folder.join("output"), plain).unwrap();
-    let generated =
-        run("keys generate --purpose tenant --tenant acme --out .candor-dev/tenant.key");
-    assert!(generated.status.success(), "{}", output_text(&generated));
-    let settings = read(folder, ".candor-dev/client.toml") + "tenant_key_file = \"tenant.key\"\n";
-    fs::write(folder.join(".candor-dev/keyed.toml"), settings).unwrap();
-    let keyed = "--config .candor-dev/keyed.toml";
-    let set = run(&format!(
+    let settings = read(folder, ".candor-dev/client.toml");
+    let keyless = settings.replace("tenant_key_file = \"tenant.key\"\n", "");
+    assert_ne!(keyless, settings);
+    fs::write(folder.join(".candor-dev/keyless.toml"), keyless).unwrap();
+    let set = run(
         "set output --model-name m --model-version 1 --prompt may-she? --hardware-class c \
-         --decision D-1 --output json {keyed}"
-    ));
+         --decision D-1 --output json",
+    );
     assert!(set.status.success(), "{}", output_text(&set));
     let set: serde_json::Value = serde_json::from_slice(&set.stdout).unwrap();
     let fingerprint = set["fingerprint"].as_str().unwrap();
 
     // The evidence contains ciphertext. Plaintext goes to a separate file, and only on request.
-    let command = format!("evidence {fingerprint} --value {keyed}");
+    let command = format!("evidence {fingerprint} --value");
     let evidence = run(&format!(
         "{command} --output evidence.json --plain-text opened"
     ));
@@ -353,7 +351,9 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     let verified = installed.auditor(folder).args(verify.split(' ')).output();
     let verified = verified.unwrap();
     assert!(verified.status.success(), "{}", output_text(&verified));
-    let without = run(&format!("evidence {fingerprint} --value --plain-text more"));
+    let without = run(&format!(
+        "{command} --plain-text more --config .candor-dev/keyless.toml"
+    ));
     assert_eq!(without.status.code(), Some(2), "{}", output_text(&without));
 
     // A decision's cached results are found by its ID.

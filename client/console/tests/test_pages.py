@@ -457,7 +457,10 @@ class Pages(unittest.TestCase):
         output = run(*erase)
         self.assertIn("records erased: 2; skipped because of a legal hold: 1", output)
         self.assertRegex(output, r"removed the first \d+ entries from this replica")
-        for at, expected in ((0, "with the approval of dpo; reason: retention:short"), (1, "Nobody needs")):
+        for at, expected in (
+            (0, "with the approval of dpo; reason: retention:short"),
+            (1, "Nobody needs"),
+        ):
             self.assertIn(expected, run(CANDOR, "record", "show", f"{case}-{at}", "--contents"))
         self.assertRegex(run(*console, "check"), r"excluding the first \d+")
         run(CANDOR, "record", "add", f"{case}-1", *hold, "action=lift")

@@ -10,9 +10,8 @@ use candor_client::Config;
 use candor_local::{Cluster, Setup};
 use serde::{Deserialize, Serialize};
 
-use crate::common::session;
-
 use crate::common::secrets::{fill_random, write_secret};
+use crate::common::session;
 
 const MARKER: &str = "dev.json";
 const FORMAT: &str = "candor.dev.v1";
