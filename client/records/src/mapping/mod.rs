@@ -19,4 +19,5 @@ pub use record::{MappedRecord, MappedRow, Source};
 /// A row's columns, in the order of the file. A name can occur more than once.
 pub type Columns = Vec<(String, serde_json::Value)>;
 
+#[cfg(feature = "files")]
 pub(crate) use path::resolve;
