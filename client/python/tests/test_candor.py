@@ -161,7 +161,10 @@ class Records(unittest.TestCase):
         (match,) = self.client.find(trace_id=self.decision)
         self.assertEqual(match.subject, f"decision:{logged.decision_id}")
         record = match.entry["body"]["record"]
-        self.assertEqual((record["input_hash"], record["risk"]), (logged.input_hash, "high"))
+        self.assertEqual(record["risk"], "high")
+        # The client has a tenant key, so the ledger cannot confirm a guess of the input.
+        self.assertRegex(record["input_hash"], "^hmac-sha3-256:")
+        self.assertNotIn(logged.input_hash, record["input_hash"])
         self.assertIn("120.5", self.client.read(match.seq, "input"))
 
 
