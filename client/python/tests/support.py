@@ -36,10 +36,10 @@ class Proxy:
         self.config = directory / "client.toml"
         self.config.write_text(text)
 
-    def restore(self) -> None:
-        """Ends all faults, and closes the connections that they have affected."""
+    def restore(self, lose_responses_to: bytes | None = None) -> None:
+        """Closes the connections that faults have affected, and ends all faults but the given."""
         self._disconnect(self._sockets)
-        self.is_down, self.lose_responses_to, self._is_mute = False, None, False
+        self.is_down, self.lose_responses_to, self._is_mute = False, lose_responses_to, False
 
     def close(self) -> None:
         self._disconnect(self._listeners)

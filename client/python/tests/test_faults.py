@@ -51,6 +51,9 @@ class Buffered(ClusterTest):
         deadline = time.monotonic() + TIMEOUT_S
         while not self.find(model=self.name):
             self.assertLess(time.monotonic(), deadline)
+            # The lost response may have been a refusal, so let the service try again.
+            time.sleep(2)
+            proxy.restore(lose_responses_to=self.name.encode())
         killed.kill()
         killed.wait()
 
@@ -116,7 +119,8 @@ class Buffered(ClusterTest):
         self.assertRaisesRegex(candor.SpoolError, "closed", buffer.add, "d", {"model": "m"})
 
         other = self.directory / "other.toml"
-        other.write_text(proxy.config.read_text().replace(f'"{client.tenant}"', '"other"'))
+        settings = proxy.config.read_text().replace("tenant_key_file", "# tenant_key_file")
+        other.write_text(settings.replace(f'"{client.tenant}"', '"other"'))
         with self.assertRaisesRegex(candor.ConfigError, "different ledger or tenant"):
             candor.BufferedClient(self.spool, client=candor.Client(config=other))
 
@@ -164,8 +168,7 @@ class Retries(ClusterTest):
 
         deadline = time.monotonic() + TIMEOUT_S
         while not (first := self.find(model=self.name)):
-            proxy.restore()
-            proxy.lose_responses_to = self.name.encode()
+            proxy.restore(lose_responses_to=self.name.encode())
             self.assertIsNone(log(1))
             self.assertLess(time.monotonic(), deadline)
         proxy.is_down = True
