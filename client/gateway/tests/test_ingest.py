@@ -66,7 +66,7 @@ class Ingest(SenderTest):
 
     def test_lines_that_a_log_shipper_sends_twice(self) -> None:
         lines = [
-            {"date": time.time(), "decisionId": self.run_id, "modelId": "small", "n": number}
+            {"date": time.time(), "decisionId": self.run_id, "modelId": "small", "step": number}
             for number in range(COUNT)
         ]
         restart = self.restart_soon()
@@ -76,7 +76,7 @@ class Ingest(SenderTest):
             for _ in range(2):
                 self.post("ingest/records", body)
         restart.join()
-        self.assert_each_recorded_once("n")
+        self.assert_each_recorded_once("step")
 
     def post(self, path: str, body: str) -> None:
         """Posts `body`, retrying until the gateway is reachable."""

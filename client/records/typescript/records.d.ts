@@ -252,6 +252,8 @@ export interface InferenceRecord {
   agent?: Json;
   /** Hash of the API key, as the reporting proxy states it. */
   apiKeyId?: Json;
+  /** Id of the call, as the reporting proxy states it. */
+  callId?: Json;
   /** How the record was captured. */
   capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
   /** The caller's classification, from `x-candor-class`. */
