@@ -427,7 +427,7 @@ class Pages(unittest.TestCase):
         run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
         text = config.read_text().replace('"acme"', f'"{tenant}"')
         text = re.sub("token_file.*", f'token_file = "{token}"', text)
-        text = re.sub("(checkpoint_file|misbehaviour_dir).*", "", text)
+        text = re.sub("(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", text)
         own.write_text(text.replace('"policy"', f'"{config.parent}/policy"'))
         patched_config = mock.patch.dict(os.environ, CANDOR_CONFIG=str(own))
         patched_config.start()
