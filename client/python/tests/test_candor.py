@@ -167,6 +167,19 @@ class Records(unittest.TestCase):
         self.assertNotIn(logged.input_hash, record["input_hash"])
         self.assertIn("120.5", self.client.read(match.seq, "input"))
 
+    def test_without_a_tenant_key_the_logger_records_the_hash_that_it_returns(self) -> None:
+        config = Path(os.environ["CANDOR_CONFIG"])
+        with tempfile.NamedTemporaryFile("w", dir=config.parent) as keyless:
+            keyless.write(config.read_text().replace("tenant_key_file", "# tenant_key_file"))
+            keyless.flush()
+            client = candor.Client(config=keyless.name)
+        logger = candor.AIAuditLogger("fraud-detector", "2.1.0", client=client)
+        logged = logger.log_decision(self.decision, {"amount": 120.5}, "fraud", 0.87, 12.5)
+        # The logger does not wait for a seal. This call does, so the search sees both.
+        client.add(self.decision, {"model": "m"})
+        (match,) = client.find(trace_id=self.decision)
+        self.assertEqual(match.entry["body"]["record"]["input_hash"], logged.input_hash)
+
 
 class Processes(unittest.TestCase):
     """One client shared by several processes."""
