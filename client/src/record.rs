@@ -36,6 +36,7 @@ use crate::verify::{operation, tagged};
 mod conceal;
 pub(crate) mod deduplicate;
 pub(crate) mod erase;
+mod reserved;
 mod schema;
 
 /// Maximum records per call. Larger batches are split.

@@ -167,15 +167,19 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
         .iter()
         .flat_map(|right| {
             let name = right.as_str();
+            let is_reserved = *right == Right::Anchor;
+            let tenant = if is_reserved { "_anchor" } else { "acme" };
             [
-                token_line(name, "acme", name, &[*right]),
-                name_line(name, "acme", name, &[*right]),
+                token_line(name, tenant, name, &[*right]),
+                name_line(name, tenant, name, &[*right]),
             ]
         })
         .collect();
-    let all = token_line("expired", "acme", "a", &Right::ALL);
+    let mut ordinary = Right::ALL.to_vec();
+    ordinary.retain(|right| *right != Right::Anchor);
+    let all = token_line("expired", "acme", "a", &ordinary);
     lines += &all.replace('\n', " until=2026-01-01\n");
-    let with_revoked = lines.clone() + &token_line("revoked", "acme", "a", &Right::ALL);
+    let with_revoked = lines.clone() + &token_line("revoked", "acme", "a", &ordinary);
     let tokens = Tokens::parse(&with_revoked).unwrap();
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let env = RealEnv::open(folder.path().join("node")).unwrap();

@@ -2,7 +2,7 @@
 //! shows it.
 
 use super::principal::Right::{
-    self, Append, Audit, AuditAll, Backup, Metrics, Operate, Read, Write,
+    self, Anchor, Append, Audit, AuditAll, Backup, Metrics, Operate, Read, Write,
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
@@ -18,26 +18,29 @@ pub const CALLS: [(&str, &[Right]); 44] = [
     ("/candor.cache.v1.CacheService/supersede_model", &[Write]),
     (
         "/candor.record.v1.RecordService/batch_add",
-        &[Append, Write],
+        &[Append, Write, Anchor],
     ),
-    ("/candor.record.v1.RecordService/find", &[Read, Audit]),
+    (
+        "/candor.record.v1.RecordService/find",
+        &[Read, Audit, Anchor],
+    ),
     (
         "/candor.record.v1.RecordService/read_content",
-        &[Read, Audit],
+        &[Read, Audit, AuditAll, Anchor],
     ),
     ("/candor.record.v1.RecordService/erase", &[Write]),
     ("/candor.audit.v1.AuditService/attest", &[Audit]),
     (
         "/candor.audit.v1.AuditService/get_entry",
-        &[Read, Audit, AuditAll],
+        &[Read, Audit, AuditAll, Anchor],
     ),
     (
         "/candor.audit.v1.AuditService/get_receipt",
-        &[Read, Append, Write, Audit, AuditAll],
+        &[Read, Append, Write, Audit, AuditAll, Anchor],
     ),
     (
         "/candor.audit.v1.AuditService/list_lifecycle",
-        &[Read, Audit, AuditAll],
+        &[Read, Audit, AuditAll, Anchor],
     ),
     (
         "/candor.audit.v1.AuditService/resolve_fingerprint",
@@ -45,11 +48,13 @@ pub const CALLS: [(&str, &[Right]); 44] = [
     ),
     (
         "/candor.audit.v1.AuditService/get_checkpoint",
-        &[Read, Append, Write, Audit, AuditAll, Operate, Backup],
+        &[
+            Read, Append, Write, Audit, AuditAll, Operate, Backup, Anchor,
+        ],
     ),
     (
         "/candor.audit.v1.AuditService/get_consistency",
-        &[Read, Append, Write, Audit, AuditAll, Operate],
+        &[Read, Append, Write, Audit, AuditAll, Operate, Anchor],
     ),
     (
         "/candor.audit.v1.AuditService/list_entries",
@@ -67,11 +72,11 @@ pub const CALLS: [(&str, &[Right]); 44] = [
     ),
     (
         "/candor.cluster.v1.ClusterService/get_identity",
-        &[Operate, Read, Append, Write, Audit, AuditAll],
+        &[Operate, Read, Append, Write, Audit, AuditAll, Anchor],
     ),
     (
         "/candor.cluster.v1.ClusterService/get_policy",
-        &[Operate, Read, Append, Write, Audit, AuditAll],
+        &[Operate, Read, Append, Write, Audit, AuditAll, Anchor],
     ),
     (
         "/candor.cluster.v1.ClusterService/prepare_genesis",

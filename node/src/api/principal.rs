@@ -12,6 +12,8 @@ pub const NAME_LEN_MAX: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Right {
+    /// Add witnessed heads, time stamps and index runs. Only for the reserved tenant `_anchor`.
+    Anchor,
     /// Store results and add records, except those that lift a legal hold.
     Append,
     /// Attest, read the tenant's lifecycles with proofs, and make point-in-time lookups.
@@ -32,7 +34,7 @@ pub enum Right {
 
 impl Right {
     /// Every right.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Read,
         Self::Append,
         Self::Write,
@@ -41,11 +43,13 @@ impl Right {
         Self::Operate,
         Self::Metrics,
         Self::Backup,
+        Self::Anchor,
     ];
 
     /// Returns the name used in the token file.
     pub fn as_str(self) -> &'static str {
         match self {
+            Self::Anchor => "anchor",
             Self::Append => "append",
             Self::Audit => "audit",
             Self::AuditAll => "audit-all",

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use candor_ledger::digest::sha3_256_parts;
+use candor_ledger::entry::reserved;
 use candor_ledger::time::Micros;
 use candor_proto::tls::Certificate;
 use serde::{Deserialize, Serialize};
@@ -299,6 +300,7 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Grant), String> {
             "tenant `{tenant}` holds the access trail: its tokens can only have the right `read`"
         ));
     }
+    check_anchor_rights(tenant, &rights)?;
     let (mut until, mut quota) = (None, Quota::default());
     for word in words {
         let invalid = |expected: &str| format!("`{word}`: expected {expected}");
@@ -323,6 +325,24 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Grant), String> {
     let principal = Principal::new(tenant.to_owned(), actor.to_owned(), rights, quota);
     let principal = principal.with_token_id(&credential.id());
     Ok((credential, Grant { principal, until }))
+}
+
+/// Keeps the right `anchor` and the reserved tenant together. Every tenant can read that tenant's
+/// records, so it must not cache results or add ordinary records.
+fn check_anchor_rights(tenant: &str, rights: &[Right]) -> Result<(), String> {
+    let is_allowed = |right: &Right| matches!(right, Right::Anchor | Right::AuditAll);
+    match tenant {
+        reserved::TENANT if !rights.iter().all(is_allowed) => Err(format!(
+            "tenant `{tenant}` is reserved: its tokens can only have the rights `anchor` and \
+             `audit-all`"
+        )),
+        reserved::TENANT => Ok(()),
+        _ if rights.contains(&Right::Anchor) => Err(format!(
+            "the right `anchor` requires the tenant `{}`, not `{tenant}`",
+            reserved::TENANT
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn parse_credential(word: &str) -> Result<CredentialKey, String> {
@@ -411,6 +431,8 @@ mod tests {
             (good.replace("read", "read,fly"), 1),
             (good.replace(" a ", " log "), 1),
             (good.replace("acme a read", "_cluster a read,write"), 1),
+            (good.replace("acme a read", "_anchor a anchor,write"), 1),
+            (good.replace("acme a read", "acme a anchor"), 1),
             (good.replace(" a ", " ä "), 1),
             (good.replace(" read", ""), 1),
             (good.replace(" read", " read until=soon"), 1),

@@ -37,7 +37,8 @@ pub(crate) struct TokenArgs {
     /// Actor name recorded in every entry that the token creates.
     #[arg(long)]
     actor: String,
-    /// Comma-separated rights: read, append, write, audit, audit-all, operate, metrics, backup.
+    /// Comma-separated rights: read, append, write, audit, audit-all, operate, metrics, backup,
+    /// anchor.
     /// No right implies another.
     #[arg(long, default_value = "read,write")]
     rights: String,

@@ -28,6 +28,7 @@ mod nonce;
 mod op;
 mod record;
 mod refusal;
+pub mod reserved;
 mod subject;
 mod write;
 

@@ -22,6 +22,7 @@ use super::cache::{ProofOptions, refused};
 use super::call::Call;
 use super::pages::{page_size, page_token};
 use super::proofs::hashes;
+use super::reserved::{is_visible, tenant_and_subject};
 use super::{Api, convert};
 use crate::api::principal::Right;
 use crate::data::records;
@@ -158,10 +159,11 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: ListLifecycleRequest,
     ) -> Result<ListLifecycleResponse, ApiError> {
-        let subject = convert::subject(&request.subject, "subject")?;
+        let (tenant, subject) = tenant_and_subject(&call.principal, &request.subject);
+        let subject = convert::subject(subject, "subject")?;
         let tenant = match subject {
             Subject::Ledger => "",
-            _ => call.principal.tenant.as_str(),
+            _ => tenant,
         };
         let page = page_size(
             request.page_size,
@@ -174,9 +176,7 @@ impl<E: Env> Api<E> {
                 self.cluster.require_up_to_date().await?;
                 let newest =
                     rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?.map(|l| l.last);
-                let newest = newest.ok_or_else(|| {
-                    ApiError::new(ErrorCode::UnknownFingerprint, "the subject has no entries")
-                })?;
+                let newest = newest.ok_or_else(no_entries)?;
                 (self.anchor(known, &[newest], None)?, Some(newest))
             }
             token => {
@@ -189,6 +189,9 @@ impl<E: Env> Api<E> {
             let line = Bytes::from(self.ledger.reader.entry(seq)?);
             let entry = Entry::parse(&line)
                 .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
+            if entry.tenant == tenant && !is_visible(&call.principal, &entry) {
+                return Err(no_entries());
+            }
             if entry.tenant != tenant || entry.subject != subject {
                 return Err(ApiError::field(
                     "page_token",
@@ -371,13 +374,13 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Reads an entry if the caller may see it (see [`may_read`]).
+    /// Reads an entry if the caller may see it (see [`is_visible`]).
     pub(super) fn readable(&self, call: &Call, seq: Seq) -> Result<Bytes, ApiError> {
         if !self.ledger.reader.size().covers(seq) {
             return Err(ApiError::new(ErrorCode::EntryNotFound, "entry not found"));
         }
         let line = Bytes::from(self.ledger.reader.entry(seq)?);
-        if may_read(call, &line)? {
+        if call.principal.may(Right::AuditAll) || is_visible(&call.principal, &parse(&line)?) {
             return Ok(line);
         }
         // Return the same error as for a missing entry, so that the positions of other tenants'
@@ -386,19 +389,26 @@ impl<E: Env> Api<E> {
     }
 }
 
-/// A caller may read its own tenant's entries and the log's own entries. With `audit-all` it may
-/// read all.
-fn may_read(call: &Call, line: &[u8]) -> Result<bool, ApiError> {
+fn no_entries() -> ApiError {
+    ApiError::new(ErrorCode::UnknownFingerprint, "the subject has no entries")
+}
+
+fn parse(line: &[u8]) -> Result<Entry, ApiError> {
+    Entry::parse(line).map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))
+}
+
+/// A range shows the caller's own tenant's entries and the log's own entries. With `audit-all` it
+/// shows all.
+fn is_shown_in_range(call: &Call, line: &[u8]) -> Result<bool, ApiError> {
     if call.principal.may(Right::AuditAll) {
         return Ok(true);
     }
-    let entry = Entry::parse(line)
-        .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
+    let entry = parse(line)?;
     Ok(entry.tenant == call.principal.tenant || entry.tenant.is_empty())
 }
 
 fn range_item_for(call: &Call, line: Vec<u8>) -> Result<RangeItem, ApiError> {
-    let item = if may_read(call, &line)? {
+    let item = if is_shown_in_range(call, &line)? {
         range_item::Item::Entry(Bytes::from(line))
     } else {
         range_item::Item::LeafHash(Bytes::copy_from_slice(&leaf_hash(&line).0))

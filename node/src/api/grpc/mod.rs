@@ -19,6 +19,7 @@ mod lag;
 mod pages;
 mod proofs;
 mod records;
+mod reserved;
 mod submission;
 
 use std::sync::Arc;

@@ -63,6 +63,7 @@ impl<E: Env> Api<E> {
             let at = At::Items(number);
             let request_id = item.request_id.clone();
             let prepared = record(item, len_max.clone()?, at)?;
+            self.authorize_kind(call, &prepared.0)?;
             self.authorize_record(call, &prepared.0)?;
             self.queue(call, &log, &request_id, prepared, at)
         });
@@ -203,6 +204,9 @@ impl<E: Env> Api<E> {
         let line = self.readable(call, seq)?;
         let entry = Entry::parse(&line)
             .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
+        if let Some(response) = self.reserved_content(call, &request, &entry)? {
+            return Ok(response);
+        }
         let record = match entry.body {
             Body::RecordAdd(record) if entry.tenant == call.principal.tenant => record,
             _ => {

@@ -1,0 +1,36 @@
+//! Records that `candor anchor` adds about the ledger itself: witnessed heads, time stamps and
+//! index runs. They are ordinary `record.add` entries of a reserved tenant, so they need no rules
+//! of their own.
+
+use super::{Body, Entry};
+
+/// The tenant of all reserved records.
+pub const TENANT: &str = "_anchor";
+/// The kind of a record that holds a head with its witnesses' cosignatures.
+pub const HEAD: &str = "candor.head";
+/// The kind of a record that holds a checkpoint with its RFC 3161 token.
+pub const TIMESTAMP: &str = "candor.timestamp";
+/// The kind of a record that holds the root of an index run.
+pub const INDEX: &str = "candor.index";
+
+/// Returns whether a record kind is reserved.
+pub fn is_kind(kind: &str) -> bool {
+    [HEAD, TIMESTAMP, INDEX].contains(&kind)
+}
+
+/// Returns the kind of a reserved record, or `None` for any other entry. The tenant is part of the
+/// test, because earlier releases let every tenant use any kind.
+pub fn kind_of(entry: &Entry) -> Option<&str> {
+    match &entry.body {
+        Body::RecordAdd(add) if entry.tenant == TENANT && is_kind(&add.kind) => Some(&add.kind),
+        _ => None,
+    }
+}
+
+/// Returns the one tenant that a reserved record is about, if it names one in its field `tenant`.
+pub fn audience(entry: &Entry) -> Option<&str> {
+    match &entry.body {
+        Body::RecordAdd(add) if entry.tenant == TENANT => add.record.get("tenant")?.as_str(),
+        _ => None,
+    }
+}
