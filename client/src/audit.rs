@@ -24,6 +24,7 @@ use crate::response::trail::AuditTrail;
 use crate::transport::change::ChangeResponse;
 use crate::transport::checkpoint::consistent;
 use crate::transport::endpoint::NodeChannel;
+use crate::transport::genesis;
 use crate::verify::change;
 use crate::verify::entry::recorded;
 use crate::verify::lifecycle::LifecycleReader;
@@ -427,9 +428,15 @@ impl Client {
         };
         let verify = |channel: NodeChannel, _, response: wire::ListLifecycleResponse| async move {
             let channel = channel.announcing(reader.checkpoint());
-            let checkpoint = inner
+            let mut checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
+            if let Some(checkpoint) = &mut checkpoint
+                && response.next_page_token.is_empty()
+            {
+                let genesis = genesis::fetch(&channel, checkpoint).await;
+                Arc::make_mut(checkpoint).genesis = genesis;
+            }
             if let Some(checkpoint) = &checkpoint {
                 let trust = &inner.trust;
                 trust

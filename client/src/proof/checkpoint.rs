@@ -6,6 +6,7 @@ use candor_ledger::note::Note;
 use candor_ledger::policy::{Caveat, Policy, Refusal};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
+use candor_ledger::tree::NodeHash;
 
 use crate::proof::unproven::Unproven;
 
@@ -22,6 +23,8 @@ pub struct VerifiedCheckpoint {
     /// The membership changes up to this checkpoint, for evidence. Empty if they were not
     /// requested.
     pub(crate) changes: Vec<Receipt>,
+    /// The genesis entry with its inclusion path, for evidence. `None` if it was not requested.
+    pub(crate) genesis: Option<(String, Vec<NodeHash>)>,
 }
 
 /// The size and time of a verified checkpoint.
@@ -64,6 +67,7 @@ impl VerifiedCheckpoint {
             unknown: verdict.unknown.into_iter().map(|(name, _)| name).collect(),
             caveats: verdict.caveats,
             changes: Vec::new(),
+            genesis: None,
             checkpoint,
             note,
         })

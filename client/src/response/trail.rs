@@ -112,7 +112,8 @@ impl AuditTrail {
     /// Builds evidence that anyone with the public keys can verify offline, from the sealed events
     /// and the outputs that the caller supplies. It claims only what is provable: that these events
     /// have no gaps, and the values. Whether a newer event exists is for the verifier to judge. It
-    /// includes the receipts of membership changes, so that an older trust policy also verifies it.
+    /// includes the genesis entry, for a policy that pins it, and the receipts of membership
+    /// changes, so that an older trust policy also verifies it.
     ///
     /// With a tenant key, the values must be the ciphertext from [`crate::TenantKey::seal`], not
     /// the plaintext that a get returned.
@@ -133,6 +134,9 @@ impl AuditTrail {
             for (event, path) in sealed() {
                 let line = String::from_utf8_lossy(&event.line);
                 builder = builder.entry(&line, event.entry.seq, path, (&note, checkpoint.size()));
+            }
+            if let Some((line, path)) = &checkpoint.genesis {
+                builder = builder.entry(line, Seq(0), path, (&note, checkpoint.size()));
             }
             if let (Some((first, _)), Some((last, _))) = (sealed().next(), sealed().next_back()) {
                 builder = builder.claim(Claim::SubjectLifecycle {

@@ -67,7 +67,7 @@ async fn a_lifecycle_is_read_across_pages_and_marks_unsealed_events() {
     // The sealed events and the value are evidence for anyone with the public keys.
     let evidence = trail.evidence(&[b"Paris"]).unwrap();
     let evidence = Evidence::parse(evidence.render().as_bytes()).unwrap();
-    assert_eq!((evidence.entries.len(), evidence.values.len()), (6, 1));
+    assert_eq!((evidence.entries.len(), evidence.values.len()), (7, 1));
     let policy = lock(&cluster).keys.policy();
     let question = candor_ledger::verify::ExpectedEvidence::default();
     let report = candor_ledger::verify::verify_evidence(&evidence, &policy, &question);
