@@ -14,9 +14,10 @@ mod links;
 mod modules;
 
 /// The workspace crates that each workspace crate may have as normal dependencies.
-const DIRECTION: [(&str, &[&str]); 17] = [
+const DIRECTION: [(&str, &[&str]); 18] = [
     ("candor-mock-upstream", &[]),
     ("candor-proto", &[]),
+    ("candor-store", &[]),
     ("candor-verify", &[]),
     ("candor-ledger", &["candor-verify"]),
     ("candor-node", &["candor-proto", "candor-ledger"]),
@@ -27,7 +28,12 @@ const DIRECTION: [(&str, &[&str]); 17] = [
     ),
     (
         "candor-console",
-        &["candor-client", "candor-ledger", "candor-records"],
+        &[
+            "candor-client",
+            "candor-ledger",
+            "candor-records",
+            "candor-store",
+        ],
     ),
     (
         "candor-journal",
@@ -67,11 +73,17 @@ const DIRECTION: [(&str, &[&str]); 17] = [
             "candor-mock-upstream",
             "candor-node",
             "candor-records",
+            "candor-store",
         ],
     ),
     (
         "candor-audit",
-        &["candor-ledger", "candor-client", "candor-records"],
+        &[
+            "candor-ledger",
+            "candor-client",
+            "candor-records",
+            "candor-store",
+        ],
     ),
     (
         "candor-jepsen",

@@ -20,9 +20,10 @@ use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::Seq;
 use futures::TryStreamExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::aws::AmazonS3;
 use object_store::path::Path as ObjectPath;
-use object_store::{ClientConfigKey, Error, ObjectStore as _, ObjectStoreExt as _, PutMode};
+use object_store::prefix::PrefixStore;
+use object_store::{Error, ObjectStore as _, ObjectStoreExt as _, PutMode};
 use serde_json::json;
 use tokio::sync::Mutex;
 
@@ -35,9 +36,6 @@ use crate::sql::{Engine, Limits};
 /// The key prefix. It changes whenever the Parquet columns change.
 const VERSION: &str = "v2";
 
-/// Long enough to transfer a segment over a slow connection.
-const TIMEOUT: &str = "10 minutes";
-
 /// The staging directory for downloaded segments until they are verified.
 const STAGING_DIR: &str = "fetched";
 
@@ -49,8 +47,7 @@ const LIMITS: Limits = Limits {
 /// A location such as `s3://bucket/prefix`, configured by the standard environment variables
 /// (`AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL` and so on).
 pub(crate) struct Bucket {
-    store: AmazonS3,
-    prefix: String,
+    store: PrefixStore<AmazonS3>,
     state: Mutex<Option<UploadState>>,
 }
 
@@ -63,22 +60,8 @@ struct UploadState {
 
 impl Bucket {
     pub(crate) fn open(address: &str) -> anyhow::Result<Self> {
-        let location = address.strip_prefix("s3://");
-        let location = location.with_context(|| {
-            format!("invalid bucket address `{address}`: expected `s3://bucket/prefix`")
-        })?;
-        let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-        let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
-        let store = AmazonS3Builder::from_env()
-            .with_bucket_name(bucket)
-            .with_config(timeout, TIMEOUT)
-            // Buckets with object lock reject uploads that have no checksum.
-            .with_checksum_algorithm(Checksum::SHA256);
         Ok(Self {
-            store: store
-                .build()
-                .with_context(|| format!("cannot open `{address}`"))?,
-            prefix: prefix.trim_matches('/').to_owned(),
+            store: candor_store::Bucket::open(address, true)?.into_store(),
             state: Mutex::default(),
         })
     }
@@ -107,7 +90,7 @@ impl Bucket {
         }
         fs::create_dir_all(staging.join("segments"))?;
         for (index, name) in files.iter().enumerate() {
-            let bytes = self.store.get(&self.name(name)).await?.bytes().await?;
+            let bytes = self.store.get(&name.as_str().into()).await?.bytes().await?;
             let relative = name.trim_start_matches(VERSION).trim_start_matches('/');
             write_atomically(&staging.join(relative), &bytes)?;
             if (index + 1).is_multiple_of(100) {
@@ -201,7 +184,7 @@ impl Bucket {
         name: &str,
         bytes: Vec<u8>,
     ) -> anyhow::Result<()> {
-        let (location, digest) = (self.name(name), sha256_parts(&[&bytes]));
+        let (location, digest) = (ObjectPath::from(name), sha256_parts(&[&bytes]));
         let put = self
             .store
             .put_opts(&location, bytes.into(), PutMode::Create.into());
@@ -225,18 +208,12 @@ impl Bucket {
     }
 
     async fn list(&self) -> anyhow::Result<BTreeSet<String>> {
-        let prefix = self.name("");
         let mut names = BTreeSet::new();
-        let mut objects = self.store.list(Some(&prefix));
+        let mut objects = self.store.list(None);
         while let Some(object) = objects.try_next().await.context("cannot list the bucket")? {
-            let relative = object.location.as_ref().strip_prefix(prefix.as_ref());
-            names.extend(relative.map(|name| name.trim_start_matches('/').to_owned()));
+            names.insert(object.location.into());
         }
         Ok(names)
-    }
-
-    fn name(&self, name: &str) -> ObjectPath {
-        ObjectPath::from(format!("{}/{name}", self.prefix))
     }
 }
 

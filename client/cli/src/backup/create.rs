@@ -16,11 +16,11 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::time::Micros;
+use candor_store::Storage;
 
 use super::manifest::{
     File, MANIFEST, Manifest, UNFINISHED_MANIFEST, ValueName, encode_notes, encode_values, values,
 };
-use super::storage::Storage;
 use super::verify::{BackupAudit, NotProved, tree_size_of};
 use crate::common::output::progress_bar;
 use crate::common::session::Connection;

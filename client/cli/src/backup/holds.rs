@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::rules::{HoldFact, Holds};
 use candor_node::cluster::redo::Redo;
+use candor_store::Storage;
 
 use super::manifest::{Manifest, ValueName, lines};
-use super::storage::Storage;
 
 /// Returns those of the `erased` values that stay, because a hold protects them at each of their
 /// erasures in `redo` and at its end.

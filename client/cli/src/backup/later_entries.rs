@@ -12,9 +12,9 @@ use candor_ledger::entry::{Body, Entry};
 use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, parse_hidden};
 use candor_ledger::text;
 use candor_node::cluster::redo::Redo;
+use candor_store::Storage;
 
 use super::manifest::{MANIFEST, Manifest, ValueName, lines};
-use super::storage::Storage;
 
 /// A source of entries that are newer than the backup.
 pub(super) struct Source {

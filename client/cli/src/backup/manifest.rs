@@ -14,9 +14,8 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::digest::sha3_256;
+use candor_store::Storage;
 use serde::{Deserialize, Serialize};
-
-use super::storage::Storage;
 
 /// Manifest of the latest verified backup.
 pub(super) const MANIFEST: &str = "manifest";

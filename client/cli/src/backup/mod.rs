@@ -7,11 +7,11 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use candor_client::{Config, find_config};
 use candor_ledger::policy::Policy;
+use candor_store::Storage;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use self::manifest::{MANIFEST, Manifest, UNFINISHED_MANIFEST};
-use self::storage::Storage;
 use self::verify::BackupAudit;
 use crate::common::output::{Count, Output, progress_bar};
 use crate::common::session::{Connection, block_on, read_text};
@@ -24,7 +24,6 @@ mod later_entries;
 mod manifest;
 #[cfg(feature = "server")]
 mod restore;
-mod storage;
 mod verify;
 
 #[derive(Subcommand)]

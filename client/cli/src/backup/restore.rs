@@ -8,13 +8,13 @@ use candor_ledger::digest::{ChainHash, sha3_256};
 use candor_node::cluster::redo::Redo;
 use candor_node::cluster::restore::Restore;
 use candor_node::env::real::RealEnv;
+use candor_store::Storage;
 use clap::Args;
 use serde_json::json;
 
 use super::holds::held_values;
 use super::later_entries::{LaterEntries, Source};
 use super::manifest::{lines, notes};
-use super::storage::Storage;
 use super::verify::BackupAudit;
 use super::{TrustArgs, load_manifest, missing_note};
 use crate::common::output::{Count, Output, progress_bar};

@@ -11,10 +11,10 @@ use candor_ledger::policy::Policy;
 use candor_ledger::replay::{LedgerReport, Replay};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::Outcome;
+use candor_store::Storage;
 use indicatif::ProgressBar;
 
 use super::manifest::{File, Manifest, ValueName, lines, notes, values};
-use super::storage::Storage;
 
 /// Allowance for clock skew and for the time it takes to seal a checkpoint.
 const GRACE_MS: u64 = 60_000;
