@@ -14,7 +14,7 @@ mod links;
 mod modules;
 
 /// The workspace crates that each workspace crate may have as normal dependencies.
-const DIRECTION: [(&str, &[&str]); 18] = [
+const DIRECTION: [(&str, &[&str]); 19] = [
     ("candor-mock-upstream", &[]),
     ("candor-proto", &[]),
     ("candor-store", &[]),
@@ -22,6 +22,7 @@ const DIRECTION: [(&str, &[&str]); 18] = [
     ("candor-ledger", &["candor-verify"]),
     ("candor-node", &["candor-proto", "candor-ledger"]),
     ("candor-records", &["candor-ledger"]),
+    ("candor-index", &["candor-ledger"]),
     (
         "candor-client",
         &["candor-proto", "candor-ledger", "candor-records"],

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`rules`] | which entry may follow which: `decide` builds entries, `evolve` checks them |
 //! | [`replay`] | the audit of a whole ledger, which runs `evolve` on every entry |
+//! | [`index`] | building and checking the index that proves completeness and absence |
 //! | `fast` | parsers for the most frequent entries; [`replay::Mode::Plain`] turns them off |
 //! | [`tile`], [`codec`] | C2SP tiles, and the binary encoding of a node's state |
 //! | `signing` | secret keys, only with feature `sign`; no check needs them |
@@ -18,6 +19,7 @@
 
 pub mod codec;
 mod fast;
+pub mod index;
 pub mod replay;
 pub mod rules;
 #[cfg(feature = "sign")]

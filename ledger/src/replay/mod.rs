@@ -32,6 +32,7 @@ use candor_verify::verify::{Fault, Finding, NoteReport, quoted};
 
 mod end;
 mod hashes;
+mod lookup;
 mod parse;
 mod state;
 mod trust;

@@ -15,6 +15,8 @@ mod evidence;
 #[cfg(feature = "sign")]
 mod export;
 #[cfg(feature = "sign")]
+mod index;
+#[cfg(feature = "sign")]
 mod keys;
 mod note_vectors;
 #[cfg(feature = "sign")]

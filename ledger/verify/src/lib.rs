@@ -38,6 +38,9 @@ pub use audit::{evidence, export, proof, receipt, succession, verify};
 pub use format::{canonical, decimal, digest, escape, fingerprint, ids, text, time};
 pub use trust::{checkpoint, note, policy};
 
+#[doc(inline)]
+pub use audit::index;
+
 /// The former name of [`escape`].
 #[doc(hidden)]
 pub mod shown {

@@ -2,6 +2,7 @@
 
 pub mod evidence;
 pub mod export;
+pub mod index;
 pub mod proof;
 pub mod receipt;
 pub mod succession;

@@ -1,0 +1,119 @@
+//! Recomputes every run that a ledger records.
+
+use std::sync::Arc;
+
+use candor_verify::entry::Entry;
+use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::index::{MalformedRun, Run};
+use candor_verify::verify::Finding;
+
+use super::log::{Item, LeafLog};
+use super::storage::{IndexError, Storage};
+use crate::replay::ReadEntry;
+
+/// A streaming check of a ledger's index records, in bounded memory.
+///
+/// Every index record below [`Checker::size`] is correct: the checker never moves past a false one.
+pub struct Checker {
+    log: LeafLog,
+}
+
+/// The progress of a [`Checker`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The number of runs that were recomputed.
+    pub runs: u64,
+    /// The number of leaves stored.
+    pub leaves: u64,
+    /// The number of entries, from the first, that those runs cover without a gap.
+    pub covered: TreeSize,
+}
+
+impl Checker {
+    /// Opens a checker, which resumes after the last seal that was made durable.
+    pub fn open(storage: impl Storage + 'static) -> Result<Self, IndexError> {
+        LeafLog::open(Arc::new(storage)).map(|log| Self { log })
+    }
+
+    /// Sets how many leaves a sort holds in memory, at 48 bytes each. The default is 2^20.
+    #[must_use]
+    pub fn with_sort_leaves(mut self, leaves: u64) -> Self {
+        self.log.sort_leaves = leaves.max(1);
+        self
+    }
+
+    /// Returns the number of entries checked.
+    pub fn size(&self) -> TreeSize {
+        TreeSize(self.log.now.size)
+    }
+
+    /// Returns what was checked so far.
+    pub fn summary(&self) -> Summary {
+        let now = &self.log.now;
+        Summary {
+            runs: now.runs,
+            leaves: now.leaves,
+            covered: TreeSize(now.covered),
+        }
+    }
+
+    /// Checks the next entry, whose place in the chain the caller has verified. Entries below
+    /// [`Checker::size`] are skipped. An index record takes time in proportion to its run.
+    pub fn push(&mut self, entry: &Entry) -> Result<(), IndexError> {
+        self.push_item(&Item::of(entry))
+    }
+
+    /// Like [`Checker::push`], but much faster for lookups.
+    pub fn push_read(&mut self, read: &ReadEntry) -> Result<(), IndexError> {
+        Item::of_read(read, |item| self.push_item(item))
+    }
+
+    /// Makes the progress up to the newest seal durable.
+    pub fn sync(&mut self) -> Result<(), IndexError> {
+        self.log.sync()
+    }
+
+    fn push_item(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
+        if !self.log.is_next(item)? {
+            return Ok(());
+        }
+        if let Some(run) = item.run {
+            self.check(item.seq, run)?;
+        }
+        self.log.append(item)
+    }
+
+    fn check(&mut self, seq: Seq, stated: Result<Run, MalformedRun>) -> Result<(), IndexError> {
+        let finding = |problem: String| Finding::tampered("index-false", seq, problem);
+        let false_run = |finding| IndexError::FalseRun(Box::new(finding));
+        let stated = stated.map_err(|error| false_run(finding(error.to_string())))?;
+        let place = format!("the index of entries {} to {}", stated.from, stated.to);
+        let marks = (
+            self.log.mark(stated.from.0)?,
+            self.log.mark(stated.to.0 + 1)?,
+        );
+        let (Some(start), Some(end)) = marks else {
+            let problem = format!("{place} does not start after a seal and end with one");
+            return Err(false_run(finding(problem)));
+        };
+        let computed = self.log.compute((&start, &end), None)?;
+        if computed != stated {
+            let describe = |run: Run| {
+                format!(
+                    "{} leaves with root {} until {}",
+                    run.leaves, run.root, run.until
+                )
+            };
+            let problem = format!("{place} does not match those entries");
+            let finding = finding(problem).diff(describe(computed), describe(stated));
+            return Err(false_run(finding));
+        }
+        let now = &mut self.log.now;
+        now.runs += 1;
+        if start.size <= now.covered {
+            now.covered = now.covered.max(end.size);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,335 @@
+//! The leaves of all entries in ledger order, from which any run can be computed.
+//!
+//! Two files only grow: `leaves`, and `seals` with one [`Mark`] for each seal. Marks are written
+//! only after their leaves are durable, so a crash can tear only the last batch of marks. Opening
+//! cuts both files back to the last intact mark.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use candor_verify::digest::{ChainHash, sha256_parts};
+use candor_verify::entry::{Body, Entry};
+use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::index::{By, Group, Leaf, MalformedRun, Name, Run, is_indexed, names};
+use candor_verify::time::Micros;
+use candor_verify::tree::{Frontier, NodeHash};
+
+use super::sort::{SORT_LEAVES, byte_offset, sorted_with_guards};
+use super::storage::{Blob, Buffered, IndexError, Storage, to_u64};
+use crate::replay::ReadEntry;
+
+/// The number of marks that are written at once, at most.
+const BATCH_MARKS: usize = 1 << 14;
+
+/// Six numbers, the chain's head, and a checksum.
+const MARK_LEN: usize = 6 * 8 + 32 + 8;
+
+/// The parts of an entry that the index needs.
+pub(super) struct Item<'a> {
+    pub(super) seq: Seq,
+    pub(super) run: Option<Result<Run, MalformedRun>>,
+    prev: ChainHash,
+    tenant: &'a str,
+    names: Vec<Name>,
+    /// The time and hash of a seal.
+    seal: Option<(Micros, ChainHash)>,
+}
+
+impl<'a> Item<'a> {
+    pub(super) fn of(entry: &'a Entry) -> Self {
+        let is_seal = matches!(entry.body, Body::Seal(_));
+        Self {
+            seq: entry.seq,
+            run: Run::of(entry),
+            prev: entry.prev,
+            tenant: &entry.tenant,
+            names: names(entry),
+            seal: is_seal.then(|| (entry.time, ChainHash::of(&entry.encode()))),
+        }
+    }
+
+    /// Passes the item of a parsed line to `push`. A malformed line has none, so the next entry
+    /// shows as a gap.
+    pub(super) fn of_read(
+        read: &ReadEntry,
+        push: impl FnOnce(&Item<'_>) -> Result<(), IndexError>,
+    ) -> Result<(), IndexError> {
+        let Some(lookup) = read.lookup() else {
+            return read.entry().map_or(Ok(()), |entry| push(&Item::of(&entry)));
+        };
+        let tenant = &lookup.caller.tenant;
+        let name = is_indexed(tenant).then(|| Name::fingerprint(&lookup.subject));
+        push(&Item {
+            seq: lookup.seq,
+            run: None,
+            prev: lookup.prev,
+            tenant,
+            names: name.into_iter().collect(),
+            seal: None,
+        })
+    }
+}
+
+/// The state of the log after a seal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Mark {
+    pub(super) size: u64,
+    pub(super) leaves: u64,
+    /// The number of runs that a checker has recomputed.
+    pub(super) runs: u64,
+    /// The number of entries, from the first, that those runs cover.
+    pub(super) covered: u64,
+    time: Micros,
+    /// The sum of the leaves' checksums. A damaged file must never yield a wrong root: a builder
+    /// would record it for ever, and a checker would accuse an honest operator.
+    sum: u64,
+    head: ChainHash,
+}
+
+impl Mark {
+    const START: Self = Self {
+        size: 0,
+        leaves: 0,
+        runs: 0,
+        covered: 0,
+        time: Micros(0),
+        sum: 0,
+        head: ChainHash::EMPTY,
+    };
+
+    fn encode(&self) -> Vec<u8> {
+        let numbers = [
+            self.size,
+            self.leaves,
+            self.runs,
+            self.covered,
+            self.time.0,
+            self.sum,
+        ];
+        let mut bytes = numbers.map(u64::to_be_bytes).concat();
+        bytes.extend(self.head.0);
+        let checksum = sha256_parts(&[&bytes]);
+        bytes.extend(checksum.iter().take(MARK_LEN - bytes.len()));
+        bytes
+    }
+
+    fn decode(bytes: &[u8; MARK_LEN]) -> Option<Self> {
+        let (numbers, rest) = bytes.split_first_chunk::<48>()?;
+        let numbers: [[u8; 8]; 6] = numbers.as_chunks().0.try_into().ok()?;
+        let [size, leaves, runs, covered, time, sum] = numbers.map(u64::from_be_bytes);
+        let mark = Self {
+            size,
+            leaves,
+            runs,
+            covered,
+            time: Micros(time),
+            sum,
+            head: ChainHash(*rest.first_chunk()?),
+        };
+        (mark.encode() == bytes).then_some(mark)
+    }
+}
+
+/// Receives a run's leaves in order, and each node of its tree as it becomes complete.
+pub(super) trait RunSink {
+    fn leaf(&mut self, leaf: Leaf) -> io::Result<()>;
+    fn node(&mut self, level: u8, hash: NodeHash) -> io::Result<()>;
+}
+
+pub(super) struct LeafLog {
+    pub(super) storage: Arc<dyn Storage>,
+    /// The number of leaves that a sort holds in memory.
+    pub(super) sort_leaves: u64,
+    /// The state after the newest entry. Its `time` and `head` are those of the newest seal.
+    pub(super) now: Mark,
+    /// The state after the newest seal.
+    pub(super) sealed: Mark,
+    leaves: Buffered,
+    marks: Box<dyn Blob>,
+    unwritten: Vec<Mark>,
+    groups: BTreeMap<String, BTreeMap<By, Group>>,
+    /// Whether a write has failed, which leaves the end of a file unknown.
+    failed: bool,
+}
+
+impl LeafLog {
+    pub(super) fn open(storage: Arc<dyn Storage>) -> Result<Self, IndexError> {
+        let (mut leaves, mut marks) = (storage.open("leaves")?, storage.open("seals")?);
+        let stored = marks.size() / to_u64(MARK_LEN);
+        let mut intact = stored.saturating_sub(to_u64(BATCH_MARKS));
+        while intact < stored && read_mark(&*marks, intact)?.is_some() {
+            intact += 1;
+        }
+        let sealed = match intact.checked_sub(1) {
+            Some(last) => read_mark(&*marks, last)?.ok_or_else(damaged_marks)?,
+            None => Mark::START,
+        };
+        if leaves.size() < byte_offset(sealed.leaves) {
+            return Err(IndexError::Corrupt("`leaves` is too short".to_owned()));
+        }
+        marks.truncate(intact * to_u64(MARK_LEN))?;
+        marks.sync()?;
+        leaves.truncate(byte_offset(sealed.leaves))?;
+        Ok(Self {
+            storage,
+            sort_leaves: SORT_LEAVES,
+            now: sealed,
+            sealed,
+            leaves: Buffered::new(leaves),
+            marks,
+            unwritten: Vec::new(),
+            groups: BTreeMap::new(),
+            failed: false,
+        })
+    }
+
+    /// Returns whether this is the next entry, as opposed to one that the log has already.
+    pub(super) fn is_next(&self, item: &Item<'_>) -> Result<bool, IndexError> {
+        let (seq, size) = (item.seq, TreeSize(self.now.size));
+        if seq.0 > size.0 {
+            return Err(IndexError::Gap { size, found: seq });
+        }
+        let follows_seal = seq.0 == self.sealed.size;
+        let is_seal = seq.0 + 1 == self.sealed.size;
+        if (follows_seal && item.prev != self.sealed.head)
+            || (is_seal && item.seal != Some((self.sealed.time, self.sealed.head)))
+        {
+            return Err(IndexError::OtherHistory { seq });
+        }
+        Ok(seq.0 == size.0)
+    }
+
+    /// Appends the leaves of the next entry.
+    pub(super) fn append(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
+        for name in &item.names {
+            let group = self.group(item.tenant, name.by());
+            let leaf = Leaf::in_group(group, item.tenant, name, item.seq);
+            self.write(|log| log.leaves.append(&leaf.to_bytes()))?;
+            self.now.leaves += 1;
+            self.now.sum = self.now.sum.wrapping_add(checksum(leaf));
+        }
+        self.now.size += 1;
+        if let Some(seal) = item.seal {
+            (self.now.time, self.now.head) = seal;
+            self.sealed = self.now;
+            self.unwritten.push(self.now);
+            if self.unwritten.len() == BATCH_MARKS {
+                self.sync()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes everything up to the newest seal durable.
+    pub(super) fn sync(&mut self) -> Result<(), IndexError> {
+        if self.unwritten.is_empty() {
+            return Ok(());
+        }
+        self.write(|log| {
+            log.leaves.flush()?.sync()?;
+            let bytes: Vec<u8> = log.unwritten.iter().flat_map(Mark::encode).collect();
+            log.marks.append(&bytes)?;
+            log.unwritten.clear();
+            log.marks.sync()
+        })
+    }
+
+    /// Returns the state at this size, or `None` unless that is 0 or directly after a seal.
+    pub(super) fn mark(&self, size: u64) -> Result<Option<Mark>, IndexError> {
+        if size == 0 {
+            return Ok(Some(Mark::START));
+        }
+        if let Ok(at) = self.unwritten.binary_search_by_key(&size, |mark| mark.size) {
+            return Ok(self.unwritten.get(at).copied());
+        }
+        let (mut low, mut high) = (0, self.marks.size() / to_u64(MARK_LEN));
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let mark = read_mark(&*self.marks, middle)?.ok_or_else(damaged_marks)?;
+            match mark.size.cmp(&size) {
+                std::cmp::Ordering::Equal => return Ok(Some(mark)),
+                std::cmp::Ordering::Less => low = middle + 1,
+                std::cmp::Ordering::Greater => high = middle,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Computes the run of the entries between two marks.
+    pub(super) fn compute(
+        &mut self,
+        (start, end): (&Mark, &Mark),
+        mut sink: Option<&mut dyn RunSink>,
+    ) -> Result<Run, IndexError> {
+        self.write(|log| log.leaves.flush().map(drop))?;
+        let (mut tree, mut sum) = (Frontier::new(), start.sum);
+        sorted_with_guards(
+            (self.leaves.flush()?, start.leaves..end.leaves),
+            (&*self.storage, self.sort_leaves),
+            &mut |leaf| sum = sum.wrapping_add(checksum(leaf)),
+            &mut |leaf| {
+                let mut result = sink.as_mut().map_or(Ok(()), |sink| sink.leaf(leaf));
+                tree.push_with(leaf.hash(), &mut |level, _, hash| {
+                    if let (Some(sink), Ok(())) = (&mut sink, &result) {
+                        result = sink.node(level, hash);
+                    }
+                });
+                result
+            },
+        )?;
+        if sum != end.sum {
+            return Err(IndexError::Corrupt(
+                "`leaves` fails its checksum".to_owned(),
+            ));
+        }
+        let entries = Seq(start.size)..=Seq(end.size - 1);
+        Ok(Run::new(entries, end.time, tree.size().0, tree.root()))
+    }
+
+    fn write(&mut self, write: impl FnOnce(&mut Self) -> io::Result<()>) -> Result<(), IndexError> {
+        if self.failed {
+            return Err(io::Error::other("an earlier write has failed").into());
+        }
+        let result = write(self);
+        self.failed = result.is_err();
+        Ok(result?)
+    }
+
+    fn group(&mut self, tenant: &str, by: By) -> Group {
+        if let Some(group) = self.groups.get(tenant).and_then(|groups| groups.get(&by)) {
+            return *group;
+        }
+        if self.groups.len() == TENANTS_CACHED {
+            self.groups.clear();
+        }
+        let group = Group::of(tenant, by);
+        self.groups
+            .entry(tenant.to_owned())
+            .or_default()
+            .insert(by, group);
+        group
+    }
+}
+
+const TENANTS_CACHED: usize = 10_000;
+
+fn read_mark(marks: &dyn Blob, at: u64) -> io::Result<Option<Mark>> {
+    let mut bytes = [0; MARK_LEN];
+    marks.read_at(at * to_u64(MARK_LEN), &mut bytes)?;
+    Ok(Mark::decode(&bytes))
+}
+
+fn damaged_marks() -> IndexError {
+    IndexError::Corrupt("`seals` fails its checksum".to_owned())
+}
+
+/// Detects accidental damage only. Each step is a bijection, so one changed word always shows.
+fn checksum(leaf: Leaf) -> u64 {
+    let mix = |sum: u64, word: &[u8; 8]| {
+        (sum ^ u64::from_be_bytes(*word))
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            .rotate_left(29)
+    };
+    leaf.to_bytes().as_chunks().0.iter().fold(1, mix)
+}

@@ -1,0 +1,19 @@
+//! The index that proves completeness and absence: building it, and checking it against a ledger.
+//!
+//! The format and the verification of proofs come from the trusted core. A [`Builder`] and a
+//! [`Checker`] both keep every entry's leaves in a [`Storage`], and sort a range of them to get its
+//! [`Run`]. Their memory does not grow with the ledger.
+
+mod builder;
+mod checker;
+mod log;
+mod sort;
+mod storage;
+mod stored;
+
+pub use builder::Builder;
+#[doc(inline)]
+pub use candor_verify::index::*;
+pub use checker::{Checker, Summary};
+pub use storage::{Blob, IndexError, Storage};
+pub use stored::{Cover, StoredRun};

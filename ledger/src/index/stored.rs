@@ -1,0 +1,251 @@
+//! A run's files, and proofs from them.
+//!
+//! `run-FROM-TO.leaves` holds the sorted leaves. `run-FROM-TO.nodes` holds the tree's complete nodes
+//! from level [`STORED_LEVEL`] up, in the order in which they became complete.
+
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::index::{By, Group, Leaf, Name, Run, RunProof, Slice};
+use candor_verify::tree::{Frontier, NodeHash, Nodes, PathError, consistency_path};
+
+use super::log::RunSink;
+use super::sort::{byte_offset, read_leaves};
+use super::storage::{Blob, Buffered, IndexError, Storage};
+
+/// Lower nodes are computed from at most 32 leaves, so the tree takes one byte for each leaf.
+const STORED_LEVEL: u8 = 6;
+
+pub(super) const FILE_PREFIX: &str = "run-";
+
+pub(super) fn file_names(from: Seq, to: Seq) -> [String; 2] {
+    ["leaves", "nodes"].map(|part| format!("{FILE_PREFIX}{from}-{to}.{part}"))
+}
+
+/// The files of a run that is being computed.
+pub(super) struct RunWriter {
+    leaves: Buffered,
+    nodes: Buffered,
+}
+
+impl RunWriter {
+    pub(super) fn create(storage: &dyn Storage, from: Seq, to: Seq) -> io::Result<Self> {
+        let [leaves, nodes] = file_names(from, to).map(|name| {
+            let mut blob = storage.open(&name)?;
+            blob.truncate(0)?;
+            io::Result::Ok(Buffered::new(blob))
+        });
+        Ok(Self {
+            leaves: leaves?,
+            nodes: nodes?,
+        })
+    }
+
+    pub(super) fn finish(self, run: Run) -> io::Result<StoredRun> {
+        Ok(StoredRun {
+            run,
+            leaves: self.leaves.finish()?,
+            nodes: self.nodes.finish()?,
+        })
+    }
+}
+
+impl RunSink for RunWriter {
+    fn leaf(&mut self, leaf: Leaf) -> io::Result<()> {
+        self.leaves.append(&leaf.to_bytes())
+    }
+
+    fn node(&mut self, level: u8, hash: NodeHash) -> io::Result<()> {
+        if level < STORED_LEVEL {
+            return Ok(());
+        }
+        self.nodes.append(&hash.0)
+    }
+}
+
+/// A run whose files are durable.
+pub struct StoredRun {
+    run: Run,
+    leaves: Box<dyn Blob>,
+    nodes: Box<dyn Blob>,
+}
+
+impl StoredRun {
+    pub(super) fn open(storage: &dyn Storage, run: Run) -> Result<Self, IndexError> {
+        let [leaves, nodes] = file_names(run.from, run.to).map(|name| storage.open(&name));
+        let stored = Self {
+            run,
+            leaves: leaves?,
+            nodes: nodes?,
+        };
+        let nodes = nodes_of_blocks(run.leaves >> STORED_LEVEL);
+        if stored.leaves.size() != byte_offset(run.leaves) || stored.nodes.size() != nodes * 32 {
+            return Err(stored.damaged());
+        }
+        Ok(stored)
+    }
+
+    /// Returns the run, whose record commits to these files.
+    pub fn run(&self) -> &Run {
+        &self.run
+    }
+
+    /// Returns the number of leaves before the first for which `is_before` is false.
+    fn position(&self, is_before: impl Fn(&Leaf) -> bool) -> io::Result<u64> {
+        let (mut low, mut high) = (0, self.run.leaves);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            if read_leaves(&*self.leaves, middle..middle + 1)?
+                .iter()
+                .all(&is_before)
+            {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(low)
+    }
+
+    /// Returns the positions of the leaves within the bounds.
+    fn find(&self, bounds: &RangeInclusive<Leaf>) -> io::Result<(u64, u64)> {
+        let first = self.position(|leaf| leaf < bounds.start())?;
+        let after = self.position(|leaf| leaf <= bounds.end())?;
+        Ok((first, after.max(first)))
+    }
+
+    /// Proves the leaves from `first` up to `after`, and checks the proof.
+    fn slice(
+        &self,
+        (first, after): (u64, u64),
+        bounds: &RangeInclusive<Leaf>,
+    ) -> Result<Slice, IndexError> {
+        let mut slice = Slice::default();
+        slice.start = first.saturating_sub(1);
+        let end = self.run.leaves.min(after + 1);
+        slice.leaves = read_leaves(&*self.leaves, slice.start..end)?;
+        for level in (0..64)
+            .rev()
+            .filter(|level| (slice.start >> level) & 1 == 1)
+        {
+            let node = self.node(level, (slice.start >> level) - 1)?;
+            slice.frontier.push(node);
+        }
+        let path = consistency_path(self, TreeSize(end), TreeSize(self.run.leaves));
+        slice.path = path.map_err(|error| match error {
+            PathError::Nodes(error) => error.into(),
+            _ => self.damaged(),
+        })?;
+        slice
+            .verify(&self.run, bounds)
+            .map_err(|_| self.damaged())?;
+        Ok(slice)
+    }
+
+    fn damaged(&self) -> IndexError {
+        let Run { from, to, .. } = self.run;
+        IndexError::Corrupt(format!(
+            "the files of run {from} to {to} do not match its record"
+        ))
+    }
+}
+
+impl Nodes for StoredRun {
+    type Error = io::Error;
+
+    fn node(&self, level: u8, index: u64) -> io::Result<NodeHash> {
+        let Some(height) = level.checked_sub(STORED_LEVEL) else {
+            let mut tree = Frontier::new();
+            for leaf in read_leaves(&*self.leaves, (index << level)..((index + 1) << level))? {
+                tree.push(leaf.hash());
+            }
+            return Ok(tree.root());
+        };
+        // A node is stored `height` places after the last block that it covers.
+        let last_block = ((index + 1) << height) - 1;
+        let position = nodes_of_blocks(last_block) + u64::from(height);
+        let mut hash = [0; 32];
+        self.nodes.read_at(position * 32, &mut hash)?;
+        Ok(NodeHash(hash))
+    }
+}
+
+/// Returns the number of complete nodes in a tree of this many blocks.
+fn nodes_of_blocks(blocks: u64) -> u64 {
+    2 * blocks - u64::from(blocks.count_ones())
+}
+
+/// The recorded runs that cover a ledger from its first entry, each with its record's position.
+///
+/// Cloning is cheap, and a clone stays usable while the builder merges runs.
+#[derive(Clone, Default)]
+pub struct Cover(pub(super) Vec<(Seq, Arc<StoredRun>)>);
+
+impl Cover {
+    /// Returns the runs in order.
+    pub fn runs(&self) -> impl ExactSizeIterator<Item = &Run> {
+        self.0.iter().map(|(_, stored)| &stored.run)
+    }
+
+    /// Returns the number of entries covered.
+    pub fn size(&self) -> TreeSize {
+        TreeSize(self.0.last().map_or(0, |(_, last)| last.run.to.0 + 1))
+    }
+
+    /// Returns the position of some entry of a tenant with a name of this kind.
+    pub fn any_entry(&self, tenant: &str, by: By) -> Result<Option<Seq>, IndexError> {
+        let group = Group::of(tenant, by);
+        let bounds = group.first_guard()..=group.last_guard();
+        for (_, stored) in &self.0 {
+            let (first, after) = stored.find(&bounds)?;
+            if first == after {
+                // Access may be granted on "no entry", so a damaged file must not fake it.
+                stored.slice((first, after), &bounds)?;
+            } else {
+                let leaves = read_leaves(&*stored.leaves, first + 1..first + 2)?;
+                return Ok(leaves.first().map(|leaf| leaf.seq()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Proves which of these entries have the names, with one proof for each run that overlaps
+    /// them.
+    ///
+    /// # Errors
+    /// [`IndexError::TooManyMatches`] if the proofs would list more than `limit` leaves.
+    pub fn prove(
+        &self,
+        tenant: &str,
+        names: &[Name],
+        entries: &RangeInclusive<Seq>,
+        limit: u64,
+    ) -> Result<Vec<RunProof>, IndexError> {
+        let bounds = |name| Leaf::bounds(tenant, name, entries);
+        let bounds: Vec<_> = names.iter().map(bounds).collect();
+        let overlaps = |run: &Run| run.from <= *entries.end() && *entries.start() <= run.to;
+        let runs = || self.0.iter().filter(|(_, stored)| overlaps(&stored.run));
+        let mut found = 0;
+        for (_, stored) in runs() {
+            for bounds in &bounds {
+                let (first, after) = stored.find(bounds)?;
+                found += after - first;
+            }
+        }
+        if found > limit {
+            return Err(IndexError::TooManyMatches { found, limit });
+        }
+        let prove = |(record, stored): &(Seq, Arc<StoredRun>)| {
+            let slices = bounds
+                .iter()
+                .map(|bounds| stored.slice(stored.find(bounds)?, bounds));
+            Ok(RunProof::new(
+                *record,
+                slices.collect::<Result<_, IndexError>>()?,
+            ))
+        };
+        runs().map(prove).collect()
+    }
+}

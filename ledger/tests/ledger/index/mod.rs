@@ -1,0 +1,8 @@
+//! The index: its bytes, its files under crashes and damage, and what a lying operator achieves.
+
+mod crashes;
+mod disk;
+mod vectors;
+
+#[path = "../../common/indexed.rs"]
+mod indexed;
