@@ -28,8 +28,8 @@ pub mod tile;
 
 #[doc(inline)]
 pub use candor_verify::{
-    canonical, checkpoint, decimal, digest, entry, escape, evidence, export, fingerprint, ids,
-    note, policy, proof, receipt, succession, text, time, tree, verify,
+    canonical, checkpoint, decimal, digest, entry, escape, evidence, export, fingerprint, head,
+    ids, note, outside, policy, proof, receipt, succession, text, time, tree, verify,
 };
 
 #[doc(hidden)]
@@ -50,5 +50,7 @@ pub mod signature {
     pub use candor_verify::signature::*;
 
     #[cfg(feature = "sign")]
-    pub use crate::signing::{AttestKey, CosignerKey, KeyFileError, SignError, SigningKeys};
+    pub use crate::signing::{
+        AttestKey, CosignerKey, HeadKey, KeyFileError, SignError, SigningKeys, WitnessKey,
+    };
 }

@@ -47,6 +47,11 @@ pub struct VerifyArgs {
     #[command(flatten)]
     pub(crate) trust: Trust,
 
+    /// A checkpoint file that you saved earlier (repeatable). The evidence must prove that it is
+    /// consistent with it, so pass the same file to the command that makes it.
+    #[arg(long, value_name = "OLD_CHECKPOINT")]
+    pub(crate) since: Vec<PathBuf>,
+
     /// Reject evidence about any other tenant.
     #[arg(long)]
     pub(crate) tenant: Option<String>,
@@ -91,6 +96,11 @@ pub struct ExportArgs {
 
     #[command(flatten)]
     pub(crate) trust: Trust,
+
+    /// A checkpoint file that you saved earlier (repeatable). The export must prove that it is
+    /// consistent with it, so pass the same file to the command that makes it.
+    #[arg(long, value_name = "OLD_CHECKPOINT")]
+    pub(crate) since: Vec<PathBuf>,
 
     /// Reject an export that starts after this sequence number or UTC time, such as 2026-05-14 or
     /// 2026-05-14T10:00:00Z.
@@ -147,6 +157,17 @@ pub struct LedgerArgs {
     /// A checkpoint file that you saved earlier. The ledger must be consistent with it.
     #[arg(long, value_name = "OLD_CHECKPOINT")]
     pub(crate) since: Option<PathBuf>,
+
+    /// A head that witnesses cosigned, or a directory of `*.head` files (repeatable). The ledger
+    /// must be consistent with each. The heads that the ledger stores count too, but only one that
+    /// you fetched from a witness shows that no newer entries were cut off.
+    #[arg(long, value_name = "FILE|DIR")]
+    pub(crate) heads: Vec<PathBuf>,
+
+    /// With a `witnessed` policy: accept entries that are not witnessed yet, if they span at most
+    /// this much ledger time, such as `5m`. A ledger that is in use always has some.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(crate) max_unwitnessed: Option<Duration>,
 
     /// Reject a ledger whose latest checkpoint is older than this by the local clock, such as `10m`
     /// or `2h`. An active log signs at least one checkpoint per minute.
@@ -271,8 +292,8 @@ Exit status:
   1  tampered: the data contradicts what was signed; the report gives the location
   2  usage error
   3  could not check: the input is unreadable, unsupported or insufficient
-  4  policy not met: no tampering was found, but the keys, the quorum, --tenant, --subject,
-     --origin or --require do not match
+  4  policy not met: no tampering was found, but the keys, the quorum, the witnesses, --since,
+     --tenant, --subject, --origin or --require do not match
 
 Each verdict is `proved`, `refuted` or `not proved`. Anything that could not be checked is
 never reported as `proved`.";

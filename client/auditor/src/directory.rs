@@ -30,6 +30,8 @@ pub(crate) struct LedgerDir {
     pub(crate) checkpoints: Vec<u64>,
     /// Files that are not part of a ledger. They are not read.
     pub(crate) unknown_files: Vec<String>,
+    /// The total size of the entry files before anything else was listed.
+    first_bytes: u64,
 }
 
 impl LedgerDir {
@@ -53,7 +55,11 @@ impl LedgerDir {
             tree_files: BTreeSet::new(),
             checkpoints: Vec::new(),
             unknown_files: Vec::new(),
+            first_bytes: 0,
         };
+        folder.first_bytes = folder.entry_bytes();
+        // A running node stores a checkpoint after its entries, so checkpoints are listed first.
+        folder.list_checkpoints()?;
         for name in folder.names("entries")? {
             let (stem, kind) = name.split_once('.').unwrap_or((&name, ""));
             match (parse_padded(stem, 12), kind) {
@@ -80,25 +86,37 @@ impl LedgerDir {
                     .push(format!("tree/{}", escaped(&name))),
             }
         }
-        if folder.root.join("checkpoints").is_dir() {
-            for name in folder.names("checkpoints")? {
-                match parse_padded(&name, 16) {
-                    Some(size) => folder.checkpoints.push(size),
-                    None => folder
-                        .unknown_files
-                        .push(format!("checkpoints/{}", escaped(&name))),
-                }
-            }
-        }
         folder.entry_files.sort_unstable();
-        folder.checkpoints.sort_unstable();
         Ok(folder)
     }
 
-    /// Returns the total size of the entry files, for the progress bar.
+    fn list_checkpoints(&mut self) -> Result<(), ReadError> {
+        if !self.has_checkpoints() {
+            return Ok(());
+        }
+        for name in self.names("checkpoints")? {
+            match parse_padded(&name, 16) {
+                Some(size) => self.checkpoints.push(size),
+                None => self
+                    .unknown_files
+                    .push(format!("checkpoints/{}", escaped(&name))),
+            }
+        }
+        self.checkpoints.sort_unstable();
+        Ok(())
+    }
+
+    /// Returns the current total size of the entry files.
     pub(crate) fn entry_bytes(&self) -> u64 {
-        let len = |first: &u64| fs::metadata(self.path(&entry_file(*first))).map_or(0, |m| m.len());
-        self.entry_files.iter().map(len).sum()
+        let names = self.names("entries").unwrap_or_default();
+        let paths = names.iter().map(|name| self.path("entries").join(name));
+        let files = paths.filter(|path| path.extension().is_some_and(|it| it == "jsonl"));
+        files.flat_map(fs::metadata).map(|file| file.len()).sum()
+    }
+
+    /// Returns whether entries were appended since the directory was opened.
+    pub(crate) fn has_grown(&self) -> bool {
+        self.entry_bytes() > self.first_bytes
     }
 
     pub(crate) fn has_checkpoints(&self) -> bool {

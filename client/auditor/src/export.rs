@@ -9,9 +9,10 @@ use candor_ledger::escape::escaped;
 use candor_ledger::export::check::{ExpectedExport, ExportCheck, ExportReport};
 use candor_ledger::export::{
     CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, EXPORT_LEN_MAX, Export,
-    GENESIS_FILE, MEMBERS_FILE,
+    GENESIS_FILE, MEMBERS_FILE, OUTSIDE_FILE,
 };
 use candor_ledger::note::NOTE_LEN_MAX;
+use candor_ledger::outside::{OutsideProofs, OutsideReport};
 use candor_ledger::policy::POLICY_LEN_MAX;
 use candor_ledger::receipt::{RECEIPT_LEN_MAX, Receipt};
 use candor_ledger::text::{self, TextError};
@@ -20,6 +21,7 @@ use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 use crate::CommandResult;
 use crate::args::{ExportArgs, Output, Requirement};
 use crate::directory::{LineReader, LineStatus};
+use crate::outside;
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
 use crate::report;
@@ -28,7 +30,37 @@ use crate::trust::TrustSummary;
 /// Large enough for 2,000 receipts.
 const MEMBERS_LEN_MAX: usize = 64 << 20;
 
+/// The result of checking an export directory.
+pub(crate) struct CheckedExport {
+    pub(crate) report: ExportReport,
+    pub(crate) outside: OutsideReport,
+    /// The digest of `export.json`, in hex.
+    pub(crate) id: String,
+    pub(crate) trust: TrustSummary,
+}
+
 pub(crate) fn run(args: &ExportArgs, output: Output) -> CommandResult {
+    let CheckedExport {
+        report,
+        outside,
+        id,
+        trust,
+    } = check(args, &mut |_| ())?;
+    read::print(&match output {
+        Output::Json => format!(
+            "{:#}\n",
+            report::export_json(&report, &outside, &id, &trust)
+        ),
+        Output::Text => report::export_text(&report, &outside, &id, &trust),
+    });
+    Ok(report.outcome.exit_code())
+}
+
+/// Checks an export directory. `on_line` receives each line that is checked.
+pub(crate) fn check(
+    args: &ExportArgs,
+    on_line: &mut dyn FnMut(&[u8]),
+) -> Result<CheckedExport, ReadError> {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let path = args.dir.join(EXPORT_FILE);
     let description = read_original(&path, EXPORT_LEN_MAX, |bytes| Export::parse(bytes).is_ok())?;
@@ -42,6 +74,8 @@ pub(crate) fn run(args: &ExportArgs, output: Output) -> CommandResult {
         check.report(Finding::new(Fault::PolicyNotMet, code, place, message));
     }
     check.follow(&membership_changes(&args.dir.join(MEMBERS_FILE))?);
+    let proofs = outside_proofs(&args.dir.join(OUTSIDE_FILE))?;
+    check.outside(proofs, outside::options(&args.since)?);
     for name in DIGESTED_FILES {
         let is_original = |bytes: &[u8]| digests.get(name) == Some(&sha3_256(bytes));
         check.push_file(
@@ -50,20 +84,29 @@ pub(crate) fn run(args: &ExportArgs, output: Output) -> CommandResult {
         );
     }
     note_unknown_files(&args.dir, &mut check)?;
-    read_lines(&args.dir.join(ENTRIES_FILE), &mut check)?;
-    let mut report = check.finish(&expectations(args));
+    read_lines(&args.dir.join(ENTRIES_FILE), &mut check, on_line)?;
+    let (mut report, outside) = check.finish_with_outside(&expectations(args));
     if args.require == Some(Requirement::Complete) {
         require_complete(&mut report);
     }
-    let id = hex::encode(sha3_256(&description));
-    read::print(&match output {
-        Output::Json => format!("{:#}\n", report::export_json(&report, &id, &trust)),
-        Output::Text => report::export_text(&report, &id, &trust),
-    });
-    Ok(report.outcome.exit_code())
+    Ok(CheckedExport {
+        report,
+        outside,
+        id: hex::encode(sha3_256(&description)),
+        trust,
+    })
 }
 
-/// Reads the membership receipts. The file is absent if the cluster's membership never changed.
+/// Reads the witnessed heads, time stamps and links. The file is absent if there are none.
+fn outside_proofs(path: &Path) -> Result<OutsideProofs, ReadError> {
+    if !path.exists() {
+        return Ok(OutsideProofs::default());
+    }
+    let text = read::text(path, MEMBERS_LEN_MAX)?;
+    OutsideProofs::parse(text.as_bytes()).map_err(|error| ReadError::new(path, error))
+}
+
+/// Reads the receipts of changes. The file is absent if members and keys never changed.
 fn membership_changes(path: &Path) -> Result<Vec<Receipt>, ReadError> {
     if !path.exists() {
         return Ok(Vec::new());
@@ -92,7 +135,11 @@ fn read_original(
     }
 }
 
-fn read_lines(path: &Path, check: &mut ExportCheck<'_>) -> Result<(), ReadError> {
+fn read_lines(
+    path: &Path,
+    check: &mut ExportCheck<'_>,
+    on_line: &mut dyn FnMut(&[u8]),
+) -> Result<(), ReadError> {
     let read_error = |error: io::Error| ReadError::new(path, error);
     let progress = Progress::new(fs::metadata(path).map_err(read_error)?.len());
     let mut lines = LineReader::open(path).map_err(read_error)?;
@@ -108,10 +155,14 @@ fn read_lines(path: &Path, check: &mut ExportCheck<'_>) -> Result<(), ReadError>
         let entry = text
             .as_ref()
             .map_or(&*line, |text| text.trim_end().as_bytes());
+        let mut push = || {
+            on_line(entry);
+            check.push_line(entry)
+        };
         let more = match read {
             LineStatus::Entry | LineStatus::Torn if entry.is_empty() => true,
-            LineStatus::Entry => check.push_line(entry),
-            LineStatus::Torn if entry.ends_with(b"}") => check.push_line(entry),
+            LineStatus::Entry => push(),
+            LineStatus::Torn if entry.ends_with(b"}") => push(),
             LineStatus::End => false,
             LineStatus::Torn | LineStatus::TooLong => {
                 let message =
@@ -167,7 +218,7 @@ fn note_unknown_files(dir: &Path, check: &mut ExportCheck<'_>) -> Result<(), Rea
     for entry in fs::read_dir(dir).map_err(read_error)? {
         let name = entry.map_err(read_error)?.file_name();
         let name = name.to_string_lossy();
-        let is_expected = [EXPORT_FILE, ENTRIES_FILE, MEMBERS_FILE].contains(&&*name)
+        let is_expected = [EXPORT_FILE, ENTRIES_FILE, MEMBERS_FILE, OUTSIDE_FILE].contains(&&*name)
             || DIGESTED_FILES.contains(&&*name);
         if !is_expected {
             unknown_files.push(escaped(&name).to_string());

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use candor_client::{Environment, Error, Source, TlsFiles};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::outside::OutsideReport;
 use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
 use tokio::runtime::Runtime;
 
@@ -40,7 +41,7 @@ pub(crate) fn audit(
     node: &Node,
     mut replay: Replay<'_>,
     records: &mut Records,
-) -> Result<LedgerReport, ReadError> {
+) -> Result<(LedgerReport, OutsideReport), ReadError> {
     let newest = node.call(node.source.newest_note())?;
     let size = stated_size(&newest).map_err(|error| node.read_error(error))?;
     let progress = Progress::counting(size.0);
@@ -74,7 +75,7 @@ pub(crate) fn audit(
             replay.push_beyond(NEWEST, &newest);
         }
     }
-    Ok(replay.finish())
+    Ok(replay.finish_with_outside())
 }
 
 const NEWEST: &str = "the newest checkpoint";

@@ -8,6 +8,7 @@ use candor_ledger::entry::Params;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::NOTE_LEN_MAX;
+use candor_ledger::outside::OutsideReport;
 use candor_ledger::replay::{LedgerReport, Mode, ReadEntry, Replay};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
@@ -19,6 +20,7 @@ use crate::directory::{
     DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, tree_file,
 };
 use crate::entries::{Chunk, End, Entries, Next};
+use crate::outside;
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
 use crate::records::Records;
@@ -45,24 +47,27 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
     };
     let mut replay = Replay::with_mode(&policy, mode);
     if let Some(since) = &args.since {
-        let note = read::text(since, NOTE_LEN_MAX)?;
-        replay.since(
-            &escaped(&since.display().to_string()).to_string(),
-            note.as_bytes(),
-        );
+        let (place, note) = outside::note(since)?;
+        replay.since(&place, &note);
+    }
+    outside::push_heads(&args.heads, &mut replay)?;
+    if let Some(tail) = args.max_unwitnessed {
+        replay.allow_unwitnessed(u64::try_from(tail.as_millis()).unwrap_or(u64::MAX));
     }
     if let Some(max_age) = args.max_age {
         replay.require_sealed_since(before_now(max_age));
         replay.require_sealed_until(before_now(Duration::ZERO).plus_millis(CLOCK_TOLERANCE_MS));
     }
     let mut records = Records::new(output);
-    let (report, compared) = audit_source(args, replay, &mut records)?;
+    let ((report, outside), compared) = audit_source(args, replay, &mut records)?;
     read::print(&match output {
         Output::Json => format!(
             "{:#}\n",
-            report::ledger_json(&report, &trust, &records.to_json())
+            report::ledger_json(&report, &outside, &trust, &records.to_json())
         ),
-        Output::Text => report::ledger_text(&report, &trust, compared, &records.to_text()),
+        Output::Text => {
+            report::ledger_text(&report, &outside, &trust, compared, &records.to_text())
+        }
     });
     Ok(report.outcome.exit_code())
 }
@@ -76,8 +81,11 @@ fn before_now(age: Duration) -> Micros {
     Micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
-/// The report, and a description of what was verified.
-type AuditResult = Result<(LedgerReport, &'static str), ReadError>;
+/// The reports on the ledger and on the outside evidence for it.
+type Reports = (LedgerReport, OutsideReport);
+
+/// The reports, and a description of what was verified.
+type AuditResult = Result<(Reports, &'static str), ReadError>;
 
 /// The URL schemes of a node's HTTP port and client port.
 const URL_SCHEMES: [&str; 4] = ["http://", "https://", "grpc://", "grpcs://"];
@@ -138,7 +146,7 @@ fn audit_directory(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records)
     Ok((audit(&folder, replay, records), compared))
 }
 
-fn audit(folder: &LedgerDir, replay: Replay<'_>, records: &mut Records) -> LedgerReport {
+fn audit(folder: &LedgerDir, replay: Replay<'_>, records: &mut Records) -> Reports {
     let files = folder.entry_files.iter();
     let paths = files.map(|first| folder.path(&entry_file(*first)));
     let mut audit = Audit {
@@ -150,13 +158,15 @@ fn audit(folder: &LedgerDir, replay: Replay<'_>, records: &mut Records) -> Ledge
         checkpoints: folder.checkpoints.iter().copied().peekable(),
         progress: Progress::new(folder.entry_bytes()),
         entries_per_file: None,
+        unless_running: Vec::new(),
     };
     audit.read_entries();
     audit.read_checkpoints_beyond();
     audit.compare_ends();
+    audit.judge_growth();
     audit.progress.finish();
     audit.note_unknown_files();
-    audit.replay.finish()
+    audit.replay.finish_with_outside()
 }
 
 /// The state of one pass over a ledger directory.
@@ -169,6 +179,8 @@ struct Audit<'a, I: Iterator<Item = u64>> {
     checkpoints: std::iter::Peekable<I>,
     progress: Progress,
     entries_per_file: Option<u64>,
+    /// Findings that a node also causes by writing while the audit reads.
+    unless_running: Vec<Finding>,
 }
 
 impl<I: Iterator<Item = u64>> Audit<'_, I> {
@@ -301,6 +313,9 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
             let name = checkpoint_file(size);
             match read::file(&self.folder.path(&name), NOTE_LEN_MAX) {
                 Ok(note) => self.replay.push_checkpoint(&name, &note),
+                Err(error) if !self.folder.path(&name).exists() => {
+                    self.unless_running.push(unreadable(&name, &error));
+                }
                 Err(error) => self.report_unreadable(&name, &error),
             }
         }
@@ -349,6 +364,14 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         seq_of: impl Fn(u64) -> Seq,
     ) {
         let (seq, detail) = match difference {
+            // A running node creates a derived file after the first entry that needs it.
+            Difference::Unreadable(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && self.is_unsealed()
+                    && !self.replay.sealed().covers(seq_of(0)) =>
+            {
+                return self.unless_running.push(unreadable(name, error));
+            }
             Difference::Unreadable(error) => return self.report_unreadable(name, error),
             Difference::Other { index } => (
                 seq_of(*index),
@@ -371,15 +394,31 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                 )
             }
         };
-        let difference = format!("a derived file is corrupt or the entry was modified: {detail}");
-        let finding = Finding::at(Fault::Tampered, "derived-file-differs", seq, difference);
-        self.replay.report(finding);
+        let problem = format!("a derived file is corrupt or the entry was modified: {detail}");
+        let finding = Finding::at(Fault::Tampered, "derived-file-differs", seq, problem);
+        if matches!(difference, Difference::Long { .. }) && self.is_unsealed() {
+            self.unless_running.push(finding);
+        } else {
+            self.replay.report(finding);
+        }
+    }
+
+    /// Reports the findings that were set aside, unless a node appended entries during the audit.
+    /// Its derived files then run ahead of the entries that were read, and it has stored and pruned
+    /// checkpoints since they were listed.
+    fn judge_growth(&mut self) {
+        if !self.folder.has_grown() {
+            let findings = self.unless_running.drain(..);
+            return findings.for_each(|finding| self.replay.report(finding));
+        }
+        self.replay.excuse_unkept();
+        let remark = "a node appended to the directory during the audit: the verdict is as of the \
+                      newest checkpoint when it began";
+        self.replay.remark(remark.to_owned());
     }
 
     fn report_unreadable(&mut self, name: &str, error: &dyn std::error::Error) {
-        let message = escaped(&error.to_string()).to_string();
-        let finding = Finding::new(Fault::NotUnderstood, "not-readable", name, message);
-        self.replay.report(finding);
+        self.replay.report(unreadable(name, error));
     }
 
     /// Reports tampering at the next entry and stops the replay.
@@ -424,6 +463,11 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
             ));
         }
     }
+}
+
+fn unreadable(name: &str, error: &dyn std::error::Error) -> Finding {
+    let message = escaped(&error.to_string()).to_string();
+    Finding::new(Fault::NotUnderstood, "not-readable", name, message)
 }
 
 /// Returns the last entry covered by a tree node.

@@ -12,6 +12,7 @@ mod export;
 #[cfg(feature = "online")]
 mod grpc;
 mod ledger;
+mod outside;
 mod parallel;
 mod policy;
 mod progress;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use candor_ledger::escape::escaped;
-use candor_ledger::policy::Policy;
+use candor_ledger::policy::{GENESIS_SIZE, Policy};
 use serde_json::json;
 
 use crate::CommandResult;
@@ -45,13 +45,23 @@ fn check_text(path: &Path, policy: &Policy) -> String {
             "key set",
             format_args!("sha3-256:{}", hex::encode(keys.id())),
         );
-        page.line(
-            "",
-            "confirm this ID with the operator over a separate channel",
-        );
+        match policy.last_size(&keys.id()) {
+            Some(size) => page.line("", format_args!("retired: valid up to size {size}")),
+            None => page.line(
+                "",
+                "confirm this ID with the operator over a separate channel",
+            ),
+        }
     }
     for pin in policy.pins() {
         let (origin, size, root) = (escaped(&pin.origin), pin.size, pin.root);
+        if size == GENESIS_SIZE {
+            page.line(
+                "genesis",
+                format_args!("{origin} starts with the entry {root}"),
+            );
+            continue;
+        }
         page.line(
             "pin",
             format_args!("{origin} at size {size} has root {root}"),
@@ -68,20 +78,58 @@ fn check_text(path: &Path, policy: &Policy) -> String {
             "warning: one compromised machine could make a checkpoint that this policy accepts",
         );
     }
+    describe_outside(policy, &mut page);
     page.text
+}
+
+fn describe_outside(policy: &Policy, page: &mut TextReport) {
+    for key in policy.head_keys() {
+        page.line("head key", escaped(&key.to_string()));
+    }
+    for witness in policy.witnesses() {
+        let role = if witness.is_checker {
+            "checker"
+        } else {
+            "witness"
+        };
+        page.line(role, escaped(&format!("{} {}", witness.name, witness.key)));
+    }
+    if let Some(name) = policy.witnessed() {
+        page.line(
+            "witnessed",
+            format_args!("an audit requires `{}`", escaped(name)),
+        );
+    }
+    for authority in policy.timestamp_authorities() {
+        page.line("time stamps", escaped(&authority.name));
+    }
+    if !policy.pins().iter().any(|pin| pin.size == GENESIS_SIZE) {
+        let warning = "no genesis pin: any ledger under these keys is accepted";
+        page.line("warning", warning);
+    }
 }
 
 fn check_json(policy: &Policy) -> String {
     let keysets = policy.keysets().iter().map(|keys| {
-        json!({ "origin": keys.origin(), "keyset": hex::encode(keys.id()), "vkeys": keys.vkeys() })
+        json!({ "origin": keys.origin(), "keyset": hex::encode(keys.id()), "vkeys": keys.vkeys(),
+                "until": policy.last_size(&keys.id()).map(|size| size.0) })
     });
     let pins = policy.pins().iter().map(
         |pin| json!({ "origin": pin.origin, "size": pin.size.0, "root": pin.root.to_string() }),
     );
+    let witnesses = policy
+        .witnesses()
+        .into_iter()
+        .map(|it| json!({ "name": it.name, "vkey": it.key.to_string(), "checker": it.is_checker }));
+    let authorities = policy.timestamp_authorities().iter().map(|it| &it.name);
     let report = json!({
         "report": "candor.audit.policy.v1",
         "keysets": keysets.collect::<Vec<_>>(),
         "pins": pins.collect::<Vec<_>>(),
+        "head_keys": policy.head_keys().iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "witnesses": witnesses.collect::<Vec<_>>(),
+        "witnessed": policy.witnessed(),
+        "timestamp_authorities": authorities.collect::<Vec<_>>(),
         "required_nodes": policy.required_nodes(),
         "one_machine": policy.required_nodes() < 2,
     });

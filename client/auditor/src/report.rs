@@ -1,6 +1,6 @@
 //! Renders reports as text or JSON.
 //!
-//! The first screen shows the log, the trusted keys and their source, the range, what was checked,
+//! The first screen shows the outside evidence, the log, the trusted keys and their source, the range, what was checked,
 //! and the verdicts. The three tests have their own section. All text from a ledger or an evidence
 //! file is escaped.
 
@@ -9,6 +9,7 @@ use std::fmt::{self, Write as _};
 use candor_ledger::escape::escaped;
 use candor_ledger::export::check::ExportReport;
 use candor_ledger::ids::Seq;
+use candor_ledger::outside::{Attested, OutsideReport};
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Finding, Judgement, NoteReport, Outcome, Report, Tests};
@@ -23,8 +24,14 @@ const FINDINGS_SHOWN_MAX: usize = 20;
 const LABEL_WIDTH: usize = 14;
 
 /// Renders the report on an evidence file as text.
-pub(crate) fn evidence_text(report: &Report, trust: &TrustSummary, records: &str) -> String {
+pub(crate) fn evidence_text(
+    report: &Report,
+    outside: &OutsideReport,
+    trust: &TrustSummary,
+    records: &str,
+) -> String {
     let mut page = TextReport::default();
+    page.outside(outside);
     page.line("log", escaped(&report.origin));
     page.line("subject", about(&report.tenant, &report.subject));
     page.line("as of", format_args!("size {}", report.size));
@@ -45,7 +52,12 @@ pub(crate) fn evidence_text(report: &Report, trust: &TrustSummary, records: &str
 }
 
 /// Renders the report on an evidence file as JSON.
-pub(crate) fn evidence_json(report: &Report, trust: &TrustSummary, records: &Value) -> Value {
+pub(crate) fn evidence_json(
+    report: &Report,
+    outside: &OutsideReport,
+    trust: &TrustSummary,
+    records: &Value,
+) -> Value {
     let claims = report.claims.iter().map(|claim| {
         json!({
             "type": claim.claim.kind(),
@@ -63,6 +75,7 @@ pub(crate) fn evidence_json(report: &Report, trust: &TrustSummary, records: &Val
         "subject": report.subject,
         "size": report.size.0,
         "trust": trust.to_json(),
+        "outside": outside_json(outside),
         "checkpoints": report.notes.iter().map(note_json).collect::<Vec<_>>(),
         "claims": claims.collect::<Vec<_>>(),
         "tests": tests_json(&report.tests),
@@ -75,11 +88,13 @@ pub(crate) fn evidence_json(report: &Report, trust: &TrustSummary, records: &Val
 /// Renders the report on a ledger as text.
 pub(crate) fn ledger_text(
     report: &LedgerReport,
+    outside: &OutsideReport,
     trust: &TrustSummary,
     compared: &str,
     records: &str,
 ) -> String {
     let mut page = TextReport::default();
+    page.outside(outside);
     page.line(
         "log",
         escaped(report.origin.as_deref().unwrap_or("unknown")),
@@ -119,7 +134,12 @@ pub(crate) fn ledger_text(
 }
 
 /// Renders the report on a ledger as JSON.
-pub(crate) fn ledger_json(report: &LedgerReport, trust: &TrustSummary, records: &Value) -> Value {
+pub(crate) fn ledger_json(
+    report: &LedgerReport,
+    outside: &OutsideReport,
+    trust: &TrustSummary,
+    records: &Value,
+) -> Value {
     json!({
         "report": "candor.audit.ledger.v1",
         "outcome": report.outcome.as_str(),
@@ -130,6 +150,7 @@ pub(crate) fn ledger_json(report: &LedgerReport, trust: &TrustSummary, records: 
         "head": report.head.to_string(),
         "time": report.time.map(|time| time.to_string()),
         "trust": trust.to_json(),
+        "outside": outside_json(outside),
         "newest_checkpoint": report.newest.as_ref().map(note_json),
         "checkpoints": report.checkpoints,
         "seals": report.seals,
@@ -143,8 +164,14 @@ pub(crate) fn ledger_json(report: &LedgerReport, trust: &TrustSummary, records: 
 }
 
 /// Renders the report on an export as text.
-pub(crate) fn export_text(report: &ExportReport, id: &str, trust: &TrustSummary) -> String {
+pub(crate) fn export_text(
+    report: &ExportReport,
+    outside: &OutsideReport,
+    id: &str,
+    trust: &TrustSummary,
+) -> String {
     let mut page = TextReport::default();
+    page.outside(outside);
     page.line("log", escaped(&report.origin));
     page.line("export", format_args!("sha3-256:{id}"));
     let (from, to) = (report.from, report.to);
@@ -181,7 +208,12 @@ pub(crate) fn export_text(report: &ExportReport, id: &str, trust: &TrustSummary)
 }
 
 /// Renders the report on an export as JSON.
-pub(crate) fn export_json(report: &ExportReport, id: &str, trust: &TrustSummary) -> Value {
+pub(crate) fn export_json(
+    report: &ExportReport,
+    outside: &OutsideReport,
+    id: &str,
+    trust: &TrustSummary,
+) -> Value {
     json!({
         "report": "candor.audit.export.v1",
         "outcome": report.outcome.as_str(),
@@ -197,6 +229,7 @@ pub(crate) fn export_json(report: &ExportReport, id: &str, trust: &TrustSummary)
         "shown": report.shown,
         "hidden": report.hidden,
         "trust": trust.to_json(),
+        "outside": outside_json(outside),
         "checkpoint": report.checkpoint.as_ref().map(note_json),
         "tests": tests_json(&report.tests),
         "findings": report.findings.iter().map(finding_json).collect::<Vec<_>>(),
@@ -231,6 +264,13 @@ impl TextReport {
 
     pub(crate) fn gap(&mut self) {
         self.text.push('\n');
+    }
+
+    /// Prints the first lines of a verdict: how far it holds against the operator.
+    pub(crate) fn outside(&mut self, outside: &OutsideReport) {
+        for (index, line) in outside.summary().iter().enumerate() {
+            self.line(if index == 0 { "assurance" } else { "" }, line);
+        }
     }
 
     pub(crate) fn trust(&mut self, trust: &TrustSummary) {
@@ -324,6 +364,29 @@ impl TextReport {
             self.line("", format_args!("{label} {}", names.join(", ")));
         }
     }
+}
+
+pub(crate) fn outside_json(outside: &OutsideReport) -> Value {
+    let attested = |it: &Attested| {
+        let time = it.time.map(|time| time.to_string());
+        json!({ "name": it.name, "size": it.size.0, "time": time })
+    };
+    let list = |list: &[Attested]| list.iter().map(attested).collect::<Vec<_>>();
+    let silences = outside.silences.iter().map(
+        |it| json!({ "after": it.after.0, "from": it.from.to_string(), "to": it.to.to_string() }),
+    );
+    json!({
+        "summary": outside.summary(),
+        "genesis_pinned": outside.genesis_pinned,
+        "needed": outside.needed.0,
+        "witnessed": outside.witnessed.map(|size| size.0),
+        "witnesses": list(&outside.witnesses),
+        "checkers": list(&outside.checkers),
+        "timestamps": list(&outside.timestamps),
+        "known": list(&outside.known),
+        "no_later_than": outside.no_later_than.as_ref().map(attested),
+        "silences": silences.collect::<Vec<_>>(),
+    })
 }
 
 pub(crate) fn tests_json(tests: &Tests) -> Value {

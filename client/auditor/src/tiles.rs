@@ -12,6 +12,7 @@ use candor_client::TlsFiles;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::{NOTE_LEN_MAX, Note};
+use candor_ledger::outside::OutsideReport;
 use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
 use candor_ledger::tile::{
     BUNDLE_LEN_MAX, TILE_LEVELS, TILE_WIDTH, TileId, TileKind, bundle_entries,
@@ -49,7 +50,7 @@ pub(crate) fn audit(
     remote: &Remote,
     replay: Replay<'_>,
     records: &mut Records,
-) -> Result<LedgerReport, ReadError> {
+) -> Result<(LedgerReport, OutsideReport), ReadError> {
     let (size, note) = remote.newest()?;
     let mut audit = Audit::new(remote, replay, size);
     audit.replay.excuse_unkept();
@@ -67,17 +68,20 @@ pub(crate) fn audit(
         audit.replay.push_checkpoint("checkpoint", &note);
     }
     audit.progress.finish();
-    Ok(audit.replay.finish())
+    Ok(audit.replay.finish_with_outside())
 }
 
 /// Rebuilds a log's tree from its leaf hashes, without its entries.
 ///
 /// # Errors
 /// See [`audit`].
-pub(crate) fn rebuild(remote: &Remote, mut replay: Replay<'_>) -> Result<LedgerReport, ReadError> {
+pub(crate) fn rebuild(
+    remote: &Remote,
+    mut replay: Replay<'_>,
+) -> Result<(LedgerReport, OutsideReport), ReadError> {
     let (size, note) = remote.newest()?;
     if replay.begin_hashes("checkpoint", &note).is_none() {
-        return Ok(replay.finish_hashes());
+        return Ok(replay.finish_hashes_with_outside());
     }
     let mut audit = Audit::new(remote, replay, size);
     for index in 0.. {
@@ -98,7 +102,7 @@ pub(crate) fn rebuild(remote: &Remote, mut replay: Replay<'_>) -> Result<LedgerR
         audit.compare_tiles(1)?;
     }
     audit.progress.finish();
-    Ok(audit.replay.finish_hashes())
+    Ok(audit.replay.finish_hashes_with_outside())
 }
 
 /// Returns the tree size in a checkpoint note, without verifying its signatures.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use candor_ledger::escape::escaped;
-use candor_ledger::policy::{POLICY_LEN_MAX, Policy};
+use candor_ledger::policy::{GENESIS_SIZE, POLICY_LEN_MAX, Policy};
 use candor_ledger::signature::Algorithm;
 use serde_json::{Value, json};
 
@@ -16,6 +16,8 @@ pub(crate) struct TrustSummary {
     keysets: Vec<KeySetSummary>,
     required_nodes: usize,
     pins: usize,
+    pins_genesis: bool,
+    witnessed: Option<String>,
     distrusted: Vec<Algorithm>,
 }
 
@@ -57,6 +59,8 @@ impl TrustSummary {
             keysets: keysets.collect(),
             required_nodes: policy.required_nodes(),
             pins: policy.pins().len(),
+            pins_genesis: policy.pins().iter().any(|pin| pin.size == GENESIS_SIZE),
+            witnessed: policy.witnessed().map(str::to_owned),
             distrusted,
         };
         Ok((policy, summary))
@@ -78,7 +82,17 @@ impl TrustSummary {
             "",
             format!("the policy requires {}", cosignatures(self.required_nodes)),
         ));
-        match self.pins {
+        if let Some(name) = &self.witnessed {
+            let name = escaped(name);
+            lines.push((
+                "",
+                format!("the policy requires a head witnessed by `{name}`"),
+            ));
+        }
+        if self.pins_genesis {
+            lines.push(("", "the policy pins the genesis entry".to_owned()));
+        }
+        match self.pins - usize::from(self.pins_genesis) {
             0 => (),
             1 => lines.push(("", "the policy pins 1 known root".to_owned())),
             pins => lines.push(("", format!("the policy pins {pins} known roots"))),
@@ -97,6 +111,7 @@ impl TrustSummary {
             "keysets": keysets.collect::<Vec<_>>(),
             "required_nodes": self.required_nodes,
             "pins": self.pins,
+            "witnessed": self.witnessed,
             "distrusted": self.distrusted.iter().map(|a| a.name()).collect::<Vec<_>>(),
         })
     }

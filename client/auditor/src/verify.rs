@@ -1,12 +1,13 @@
 //! `candor-audit verify`.
 
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence};
+use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::verify::{ExpectedEvidence, verify_evidence};
+use candor_ledger::verify::{ExpectedEvidence, verify_evidence_file};
 
 use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
+use crate::outside;
 use crate::read::{self, ReadError};
 use crate::records::{Checked, Records};
 use crate::report;
@@ -15,14 +16,15 @@ use crate::trust::TrustSummary;
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let text = read::text(&args.evidence, EVIDENCE_LEN_MAX)?;
-    let evidence =
-        Evidence::parse(text.as_bytes()).map_err(|error| ReadError::new(&args.evidence, error))?;
-    let mut report = verify_evidence(&evidence, &policy, &expectations(args));
+    let file = EvidenceFile::parse(text.as_bytes())
+        .map_err(|error| ReadError::new(&args.evidence, error))?;
+    let options = outside::options(&args.since)?;
+    let (mut report, outside) = verify_evidence_file(&file, &policy, &expectations(args), &options);
     if args.require == Some(Requirement::Complete) {
         report = report.require_complete();
     }
     let mut records = Records::new(output);
-    for disclosed in &evidence.entries {
+    for disclosed in &file.evidence.entries {
         // An entry that cannot be parsed is already reported as a finding.
         if let Ok(entry) = Entry::parse(disclosed.line.as_bytes())
             && let Some(checked) = Checked::of(&entry)
@@ -33,9 +35,9 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     read::print(&match output {
         Output::Json => format!(
             "{:#}\n",
-            report::evidence_json(&report, &trust, &records.to_json())
+            report::evidence_json(&report, &outside, &trust, &records.to_json())
         ),
-        Output::Text => report::evidence_text(&report, &trust, &records.to_text()),
+        Output::Text => report::evidence_text(&report, &outside, &trust, &records.to_text()),
     });
     Ok(report.outcome.exit_code())
 }

@@ -3,8 +3,10 @@
 use super::Replay;
 use candor_verify::digest::ChainHash;
 use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::outside::OutsideReport;
 use candor_verify::time::Micros;
 use candor_verify::tree::NodeHash;
+use candor_verify::verify::outside::for_outcome;
 use candor_verify::verify::{
     Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Tests, Verdict,
 };
@@ -62,8 +64,14 @@ impl Replay<'_> {
     }
 
     /// Finishes the audit. A known root that was never reached is reported as a rollback.
-    pub fn finish(mut self) -> LedgerReport {
+    pub fn finish(self) -> LedgerReport {
+        self.finish_with_outside().0
+    }
+
+    /// Like [`Replay::finish`], and also reports the outside evidence.
+    pub fn finish_with_outside(mut self) -> (LedgerReport, OutsideReport) {
         self.require_majority();
+        self.report_deferred();
         let open = self.trust.end();
         self.findings.extend(open);
         if self.stopped.is_none() {
@@ -85,10 +93,11 @@ impl Replay<'_> {
             self.findings
                 .push(Finding::new(fault, "checkpoint-missing", place, problem));
         }
+        let outside = self.finish_outside();
         let tests = self.tests();
         let log = self.log();
         let sealed = self.sealed();
-        LedgerReport {
+        let report = LedgerReport {
             outcome: Outcome::of(&self.findings),
             origin: log.as_ref().map(|log| log.origin.clone()),
             size: self.size(),
@@ -103,22 +112,28 @@ impl Replay<'_> {
             caveats: self.caveats(),
             newest: self.newest.map(|(_, report)| report),
             findings: self.findings,
-        }
+        };
+        let outside = for_outcome(outside, report.outcome);
+        (report, outside)
     }
 
     /// Reports a rollback if the auditor knows a root for a size that no checkpoint covers.
     pub(super) fn check_rollback(&mut self) {
         let (size, sealed) = (self.size(), self.sealed());
-        let Some(known) = self.known_newest.take().filter(|known| known.size > sealed) else {
+        let Some(known) = self
+            .known_newest
+            .take()
+            .filter(|known| known.tree.size > sealed)
+        else {
             return;
         };
         let problem = format!(
             "the ledger was rolled back: {} has size {}, but the ledger has {size} entries \
                  and its newest checkpoint covers {sealed}",
-            known.source, known.size
+            known.source, known.tree.size
         );
         let finding = Finding::tampered("rolled-back", Seq(sealed.0), problem);
-        let expected = format!("a checkpoint of size {} or more", known.size);
+        let expected = format!("a checkpoint of size {} or more", known.tree.size);
         self.findings.push(finding.diff(expected, sealed));
     }
 
@@ -222,6 +237,8 @@ impl Replay<'_> {
                     | "majority-not-met"
                     | "all-families-distrusted"
                     | "pin-contradicted"
+                    | "keyset-retired"
+                    | "not-witnessed"
             )
         };
         if report.judgement.verdict != Verdict::Proved {

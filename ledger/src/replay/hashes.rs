@@ -5,8 +5,10 @@
 
 use super::{LedgerReport, Replay};
 use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::outside::OutsideReport;
 use candor_verify::tree::NodeHash;
 use candor_verify::verify::notes::check_note;
+use candor_verify::verify::outside::for_outcome;
 use candor_verify::verify::{Fault, Finding, Judgement, Outcome, Tests, Verdict};
 
 impl Replay<'_> {
@@ -31,7 +33,16 @@ impl Replay<'_> {
     /// Finishes the tree and compares its root with the signed root.
     ///
     /// The outcome is never "proved", for no entry was checked (INV-10).
-    pub fn finish_hashes(mut self) -> LedgerReport {
+    pub fn finish_hashes(self) -> LedgerReport {
+        self.finish_hashes_with_outside().0
+    }
+
+    /// Like [`Replay::finish_hashes`], and also reports the outside evidence.
+    pub fn finish_hashes_with_outside(mut self) -> (LedgerReport, OutsideReport) {
+        self.report_deferred();
+        self.outside.require(self.size());
+        self.outside.sealed();
+        let outside = self.finish_outside();
         self.check_rollback();
         self.check_age();
         let (size, root) = (self.size(), self.tree.root());
@@ -60,7 +71,7 @@ impl Replay<'_> {
         if self.compared {
             caveats.push("the tree was compared with a root that you knew before".to_owned());
         }
-        LedgerReport {
+        let report = LedgerReport {
             outcome: Outcome::of(&self.findings),
             origin: self
                 .newest
@@ -81,7 +92,9 @@ impl Replay<'_> {
             caveats,
             newest: self.newest.map(|(_, report)| report),
             findings: self.findings,
-        }
+        };
+        let outside = for_outcome(outside, report.outcome);
+        (report, outside)
     }
 
     fn hash_tests(&self, root_matches: bool, problem: &str) -> Tests {

@@ -20,9 +20,10 @@ use crate::rules::{EvolveError, LogState};
 use candor_verify::checkpoint::{Checkpoint, CosignerPublic, check_cosigners, majority};
 use candor_verify::digest::ChainHash;
 use candor_verify::entry::{Body, Entry, Genesis, Member, Params};
+use candor_verify::head::Head;
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::note::Note;
-use candor_verify::policy::Policy;
+use candor_verify::policy::{GENESIS_SIZE, Policy};
 use candor_verify::signature::KeySet;
 use candor_verify::time::Micros;
 use candor_verify::tree::{Frontier, NodeHash};
@@ -33,11 +34,13 @@ use candor_verify::verify::{Fault, Finding, NoteReport, quoted};
 mod end;
 mod hashes;
 mod lookup;
+mod outside;
 mod parse;
 mod state;
 mod trust;
 
 pub use end::LedgerReport;
+use outside::{Authority, KnownRoot, Outside};
 pub use parse::{Mode, ReadEntry, RecordText};
 use parse::{Parsed, Read};
 use state::State;
@@ -57,7 +60,8 @@ pub struct Replay<'p> {
     known: VecDeque<KnownRoot>,
     /// The largest known root, whether reached or not.
     known_newest: Option<KnownRoot>,
-    /// Whether any known root was reached and compared.
+    outside: Outside,
+    /// Whether any known root beyond the genesis was reached and compared.
     compared: bool,
     /// The values that the checkpoint must match, if the last entry was a seal.
     seal: Option<SealFields>,
@@ -96,16 +100,6 @@ impl fmt::Debug for Watcher<'_> {
     }
 }
 
-/// A root supplied by the auditor.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct KnownRoot {
-    origin: String,
-    size: TreeSize,
-    root: NodeHash,
-    /// The root's source, such as `--since`.
-    source: String,
-}
-
 #[derive(Clone, Debug)]
 struct SealFields {
     seq: Seq,
@@ -140,6 +134,7 @@ impl<'p> Replay<'p> {
             head: ChainHash::EMPTY,
             known: VecDeque::new(),
             known_newest: None,
+            outside: Outside::new(!policy.witnesses().is_empty()),
             compared: false,
             seal: None,
             waiting: None,
@@ -157,12 +152,8 @@ impl<'p> Replay<'p> {
             watcher: None,
         };
         for pin in policy.pins() {
-            replay.known.push_back(KnownRoot {
-                origin: pin.origin.clone(),
-                size: pin.size,
-                root: pin.root,
-                source: "a pin in the policy".to_owned(),
-            });
+            let tree = Head::new(&pin.origin, pin.size, pin.root);
+            replay.know(tree, "a pin in the policy", Authority::Pin);
         }
         replay
     }
@@ -204,15 +195,23 @@ impl<'p> Replay<'p> {
     /// Adds a checkpoint that the auditor saved earlier; the ledger must be consistent with it.
     /// Call this before the first entry.
     pub fn since(&mut self, place: &str, note: &[u8]) {
+        if self.defer_if_keys_unknown(place, note) {
+            return;
+        }
         let checked = self.check(place, note);
         if let Some(checkpoint) = checked.checkpoint.filter(|_| checked.accepted) {
-            self.known.push_back(KnownRoot {
-                origin: checkpoint.origin,
-                size: checkpoint.size,
-                root: checkpoint.root,
-                source: place.to_owned(),
-            });
+            self.push_anchor(place, &checkpoint);
         }
+    }
+
+    /// The root of the entries replayed so far.
+    pub fn root(&self) -> NodeHash {
+        self.tree.root()
+    }
+
+    /// The findings so far. Some are made only when the audit finishes.
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
     }
 
     /// The mode to pass to [`ReadEntry::each_in`].
@@ -342,11 +341,14 @@ impl<'p> Replay<'p> {
         if self.matches_ledger(place, checkpoint) && checked.accepted {
             self.count_members(place, note, checkpoint);
             self.learn_members(&checked);
+            self.learn_keys(checkpoint);
+            self.observe_cosignatures(note);
         }
         // Track the newest checkpoint even if it was rejected; the findings say why.
         let newest = self.newest.as_ref().map(|(checkpoint, _)| checkpoint.size);
         if Some(checkpoint.size) > newest {
             self.newest = Some((checkpoint.clone(), checked.report));
+            self.outside.sealed();
         }
     }
 
@@ -383,7 +385,16 @@ impl<'p> Replay<'p> {
                 true
             }
         };
-        self.check_known_roots();
+        match &read.parsed {
+            Parsed::Other(other) => self.observe_outside(&other.0),
+            Parsed::Record(record) if outside::is_internal(&record.envelope.caller.tenant) => {
+                self.observe_outside(&record.to_entry());
+            }
+            _ => self.outside.require(self.size()),
+        }
+        if !self.known.is_empty() {
+            self.check_known_roots();
+        }
         if let Some(watcher) = self.watcher.as_mut().filter(|_| is_watched) {
             (watcher.callback)(&read.entry());
         }
@@ -397,6 +408,7 @@ impl<'p> Replay<'p> {
                 self.observe_seal(entry, seal.keyset);
             }
             Body::Member(_) => self.retry_members(),
+            Body::Keys(change) => self.observe_rotation(change),
             Body::Params(change) => {
                 let after_ms = change.params.thin_minute_after_ms;
                 self.thinned_after_ms = self.thinned_after_ms.min(after_ms);
@@ -440,8 +452,8 @@ impl<'p> Replay<'p> {
     /// Keeps only this log's known roots. Pins may belong to other logs, but a supplied checkpoint
     /// must belong to this one.
     fn retain_known_roots(&mut self, origin: &str) {
-        let of_others = |known: &&KnownRoot| known.origin != origin;
-        let of_pin = |known: &&KnownRoot| self.policy.pins().iter().any(|p| p.root == known.root);
+        let of_others = |known: &&KnownRoot| known.tree.origin != origin;
+        let of_pin = |known: &&KnownRoot| known.authority == Authority::Pin;
         for known in self
             .known
             .iter()
@@ -451,16 +463,21 @@ impl<'p> Replay<'p> {
             let problem = format!("{} belongs to a different log", known.source);
             let (fault, code) = (Fault::OtherQuestion, "other-origin");
             let finding = Finding::new(fault, code, known.source.clone(), problem);
-            let [expected, found] = [origin, &known.origin].map(quoted);
+            let [expected, found] = [origin, &known.tree.origin].map(quoted);
             self.findings.push(finding.diff(expected, found));
         }
-        self.known.retain(|known| known.origin == origin);
-        self.known.make_contiguous().sort_by_key(|known| known.size);
-        self.known_newest = self.known.back().cloned();
+        self.known.retain(|known| known.tree.origin == origin);
+        // The genesis pin says nothing about the ledger's length.
+        let newest = self
+            .known
+            .back()
+            .filter(|known| known.tree.size > GENESIS_SIZE);
+        self.known_newest = newest.cloned().or(self.known_newest.take());
     }
 
     fn observe_seal(&mut self, entry: &Entry, keyset: [u8; 32]) {
         self.seals += 1;
+        self.trust.sealed(self.size());
         self.seal = Some(SealFields {
             seq: entry.seq,
             keyset,
@@ -522,7 +539,7 @@ impl<'p> Replay<'p> {
     /// so any set from that interval is accepted.
     fn count_members(&mut self, place: &str, note: &[u8], checkpoint: &Checkpoint) {
         let keys = self
-            .policy
+            .policy()
             .keysets()
             .iter()
             .find(|keys| keys.id() == checkpoint.keyset);
@@ -592,26 +609,6 @@ impl<'p> Replay<'p> {
             let code = "majority-not-met";
             self.findings
                 .push(Finding::new(Fault::Tampered, code, place, problem));
-        }
-    }
-
-    fn check_known_roots(&mut self) {
-        let size = self.size();
-        while self.known.front().is_some_and(|known| known.size == size) {
-            let Some(known) = self.known.pop_front() else {
-                return;
-            };
-            let root = self.tree.root();
-            self.compared = true;
-            if known.root != root {
-                let problem = format!(
-                    "the ledger is not consistent with {}: its root at size {size} differs",
-                    known.source
-                );
-                let code = "history-rewritten";
-                let finding = Finding::tampered(code, Seq(size.0 - 1), problem);
-                self.findings.push(finding.diff(known.root, root));
-            }
         }
     }
 }

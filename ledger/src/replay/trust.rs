@@ -1,15 +1,21 @@
-//! The trusted members during an audit, as the membership changes.
+//! The trusted members and keys during an audit, as they change.
 //!
 //! A checkpoint signed by the trusted members covers all entries below it, including membership
 //! changes. From there on, the ledger's members replace those in the policy. The same signatures
 //! excuse earlier checkpoints that other members signed; without such a checkpoint, those remain
 //! findings.
+//!
+//! New keys are trusted once the old keys have signed the first checkpoint after the rotation. That
+//! is also the last checkpoint for which the old keys count.
 
 use super::Replay;
-use candor_verify::checkpoint::CosignerPublic;
+use candor_verify::checkpoint::{Checkpoint, CosignerPublic};
+use candor_verify::entry::KeysChange;
+use candor_verify::ids::TreeSize;
 use candor_verify::policy::Policy;
+use candor_verify::signature::KeySet;
 use candor_verify::verify::notes::{CheckedNote, check_note, count};
-use candor_verify::verify::{Finding, Verdict};
+use candor_verify::verify::{Finding, ROTATED, Verdict};
 
 #[derive(Debug)]
 pub(super) struct Trust {
@@ -22,6 +28,16 @@ pub(super) struct Trust {
     open: Vec<Finding>,
     /// The number of checkpoints signed by other members and covered by an accepted checkpoint.
     excused: usize,
+    /// The original policy with the current key sets, once they differ.
+    rotated: Option<Policy>,
+    /// The keys of a rotation since the last seal.
+    next_keys: Option<KeySet>,
+    /// The keys that the checkpoint of this size hands over to.
+    handover: Option<(TreeSize, KeySet)>,
+    /// The size of the checkpoint at which the policy last gained a key set.
+    pub(super) last_rotation: TreeSize,
+    /// The auditor's saved checkpoints that are signed by keys which the policy may yet learn.
+    deferred: Vec<(String, Vec<u8>)>,
 }
 
 impl Trust {
@@ -31,7 +47,17 @@ impl Trust {
             updated: None,
             open: Vec::new(),
             excused: 0,
+            rotated: None,
+            next_keys: None,
+            handover: None,
+            last_rotation: TreeSize(0),
+            deferred: Vec::new(),
         }
+    }
+
+    /// Notes a seal that ends at this size.
+    pub(super) fn sealed(&mut self, size: TreeSize) {
+        self.handover = self.next_keys.take().map(|keys| (size, keys));
     }
 
     /// Adopts the members under a checkpoint that was accepted and matches the ledger.
@@ -39,6 +65,7 @@ impl Trust {
         self.excused += self.open.len();
         self.open.clear();
         if self.members.as_ref().is_some_and(|known| *known != members) {
+            let original = self.rotated.as_ref().unwrap_or(original);
             self.updated = original
                 .with_members(&members)
                 .filter(|updated| updated != original);
@@ -68,6 +95,9 @@ impl Trust {
                 nodes.join(", ")
             ));
         }
+        if self.last_rotation > TreeSize(0) {
+            caveats.push(ROTATED.to_owned());
+        }
         if self.excused > 0 {
             caveats.push(format!(
                 "members that are not in your policy signed {}; a later checkpoint that the \
@@ -80,18 +110,70 @@ impl Trust {
 }
 
 impl Replay<'_> {
+    /// The auditor's policy, after the membership changes and key rotations replayed so far.
+    pub fn policy(&self) -> &Policy {
+        let followed = self.trust.updated.as_ref().or(self.trust.rotated.as_ref());
+        followed.unwrap_or(self.policy)
+    }
+
+    /// Sets a saved checkpoint aside if the policy lacks its key set, which a rotation may add.
+    pub(super) fn defer_if_keys_unknown(&mut self, place: &str, note: &[u8]) -> bool {
+        let mut found = Vec::new();
+        check_note(place.to_owned(), note, self.policy(), &mut found);
+        let is_unknown = matches!(&*found, [one] if one.code == "keyset-not-named");
+        if is_unknown {
+            self.trust.deferred.push((place.to_owned(), note.to_vec()));
+        }
+        is_unknown
+    }
+
+    /// Reports the saved checkpoints whose keys no rotation introduced.
+    pub(super) fn report_deferred(&mut self) {
+        for (place, note) in std::mem::take(&mut self.trust.deferred) {
+            self.check(&place, &note);
+        }
+    }
+
+    pub(super) fn observe_rotation(&mut self, change: &KeysChange) {
+        let log = self.log.as_ref();
+        self.trust.next_keys = log.and_then(|log| change.keys.key_set(&log.origin).ok());
+    }
+
+    /// Follows a rotation, if this checkpoint is the first after one. It must match the ledger and
+    /// have valid log signatures. If it lacks the quorum, that finding stays open.
+    pub(super) fn learn_keys(&mut self, checkpoint: &Checkpoint) {
+        let handover = self.trust.handover.take();
+        let Some((size, next)) = handover.filter(|(size, _)| *size == checkpoint.size) else {
+            return;
+        };
+        let policy = self.policy();
+        let Some(followed) = policy.with_rotation(&checkpoint.keyset, size, &next) else {
+            return;
+        };
+        if followed.keysets().len() > policy.keysets().len() {
+            self.trust.last_rotation = size;
+        }
+        self.trust.rotated = Some(self.policy.with_keys_of(&followed));
+        if let Some(updated) = &mut self.trust.updated {
+            *updated = followed;
+        }
+        for (place, note) in std::mem::take(&mut self.trust.deferred) {
+            self.since(&place, &note);
+        }
+        self.retain_known_roots(&checkpoint.origin);
+    }
+
     /// Checks a note against the updated policy, then against the original. A note that lacks only
     /// the quorum is accepted provisionally, until it is known whether a later one covers it. Its
     /// report still describes the note by itself.
     pub(super) fn check(&mut self, place: &str, note: &[u8]) -> CheckedNote {
         let mut found = Vec::new();
-        let updated = self.trust.updated.as_ref();
-        let policy = updated.unwrap_or(self.policy);
-        let mut checked = check_note(place.to_owned(), note, policy, &mut found);
+        let mut checked = check_note(place.to_owned(), note, self.policy(), &mut found);
         let unmet = |found: &[Finding]| matches!(found, [one] if one.code == "quorum-not-met");
-        if updated.is_some() && unmet(&found) {
+        if self.trust.updated.is_some() && unmet(&found) {
             found.clear();
-            checked = check_note(place.to_owned(), note, self.policy, &mut found);
+            let original = self.trust.rotated.as_ref().unwrap_or(self.policy);
+            checked = check_note(place.to_owned(), note, original, &mut found);
         }
         if self.trust.members.is_some() && unmet(&found) {
             self.trust.open.append(&mut found);

@@ -1,4 +1,5 @@
-//! Secret keys: the log's three keys, a node's cosigner key and an auditor's attestation key.
+//! Secret keys: the log's three keys and its head key, the cosigning keys of nodes and witnesses,
+//! and an auditor's attestation key.
 //!
 //! No type here implements `Debug`, `Display` or `Clone`, every secret is wiped on drop, and no
 //! error quotes a key file. Each key signs only one kind of statement: signatures have no context
@@ -18,10 +19,12 @@ use candor_verify::signature::{KeySet, KeySetError, SUITE_1, check_origin};
 mod ed25519;
 mod file;
 mod ml_dsa;
+mod outside;
 mod slh_dsa;
 
 pub use file::KeyFileError;
 use file::{SecretFile, render};
+pub use outside::{HeadKey, WitnessKey};
 use zeroize::Zeroizing;
 
 /// An error from signing.

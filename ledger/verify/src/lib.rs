@@ -20,7 +20,7 @@
 //! | --- | --- |
 //! | `format` | encodings: canonical JSON, digests, numbers, times, fingerprints |
 //! | `tree` | the Merkle tree of RFC 6962, with inclusion and consistency proofs |
-//! | `trust` | public keys, signed notes, checkpoints, the policy |
+//! | `trust` | public keys, signed notes, checkpoints, heads, the policy |
 //! | `entry` | one line of the ledger |
 //! | `audit` | receipts, evidence, exports, and their verdicts |
 //!
@@ -34,9 +34,15 @@ mod format;
 pub mod tree;
 mod trust;
 
-pub use audit::{evidence, export, proof, receipt, succession, verify};
+pub use audit::{evidence, export, outside, proof, receipt, verify};
 pub use format::{canonical, decimal, digest, escape, fingerprint, ids, text, time};
-pub use trust::{checkpoint, note, policy};
+pub use trust::{checkpoint, head, note, policy};
+
+/// Updating a trust policy through signed membership changes and key rotations.
+pub mod succession {
+    pub use crate::audit::follower::{FollowError, PolicyFollower};
+    pub use crate::audit::succession::{Succession, SuccessionError};
+}
 
 #[doc(inline)]
 pub use audit::index;

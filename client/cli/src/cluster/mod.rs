@@ -19,6 +19,7 @@ use crate::common::session::{self, Connection, TlsFlags};
 mod add;
 mod clock;
 mod init;
+mod outside;
 mod revoke_token;
 mod status;
 
@@ -99,8 +100,8 @@ Example:
         /// Write the policy to this file instead of standard output.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
-        /// Verify that the current policy follows from this trusted policy, through membership
-        /// changes signed by the preceding members. Without this flag, compare the output with an
+        /// Verify that the current policy follows from this trusted policy, through signed
+        /// membership changes and key rotations. Without this flag, compare the output with an
         /// independent source.
         #[arg(long, value_name = "FILE")]
         trust: Option<PathBuf>,
@@ -108,6 +109,8 @@ Example:
         /// changes. Earlier releases cannot parse these lines.
         #[arg(long, alias = "present-only", requires = "trust")]
         current_only: bool,
+        #[command(flatten)]
+        outside: outside::OutsideArgs,
     },
     /// Remove a node permanently. Its ID is never reused.
     Remove {
@@ -159,9 +162,10 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                 out,
                 trust,
                 current_only,
+                outside,
             } => {
                 let policy = policy(&cluster, trust.as_deref(), current_only).await?;
-                write_policy(&policy, out.as_deref())
+                write_policy(&outside.apply(policy)?, out.as_deref())
             }
             Command::Remove { id } => {
                 let leader = cluster.leader().await?;

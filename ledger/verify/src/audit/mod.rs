@@ -2,8 +2,10 @@
 
 pub mod evidence;
 pub mod export;
+pub(crate) mod follower;
 pub mod index;
+pub mod outside;
 pub mod proof;
 pub mod receipt;
-pub mod succession;
+pub(crate) mod succession;
 pub mod verify;

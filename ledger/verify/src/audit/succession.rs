@@ -108,6 +108,11 @@ impl Succession {
         self.last
     }
 
+    /// Takes a policy that differs from the current one only in its key sets.
+    pub(crate) fn replace_keys(&mut self, policy: Policy) {
+        self.policy = policy;
+    }
+
     /// Applies the next change. Returns `false` if the policy already reflects it.
     ///
     /// # Errors

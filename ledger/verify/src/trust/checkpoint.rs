@@ -73,10 +73,7 @@ impl Checkpoint {
     /// # Errors
     /// [`CheckpointError`] names the first invalid line.
     pub fn parse(text: &str) -> Result<Self, CheckpointError> {
-        let mut lines = Lines {
-            rest: text,
-            line: 0,
-        };
+        let mut lines = Lines::new(text);
         let origin = lines.next("an origin", |line| {
             let name = !line.is_empty() && !line.contains(char::is_control);
             name.then(|| line.to_owned())
@@ -343,7 +340,7 @@ fn check_subject(note: &Note, keys: &KeySet) -> Result<Checkpoint, NoteError> {
 }
 
 /// Allows one line per key. With two, verifiers that pick different lines could disagree.
-fn refuse_repeated_lines(note: &Note) -> Result<(), NoteError> {
+pub(super) fn refuse_repeated_lines(note: &Note) -> Result<(), NoteError> {
     let mut seen = BTreeSet::new();
     for (line, signature) in note.lines() {
         if !seen.insert((&signature.name, signature.key_id)) {
@@ -404,13 +401,20 @@ fn check_cosignature(
 }
 
 /// A reader of LF-terminated lines.
-struct Lines<'a> {
+pub(super) struct Lines<'a> {
     rest: &'a str,
     line: usize,
 }
 
 impl<'a> Lines<'a> {
-    fn next<T>(
+    pub(super) fn new(text: &'a str) -> Self {
+        Self {
+            rest: text,
+            line: 0,
+        }
+    }
+
+    pub(super) fn next<T>(
         &mut self,
         want: &'static str,
         read: impl FnOnce(&'a str) -> Option<T>,
@@ -423,7 +427,7 @@ impl<'a> Lines<'a> {
         read(content).ok_or_else(wrong)
     }
 
-    fn end(&self) -> Result<(), CheckpointError> {
+    pub(super) fn end(&self) -> Result<(), CheckpointError> {
         if self.rest.is_empty() {
             Ok(())
         } else {

@@ -22,14 +22,22 @@ use crate::format::ids::{Seq, TreeSize};
 use crate::format::text::base64;
 use crate::tree::NodeHash;
 
+mod proofs;
 mod read;
+
+pub use proofs::{
+    EvidenceFile, HEADS_MAX, LINKS_MAX, Link, LinkedHead, LinkedTimestamp, OutsideProofs,
+};
 
 // Former names.
 #[doc(hidden)]
 pub use self::{EvidenceEntry as ShownEntry, EvidenceValue as ShownValue};
 
-/// The required value of `format`.
+/// The value of `format` in version 1.
 pub const FORMAT: &str = "candor.evidence.v1";
+
+/// The value of `format` in a file that also has the key `outside`; see [`EvidenceFile`].
+pub const FORMAT_V2: &str = "candor.evidence.v2";
 
 /// Maximum file size in bytes: room for 160,000 entries of 1.6 KiB each (600 bytes, 20 path hashes
 /// of 46 characters, and the surrounding JSON).
@@ -171,20 +179,24 @@ pub enum EvidenceError {
 }
 
 impl Evidence {
-    /// Parses an evidence file.
+    /// Parses an evidence file of version 1. [`EvidenceFile::parse`] reads both versions.
     ///
     /// Checks only the structure; nothing is verified.
     ///
     /// # Errors
     /// [`EvidenceError`] identifies the invalid part.
     pub fn parse(bytes: &[u8]) -> Result<Self, EvidenceError> {
-        read::parse(bytes)
+        read::evidence(read::open(bytes, &[FORMAT])?.1)
     }
 
     /// Renders the file as canonical JSON followed by LF.
     pub fn render(&self) -> String {
-        let object = Object::from([
-            ("format", FORMAT.into()),
+        Value::Object(self.to_object(FORMAT)).to_text() + "\n"
+    }
+
+    fn to_object(&self, format: &str) -> Object {
+        Object::from([
+            ("format", format.into()),
             ("origin", self.origin.as_str().into()),
             ("tenant", self.tenant.as_str().into()),
             ("subject", self.subject.as_str().into()),
@@ -193,8 +205,7 @@ impl Evidence {
             ("entries", list(&self.entries, EvidenceEntry::to_value)),
             ("values", list(&self.values, EvidenceValue::to_value)),
             ("claims", list(&self.claims, Claim::to_value)),
-        ]);
-        Value::Object(object).to_text() + "\n"
+        ])
     }
 
     /// Returns the entry at a position, if the file contains it.

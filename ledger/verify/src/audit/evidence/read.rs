@@ -2,7 +2,7 @@
 
 use super::{
     CLAIMS_MAX, Claim, ENTRIES_MAX, EVIDENCE_LEN_MAX, Evidence, EvidenceEntry, EvidenceError,
-    EvidenceValue, FORMAT, NOTES_MAX, PATH_LEN_MAX, SEPARATORS_MAX, VALUES_MAX,
+    EvidenceValue, NOTES_MAX, PATH_LEN_MAX, SEPARATORS_MAX, VALUES_MAX,
 };
 use crate::format::canonical::{self, Object, Value};
 use crate::format::digest::TaggedDigest;
@@ -10,18 +10,31 @@ use crate::format::ids::{Seq, TreeSize};
 use crate::format::text::parse_base64;
 use crate::tree::NodeHash;
 
-pub(super) fn parse(bytes: &[u8]) -> Result<Evidence, EvidenceError> {
+/// Parses JSON within the limits of an evidence file.
+pub(super) fn json(bytes: &[u8]) -> Result<Value, EvidenceError> {
     check_size(bytes)?;
-    let Value::Object(mut file) = canonical::parse(bytes)? else {
+    Ok(canonical::parse(bytes)?)
+}
+
+/// Returns a file's format, which must be one of `formats`, and its other members.
+pub(super) fn open(
+    bytes: &[u8],
+    formats: &[&'static str],
+) -> Result<(&'static str, ObjectReader), EvidenceError> {
+    let Value::Object(mut file) = json(bytes)? else {
         return Err(field("the file", "expected an object"));
     };
     // Check the format first: another version may have other keys.
-    match file.get("format") {
-        Some(Value::Str(format)) if format == FORMAT => file.remove("format"),
-        Some(Value::Str(format)) => return Err(EvidenceError::Format(format.clone())),
-        _ => return Err(EvidenceError::Format(String::new())),
-    };
-    let mut file = ObjectReader::of(file, "the file".to_owned());
+    let stated = file.remove("format");
+    let stated = stated.as_ref().and_then(Value::as_str).unwrap_or_default();
+    match formats.iter().find(|format| **format == stated) {
+        Some(format) => Ok((format, ObjectReader::of(file, "the file".to_owned()))),
+        None => Err(EvidenceError::Format(stated.to_owned())),
+    }
+}
+
+/// Reads the members that all versions have. Any other member is an error.
+pub(super) fn evidence(mut file: ObjectReader) -> Result<Evidence, EvidenceError> {
     let evidence = Evidence {
         origin: file.text("origin")?,
         tenant: file.text("tenant")?,
@@ -162,9 +175,12 @@ fn value(at: &str, item: Value) -> Result<EvidenceValue, EvidenceError> {
     Ok(EvidenceValue { output_hash, bytes })
 }
 
-fn hash(at: &str, item: Value) -> Result<NodeHash, EvidenceError> {
-    let bytes = parse_base64(&as_text(item, at)?).ok_or_else(|| field(at, NOT_BASE64))?;
-    let hash = bytes
+pub(super) fn bytes(at: &str, item: Value) -> Result<Vec<u8>, EvidenceError> {
+    parse_base64(&as_text(item, at)?).ok_or_else(|| field(at, NOT_BASE64))
+}
+
+pub(super) fn hash(at: &str, item: Value) -> Result<NodeHash, EvidenceError> {
+    let hash = bytes(at, item)?
         .try_into()
         .map_err(|_| field(at, "expected 32 bytes"))?;
     Ok(NodeHash(hash))
@@ -218,7 +234,7 @@ fn claim(position: usize, item: Value) -> Result<Claim, EvidenceError> {
 }
 
 /// An object whose keys are consumed one by one. A leftover key is an error.
-struct ObjectReader {
+pub(super) struct ObjectReader {
     at: String,
     members: Object,
 }
@@ -228,24 +244,24 @@ impl ObjectReader {
         Self { at, members }
     }
 
-    fn object(item: Value, at: &str) -> Result<Self, EvidenceError> {
+    pub(super) fn object(item: Value, at: &str) -> Result<Self, EvidenceError> {
         match item {
             Value::Object(members) => Ok(Self::of(members, at.to_owned())),
             other => Err(wrong_kind(at, "an object", &other)),
         }
     }
 
-    fn take(&mut self, key: &str) -> Result<Value, EvidenceError> {
+    pub(super) fn take(&mut self, key: &str) -> Result<Value, EvidenceError> {
         let missing = || field(&self.at, &format!("the key `{key}` is missing"));
         self.members.remove(key).ok_or_else(missing)
     }
 
-    fn text(&mut self, key: &str) -> Result<String, EvidenceError> {
+    pub(super) fn text(&mut self, key: &str) -> Result<String, EvidenceError> {
         let at = self.path(key);
         as_text(self.take(key)?, &at)
     }
 
-    fn number(&mut self, key: &str) -> Result<u64, EvidenceError> {
+    pub(super) fn number(&mut self, key: &str) -> Result<u64, EvidenceError> {
         let value = self.take(key)?;
         let want = "a non-negative integer";
         value
@@ -253,7 +269,7 @@ impl ObjectReader {
             .ok_or_else(|| wrong_kind(&self.path(key), want, &value))
     }
 
-    fn list<T>(
+    pub(super) fn list<T>(
         &mut self,
         key: &str,
         len_max: usize,
@@ -271,7 +287,7 @@ impl ObjectReader {
             .collect()
     }
 
-    fn end(self) -> Result<(), EvidenceError> {
+    pub(super) fn end(self) -> Result<(), EvidenceError> {
         match self.members.iter().next() {
             None => Ok(()),
             Some((key, _)) => Err(field(&self.at, &format!("the key `{key}` is unknown"))),

@@ -10,7 +10,8 @@
 //!     "from": seq, "frontier": ["<base64>", ..], "origin": .., "path": ["<base64>", ..],
 //!     "size": S, "tenant": .., "to": seq }
 //! genesis.receipt   the ledger's first entry under the same checkpoint
-//! members.json      if members changed: a JSON list of the receipts of those changes, oldest first
+//! members.json      if members or keys changed: a JSON list of those receipts, oldest first
+//! outside.json      optional: witnessed heads, time stamps and links, with their paths
 //! policy.txt        the exporter's trust policy: for comparison only, never trusted
 //! ```
 //!
@@ -44,8 +45,11 @@ pub const ENTRIES_FILE: &str = "entries.jsonl";
 pub const CHECKPOINT_FILE: &str = "checkpoint";
 /// The receipt of the ledger's first entry.
 pub const GENESIS_FILE: &str = "genesis.receipt";
-/// The receipts of membership changes. Each is verified on its own, so `files` omits this file.
+/// The receipts of membership changes and key rotations. Each is verified on its own, so `files`
+/// omits this file.
 pub const MEMBERS_FILE: &str = "members.json";
+/// The [`crate::audit::outside::OutsideProofs`] about the checkpoint. `files` omits this file too.
+pub const OUTSIDE_FILE: &str = "outside.json";
 /// The exporter's trust policy.
 pub const POLICY_FILE: &str = "policy.txt";
 /// A human-readable description.

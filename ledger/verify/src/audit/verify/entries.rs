@@ -267,7 +267,7 @@ fn belongs(entry: &Entry, evidence: &Evidence) -> bool {
     is_about(entry, evidence) || is_of_the_log(entry) || is_about_the_log(evidence)
 }
 
-fn is_about(entry: &Entry, evidence: &Evidence) -> bool {
+pub(super) fn is_about(entry: &Entry, evidence: &Evidence) -> bool {
     entry.tenant == evidence.tenant && entry.subject.to_string() == evidence.subject
 }
 

@@ -1,35 +1,62 @@
-//! Checks of notes signed by members other than those in the auditor's policy: later members
-//! through the file's membership receipts, and earlier members through the policy's `former` lines.
+//! Checks of notes signed by keys or members other than those in the auditor's policy: later ones
+//! through the file's receipts of changes, and earlier members through the policy's `former` lines.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use super::Finding;
 use super::entries::is_about_the_log;
-use super::notes::{CheckedNote, check_note};
+use super::notes::{CheckedNote, check_note, escape_message};
+use super::outside::History;
 use crate::audit::evidence::{Evidence, EvidenceEntry};
+use crate::audit::follower::{FollowError, PolicyFollower};
 use crate::audit::proof::TlogProof;
 use crate::audit::receipt::Receipt;
-use crate::audit::succession::Succession;
 use crate::entry::{Body, Entry};
 use crate::trust::note::Note;
 use crate::trust::policy::Policy;
 
-/// The auditor's policy, and the policy derived from it through membership changes.
+/// The auditor's policy, and the policies derived from it through signed changes.
 pub(crate) struct Members<'p> {
-    original: &'p Policy,
+    /// The original members, with the key sets after all rotations.
+    original: Cow<'p, Policy>,
+    /// The policy after all changes, if the members changed.
     followed: Option<Policy>,
+    /// Remarks on the rotations that were followed or refused.
+    pub(crate) caveats: Vec<String>,
 }
 
 impl<'p> Members<'p> {
     /// Applies the changes that verify under the policy and skips the rest.
-    pub(crate) fn follow(original: &'p Policy, changes: &[Receipt]) -> Self {
-        let followed = Succession::new(original).and_then(|mut succession| {
-            for change in changes {
-                let _ = succession.follow(change);
+    pub(crate) fn follow(
+        original: &'p Policy,
+        changes: &[Receipt],
+        history: Option<&History<'_>>,
+    ) -> Self {
+        let (mut chain, mut caveats) = (PolicyFollower::new(original), Vec::new());
+        for change in changes {
+            let followed = chain.follow_if(change, |_, checkpoint| {
+                history.is_some_and(|history| history.witnesses(checkpoint))
+            });
+            if let Err(error @ (FollowError::NotWitnessed(_) | FollowError::Refused { .. })) =
+                followed
+            {
+                caveats.push(escape_message(&error.to_string()));
             }
-            succession.last().map(|_| succession.policy_with_former())
-        });
-        Self { original, followed }
+        }
+        let rotated = original.with_keys_of(chain.policy());
+        let followed = Some(chain.policy_with_former()).filter(|it| *it != rotated);
+        let original = if rotated == *original {
+            Cow::Borrowed(original)
+        } else {
+            caveats.push(ROTATED.to_owned());
+            Cow::Owned(rotated)
+        };
+        Self {
+            original,
+            followed,
+            caveats,
+        }
     }
 
     /// Like [`check_note`], but retries with later and earlier members if only the quorum is
@@ -41,7 +68,7 @@ impl<'p> Members<'p> {
         findings: &mut Vec<Finding>,
     ) -> CheckedNote {
         let mut found = Vec::new();
-        let checked = check_note(place.to_owned(), note, self.original, &mut found);
+        let checked = check_note(place.to_owned(), note, &self.original, &mut found);
         if let Some(checkpoint) = checked
             .checkpoint
             .as_ref()
@@ -50,7 +77,7 @@ impl<'p> Members<'p> {
             let former = self
                 .followed
                 .as_ref()
-                .unwrap_or(self.original)
+                .unwrap_or(&self.original)
                 .former_at(checkpoint.size);
             for policy in self.followed.iter().chain(&former) {
                 let mut other = check_note(place.to_owned(), note, policy, &mut Vec::new());
@@ -68,7 +95,7 @@ impl<'p> Members<'p> {
         checked
     }
 
-    /// Returns the evidence without membership receipts that predate the policy. The policy cannot
+    /// Returns the evidence without the receipts of changes that predate the policy. The policy cannot
     /// verify them, and no claim relies on them.
     pub(super) fn without_older_changes<'e>(&self, evidence: &'e Evidence) -> Cow<'e, Evidence> {
         let mut rest = Cow::Borrowed(evidence);
@@ -82,13 +109,13 @@ impl<'p> Members<'p> {
             .take(CHANGES_MAX)
         {
             let is_under = |entry: &EvidenceEntry| usize::try_from(entry.note) == Ok(at);
-            let under = || evidence.entries.iter().filter(|entry| is_under(entry));
-            if is_about_the_log(evidence) || under().count() == 0 || !under().all(is_change) {
+            if is_about_the_log(evidence) || !proves_only_changes(evidence, at) {
                 break;
             }
             let mut found = Vec::new();
             let size = self.check("", note.as_bytes(), &mut found).report.size;
-            if lacks_only_quorum(&found) && size < Some(evidence.size) {
+            let has_older_keys = matches!(&*found, [only] if only.code == "keyset-not-named");
+            if (lacks_only_quorum(&found) || has_older_keys) && size < Some(evidence.size) {
                 let rest = rest.to_mut();
                 rest.notes.remove(at);
                 rest.entries.retain(|entry| !is_under(entry));
@@ -108,7 +135,19 @@ impl<'p> Members<'p> {
 const OTHER_MEMBERS: &str = "its signers are not the policy's current members: they are derived from the policy through \
      signed membership changes, or listed in it as former members";
 
-/// Returns the `ledger.member` entries of the evidence as receipts.
+/// The caveat for a policy that was extended to new keys.
+pub const ROTATED: &str = "the log's keys were rotated: your policy was extended to the new keys through \
+     entries signed by keys that it trusts";
+
+/// Whether the note at this position is in the file only for the receipts of changes.
+pub(super) fn proves_only_changes(evidence: &Evidence, note: usize) -> bool {
+    let is_under = |entry: &&EvidenceEntry| usize::try_from(entry.note) == Ok(note);
+    let under = || evidence.entries.iter().filter(is_under);
+    under().all(|entry| is_change(entry) || is_seal(entry)) && under().any(is_change)
+}
+
+/// Returns the `ledger.member` and `ledger.keys` entries of the evidence as receipts, with the seal
+/// that follows each rotation.
 pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
     let receipt = |source: &EvidenceEntry| {
         let note = evidence.notes.get(usize::try_from(source.note).ok()?)?;
@@ -117,18 +156,36 @@ pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
         let (entry, proof) = (source.line.clone().into(), TlogProof { index, path, note });
         Some(Receipt { entry, proof })
     };
-    let changes = evidence.entries.iter().filter(|source| is_change(source));
+    let mut unsealed = BTreeSet::new();
+    let changes = evidence.entries.iter().filter(|source| {
+        if is_rotation(source) {
+            unsealed.insert(source.note);
+        }
+        is_change(source) || is_seal(source) && unsealed.remove(&source.note)
+    });
     changes.filter_map(receipt).take(CHANGES_MAX).collect()
 }
 
-/// Maximum number of membership changes: far more than a real cluster has. Each costs a copy of its
+/// Maximum number of changes: far more than a real cluster has. Each costs a copy of its
 /// note.
 const CHANGES_MAX: usize = 2_048;
 
 fn is_change(source: &EvidenceEntry) -> bool {
-    let is_member = |entry: Entry| matches!(entry.body, Body::Member(_));
-    source.line.contains("ledger.member")
-        && Entry::parse(source.line.as_bytes()).is_ok_and(is_member)
+    matches!(body_if(source, "ledger.member"), Some(Body::Member(_))) || is_rotation(source)
+}
+
+fn is_rotation(source: &EvidenceEntry) -> bool {
+    matches!(body_if(source, "ledger.keys"), Some(Body::Keys(_)))
+}
+
+fn is_seal(source: &EvidenceEntry) -> bool {
+    matches!(body_if(source, "ledger.seal"), Some(Body::Seal(_)))
+}
+
+/// Parses an entry only if it contains the name of an operation, which few do.
+fn body_if(source: &EvidenceEntry, op: &str) -> Option<Body> {
+    let line = Some(&source.line).filter(|line| line.contains(op))?;
+    Some(Entry::parse(line.as_bytes()).ok()?.body)
 }
 
 fn lacks_only_quorum(findings: &[Finding]) -> bool {

@@ -6,16 +6,19 @@
 //!
 //! Each step has its own module: checkpoints are checked against the policy (`notes`), entries
 //! against their checkpoint and the format (`entries`), entries against each other (`lifecycle`),
-//! and claims against all of these (`claims`).
+//! the newest checkpoint against what is known outside the operator (`outside`), and claims against
+//! all of these (`claims`).
 //!
 //! Verification cannot prove that an output was correct, that a caller reported its model
 //! truthfully, that the named actor made the request, or that every event was recorded.
 
-use crate::audit::evidence::{Claim, Evidence};
+use crate::audit::evidence::{Claim, Evidence, EvidenceFile};
+use crate::audit::outside::{AuditOptions, OutsideProofs, OutsideReport};
 use crate::format::canonical::QUOTED_CHARS_MAX;
 use crate::format::escape::escaped;
 use crate::trust::policy::Policy;
 
+mod checkpoint;
 mod claims;
 #[doc(hidden)]
 pub mod entries;
@@ -24,8 +27,14 @@ pub mod lifecycle;
 pub(crate) mod members;
 #[doc(hidden)]
 pub mod notes;
+#[doc(hidden)]
+pub mod outside;
 mod report;
 
+pub(crate) use checkpoint::CheckpointAudit;
+pub use checkpoint::{CheckpointVerdict, verify_checkpoint};
+#[doc(hidden)]
+pub use members::ROTATED;
 pub use report::{
     ClaimReport, Fault, Finding, Judgement, NoteReport, Outcome, Report, Tests, Verdict,
 };
@@ -49,7 +58,7 @@ pub struct ExpectedEvidence {
 /// Verifies evidence against a policy and the auditor's expectations.
 ///
 /// Every note, entry and value in the file is checked, even if no claim needs it. The only
-/// exception is a membership receipt that predates the policy, which the policy cannot verify.
+/// exception is the receipt of a change that predates the policy, which the policy cannot verify.
 ///
 /// Cost: about 0.6 ms per note, plus parsing and about 25 hashes per entry.
 pub fn verify_evidence(
@@ -57,20 +66,44 @@ pub fn verify_evidence(
     policy: &Policy,
     expected: &ExpectedEvidence,
 ) -> Report {
-    let members = members::Members::follow(policy, &members::changes_in(evidence));
-    let evidence = &*members.without_older_changes(evidence);
+    let (proofs, options) = (OutsideProofs::default(), AuditOptions::default());
+    verify(evidence, &proofs, policy, expected, &options).0
+}
+
+/// Like [`verify_evidence`], for a file of either version. Also reports the outside evidence.
+pub fn verify_evidence_file(
+    file: &EvidenceFile,
+    policy: &Policy,
+    expected: &ExpectedEvidence,
+    options: &AuditOptions,
+) -> (Report, OutsideReport) {
+    verify(&file.evidence, &file.outside, policy, expected, options)
+}
+
+fn verify(
+    evidence: &Evidence,
+    proofs: &OutsideProofs,
+    policy: &Policy,
+    expected: &ExpectedEvidence,
+    options: &AuditOptions,
+) -> (Report, OutsideReport) {
+    let newest = checkpoint::newest_note(evidence);
+    let changes = members::changes_in(evidence);
+    let audit = CheckpointAudit::new(newest.as_bytes(), &changes, proofs, policy, options);
+    let evidence = &*audit.members.without_older_changes(evidence);
     let mut findings = check_expectations(evidence, expected);
     let matches_request = findings.is_empty();
-    let check = |place: &str, note: &[u8], found: &mut _| members.check(place, note, found);
-    let notes = notes::check_notes(evidence, check, &mut findings);
+    let check = |place: &str, note: &[u8], found: &mut _| audit.members.check(place, note, found);
+    let mut notes = notes::check_notes(evidence, check, &mut findings);
+    let outside = audit.judge_evidence(evidence, newest, &mut notes, &mut findings);
     let entries = entries::check_entries(evidence, &notes, &mut findings);
     entries::check_values(evidence, &entries, &mut findings);
     lifecycle::check_order(&entries, &mut findings);
     let judge = claims::Judge::new(evidence, &notes, &entries, &findings, matches_request);
     let claims: Vec<ClaimReport> = evidence.claims.iter().map(|c| judge.judge(c)).collect();
     let tests = judge.tests(&claims);
-    let caveats = judge.caveats();
-    Report {
+    let caveats = [judge.caveats(), outside.caveats.clone()].concat();
+    let report = Report {
         outcome: outcome(&findings, &claims),
         origin: evidence.origin.clone(),
         tenant: evidence.tenant.clone(),
@@ -81,7 +114,9 @@ pub fn verify_evidence(
         tests,
         findings,
         caveats,
-    }
+    };
+    let outside = outside::for_outcome(outside, report.outcome);
+    (report, outside)
 }
 
 impl Report {

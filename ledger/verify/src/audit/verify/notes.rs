@@ -76,13 +76,19 @@ pub fn check_note(
     {
         verdict.refusals = vec![changed];
     }
-    for refusal in &verdict.refusals {
-        let (fault, code) = fault_of(refusal);
-        let problem = escape_message(&refusal.to_string());
-        findings.push(Finding::new(fault, code, place.clone(), problem));
-    }
     let checkpoint = Checkpoint::parse(&note.text).ok();
-    let report = report(place, &verdict, checkpoint.as_ref());
+    let mut report = report(place, &verdict, checkpoint.as_ref());
+    let retired = checkpoint.as_ref().and_then(|it| policy.retired_before(it));
+    for refusal in &verdict.refusals {
+        let (fault, mut code) = fault_of(refusal);
+        let mut problem = escape_message(&refusal.to_string());
+        if let (Refusal::UnknownKeySet { keyset, .. }, Some(last_size)) = (refusal, retired) {
+            code = "keyset-retired";
+            problem = format!("key set `{keyset}` was retired at size {last_size}");
+            report.judgement = Judgement::new(Verdict::NotProved, problem.clone());
+        }
+        findings.push(Finding::new(fault, code, report.place.clone(), problem));
+    }
     CheckedNote {
         accepted: verdict.accepted().is_some(),
         checkpoint,
@@ -196,7 +202,7 @@ pub fn count(number: usize, noun: &str) -> String {
 }
 
 /// Escapes an entire message, which may contain untrusted names.
-fn escape_message(message: &str) -> String {
+pub(super) fn escape_message(message: &str) -> String {
     crate::format::escape::escaped(message).to_string()
 }
 

@@ -136,6 +136,15 @@ impl VerifierKey {
         Ok(Self::new(name, KeyKind::Cosignature, key))
     }
 
+    /// A log's head key, which must be Ed25519.
+    ///
+    /// # Errors
+    /// [`KeyError`] if the bytes are not a valid Ed25519 key.
+    pub fn for_heads(origin: &str, key: &[u8; 32]) -> Result<Self, KeyError> {
+        let key = PublicKey::from_bytes(Algorithm::Ed25519, key)?;
+        Ok(Self::for_log(origin, key))
+    }
+
     fn new(name: &str, kind: KeyKind, key: PublicKey) -> Self {
         Self {
             name: name.to_owned(),

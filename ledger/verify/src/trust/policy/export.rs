@@ -3,7 +3,8 @@
 use core::fmt;
 use std::collections::BTreeSet;
 
-use super::parse::{HEADER, NONE};
+use super::outside::Version2;
+use super::parse::{HEADER, HEADER_V2, NONE};
 use super::{Cosigner, Group, Policy, Role, Threshold};
 use crate::format::text::base64;
 
@@ -20,20 +21,38 @@ const WARNING: &str = "this C2SP policy is weaker than the policy it was made fr
      signature, not ML-DSA-65 or SLH-DSA-SHA2-128f; it accepts any one of its log keys; it \
      treats the operator's own nodes as witnesses; it has no pins";
 
+const WARNING_V2: &str = "; it leaves out retired key sets, head keys, time-stamp authorities and the \
+     `witnessed` line";
+
 impl Policy {
     /// Renders the policy in a canonical form, which [`Policy::parse`] reads back as the same
-    /// policy. Comments and distrusted algorithms are omitted.
+    /// policy. Comments and distrusted algorithms are omitted. The text is of version 1, which
+    /// earlier releases can read, unless the policy needs version 2.
     pub fn to_text(&self) -> String {
-        let mut lines = vec![HEADER.to_owned()];
+        let is_v1 = self.v2 == Version2::default();
+        let mut lines = vec![if is_v1 { HEADER } else { HEADER_V2 }.to_owned()];
         lines.extend(self.keysets.iter().map(|keys| {
             let (origin, suite, vkeys) = (keys.origin(), keys.suite(), keys.vkeys().join(" "));
-            format!("keyset {origin} {suite} {vkeys}")
+            match self.last_size(&keys.id()) {
+                Some(size) => format!("keyset {origin} {suite} {vkeys} until {size}"),
+                None => format!("keyset {origin} {suite} {vkeys}"),
+            }
         }));
+        lines.extend(self.head_keys().iter().map(|key| format!("head {key}")));
         lines.extend(self.cosigners.iter().map(|cosigner| match cosigner.role {
             Role::Node { .. } => format!("node {cosigner}"),
+            Role::Witness { .. } if self.is_checker(&cosigner.name) => {
+                format!("checker {cosigner}")
+            }
             Role::Witness { .. } => format!("witness {cosigner}"),
         }));
         lines.extend(self.quorum_lines());
+        lines.extend(self.witnessed().map(|name| format!("witnessed {name}")));
+        lines.extend(
+            self.timestamp_authorities().iter().map(|authority| {
+                format!("tsa {} {}", authority.name, base64(&authority.certificate))
+            }),
+        );
         lines.extend(self.pins.iter().map(|pin| {
             let root = base64(&pin.root.0);
             format!("pin {} {} {root}", pin.origin, pin.size)
@@ -47,7 +66,11 @@ impl Policy {
 
     /// Renders the parts of this policy that a C2SP tlog-policy can express.
     pub fn export_c2sp(&self) -> C2spExport {
-        let mut lines: Vec<_> = WARNING
+        let mut warning = WARNING.to_owned();
+        if self.v2 != Version2::default() {
+            warning.push_str(WARNING_V2);
+        }
+        let mut lines: Vec<_> = warning
             .split("; ")
             .map(|part| format!("# {part}"))
             .collect();
@@ -55,6 +78,7 @@ impl Policy {
         let log_keys: BTreeSet<_> = self
             .keysets
             .iter()
+            .filter(|keys| self.last_size(&keys.id()).is_none())
             .map(|keys| {
                 let [ed25519, ..] = keys.vkeys();
                 format!("log {ed25519}")
@@ -69,7 +93,7 @@ impl Policy {
         lines.extend(self.quorum_lines());
         C2spExport {
             text: lines.join("\n") + "\n",
-            warning: WARNING.to_owned(),
+            warning,
         }
     }
 

@@ -51,10 +51,7 @@ impl Policy {
         let changed = policy.groups.iter_mut().find(|g| g.name == group.name)?;
         changed.threshold = Threshold::AtLeast(majority(names.len()));
         changed.members = names;
-        // Reparse to apply every rule for written policies, including names and limits.
-        let mut checked = Self::parse(&policy.to_text()).ok()?;
-        checked.distrusted = policy.distrusted;
-        Some(checked)
+        policy.reparsed()
     }
 
     fn member_group(&self) -> Option<&Group> {

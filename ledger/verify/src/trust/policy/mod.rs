@@ -11,6 +11,16 @@
 //! former <size> <vkey>...                        the members that signed up to this size
 //! ```
 //!
+//! Version 2 starts with `candor-policy v2`, and adds:
+//!
+//! ```text
+//! keyset ... until <size>                        a retired key set, valid up to this size
+//! head <vkey>                                    the key that signs heads for witnesses
+//! checker <name> <vkey> [<url>]                  a witness that also replays the ledger
+//! witnessed <name>                               the witnesses that an audit requires
+//! tsa <name> <base64 certificate>                an RFC 3161 time-stamp authority
+//! ```
+//!
 //! Items are separated by spaces or tabs; empty lines and lines that start with `#` are ignored.
 //! Names are defined before use and belong to at most one group, so each cosigner counts only once.
 //! The rules are those of c2sp.org/tlog-policy with two differences: one `keyset` requires three
@@ -30,10 +40,13 @@ use crate::trust::signature::Algorithm;
 mod export;
 mod former;
 mod members;
+mod outside;
 mod parse;
 mod quorum;
+mod rotation;
 
 pub use export::C2spExport;
+pub use outside::{GENESIS_SIZE, TimestampAuthority, VerifiedHead, Witness};
 pub use parse::{POLICY_GROUPS_MAX, POLICY_KEYS_MAX, POLICY_LEN_MAX, PolicyError, PolicyProblem};
 
 // Former names.
@@ -52,6 +65,7 @@ pub struct Policy {
     /// Sorted by ascending size.
     former: Vec<former::Former>,
     distrusted: BTreeSet<Algorithm>,
+    v2: outside::Version2,
 }
 
 /// A root that the auditor knows from an independent source.
@@ -160,7 +174,7 @@ pub enum Refusal {
         /// The cosigners of every unmet group who did not sign.
         missing: Vec<String>,
     },
-    /// The checkpoint's key set is not in the policy.
+    /// The checkpoint's key set is not in the policy, or was retired at a smaller size.
     #[error("the policy has no key set `{keyset}` for `{origin}`")]
     UnknownKeySet {
         /// The checkpoint's origin.
@@ -331,6 +345,7 @@ impl Policy {
         let ours =
             |keys: &&KeySet| keys.origin() == checkpoint.origin && keys.id() == checkpoint.keyset;
         let found = self.keysets.iter().find(ours);
+        let found = found.filter(|_| self.retired_before(checkpoint).is_none());
         found.ok_or_else(|| Refusal::UnknownKeySet {
             origin: checkpoint.origin.clone(),
             keyset: hex::encode(checkpoint.keyset),

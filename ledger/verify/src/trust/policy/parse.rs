@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::former::Former;
+use super::outside::{TimestampAuthority, Version2};
 use super::{Cosigner, Group, Pin, Policy, Role, Threshold};
 use crate::format::ids::{NodeId, TreeSize};
-use crate::format::text::{parse_base64_32, parse_decimal};
+use crate::format::text::{parse_base64, parse_base64_32, parse_decimal};
 use crate::tree::NodeHash;
 use crate::trust::checkpoint::{CosignerPublic, parse_cosigner_name};
 use crate::trust::keyset::{KeySet, KeySetError};
 use crate::trust::note::{KeyKind, VerifierKey, VkeyError};
+use crate::trust::signature::Algorithm;
 
 /// The limit on each of key sets, cosigners (nodes plus witnesses) and pins. C2SP requires at least
 /// 32, and a note has room for 61 cosigners.
@@ -26,6 +28,9 @@ pub(super) const NONE: &str = "none";
 
 /// The first line.
 pub(super) const HEADER: &str = "candor-policy v1";
+
+/// The first line of version 2.
+pub(super) const HEADER_V2: &str = "candor-policy v2";
 
 /// An error from parsing a policy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -89,7 +94,7 @@ pub enum PolicyProblem {
     #[error("expected a cosignature key (type 0x04, or 0x06 for a witness), not `{0}`")]
     NotACosigner(KeyKind),
     /// The first line is not the policy header.
-    #[error("expected `candor-policy v1` as the first line")]
+    #[error("expected `candor-policy v1` or `candor-policy v2` as the first line")]
     NotAPolicy,
     /// The name `none` is reserved.
     #[error("`none` is reserved and cannot name a node, witness, group or member")]
@@ -126,7 +131,10 @@ pub enum PolicyProblem {
     #[error("`{0}` is not defined on an earlier line")]
     Undefined(String),
     /// The line starts with an unknown keyword.
-    #[error("unknown keyword `{0}`: expected keyset, node, witness, group, quorum, pin or former")]
+    #[error(
+        "unknown keyword `{0}`: expected keyset, node, witness, group, quorum, pin or former; \
+         after `candor-policy v2` also head, checker, witnessed or tsa"
+    )]
     UnknownItem(String),
     /// A verifier key is invalid.
     #[error(transparent)]
@@ -151,7 +159,8 @@ impl Policy {
         for (line, content) in (1..).zip(lines) {
             check_characters(content).map_err(at(line))?;
             if line == 1 {
-                if content != HEADER {
+                reader.is_v2 = content == HEADER_V2;
+                if content != HEADER && !reader.is_v2 {
                     return Err(at(line)(PolicyProblem::NotAPolicy));
                 }
             } else {
@@ -180,6 +189,8 @@ struct Reader {
     pins: Vec<Pin>,
     former: Vec<Former>,
     members: BTreeSet<String>,
+    is_v2: bool,
+    v2: Version2,
 }
 
 impl Reader {
@@ -191,6 +202,11 @@ impl Reader {
         match items.as_slice() {
             [] => Ok(()),
             [first, ..] if first.starts_with('#') => Ok(()),
+            ["keyset", rest @ .., "until", size] if self.is_v2 => self.retired_keyset(rest, size),
+            ["head", rest @ ..] if self.is_v2 => self.head(rest),
+            ["checker", rest @ ..] if self.is_v2 => self.checker(rest),
+            ["witnessed", rest @ ..] if self.is_v2 => self.witnessed(rest),
+            ["tsa", rest @ ..] if self.is_v2 => self.authority(rest),
             ["keyset", rest @ ..] => self.keyset(rest),
             ["node", rest @ ..] => self.node(rest),
             ["witness", rest @ ..] => self.witness(rest),
@@ -217,16 +233,85 @@ impl Reader {
             return Err(PolicyProblem::Second("keyset"));
         }
         for key in keys.keys() {
-            if self
+            let mut others = self
                 .cosigners
                 .iter()
-                .any(|c| c.key.public_key() == key.public_key())
-            {
+                .map(|c| &c.key)
+                .chain(&self.v2.head_keys);
+            if others.any(|other| other.public_key() == key.public_key()) {
                 let name = origin.to_owned();
                 return Err(PolicyProblem::DuplicateKey { name });
             }
         }
         self.keysets.push(keys);
+        Ok(())
+    }
+
+    fn retired_keyset(&mut self, items: &[&str], size: &str) -> Result<(), PolicyProblem> {
+        let form = PolicyProblem::Form("keyset <origin> <suite> <vkey> <vkey> <vkey> until <size>");
+        let last_size = parse_decimal(size).map(TreeSize).ok_or(form)?;
+        self.keyset(items)?;
+        let retired = self.keysets.last().map(|keys| (keys.id(), last_size));
+        self.v2.retired.extend(retired);
+        Ok(())
+    }
+
+    fn head(&mut self, items: &[&str]) -> Result<(), PolicyProblem> {
+        let form = PolicyProblem::Form("head <vkey of type 0x01, named as the origin>");
+        let &[vkey] = items else {
+            return Err(form);
+        };
+        let key = VerifierKey::parse(vkey)?;
+        if key.kind() != KeyKind::Log(Algorithm::Ed25519) {
+            return Err(form);
+        }
+        if !self.keysets.iter().any(|keys| keys.origin() == key.name()) {
+            return Err(PolicyProblem::Undefined(key.name().to_owned()));
+        }
+        check_limit("head", self.v2.head_keys.len(), POLICY_KEYS_MAX)?;
+        self.check_new_key("head", &key)?;
+        self.v2.head_keys.push(key);
+        Ok(())
+    }
+
+    fn checker(&mut self, items: &[&str]) -> Result<(), PolicyProblem> {
+        let (&[name, _] | &[name, _, _]) = items else {
+            return Err(PolicyProblem::Form("checker <name> <vkey> [<url>]"));
+        };
+        self.witness(items)?;
+        self.v2.checkers.insert(name.to_owned());
+        Ok(())
+    }
+
+    fn witnessed(&mut self, items: &[&str]) -> Result<(), PolicyProblem> {
+        let form = PolicyProblem::Form("witnessed <witness, checker or group without nodes>");
+        let &[name] = items else {
+            return Err(form);
+        };
+        if self.v2.witnessed.is_some() {
+            return Err(PolicyProblem::Second("witnessed"));
+        }
+        self.check_defined(name)?;
+        if self.has_node(name) {
+            return Err(form);
+        }
+        self.v2.witnessed = Some(name.to_owned());
+        Ok(())
+    }
+
+    fn authority(&mut self, items: &[&str]) -> Result<(), PolicyProblem> {
+        let form = || PolicyProblem::Form("tsa <name> <base64 of a DER certificate>");
+        let &[name, certificate] = items else {
+            return Err(form());
+        };
+        check_limit("tsa", self.v2.authorities.len(), POLICY_KEYS_MAX)?;
+        let name = name.to_owned();
+        if self.v2.authorities.iter().any(|other| other.name == name) {
+            return Err(PolicyProblem::DuplicateName(name));
+        }
+        let certificate = parse_base64(certificate).ok_or_else(form)?;
+        let authority = TimestampAuthority { name, certificate };
+        self.v2.authorities.push(authority);
         Ok(())
     }
 
@@ -256,13 +341,7 @@ impl Reader {
     fn cosigner(&mut self, name: &str, role: Role, key: VerifierKey) -> Result<(), PolicyProblem> {
         check_limit("node and witness", self.cosigners.len(), POLICY_KEYS_MAX)?;
         self.check_new_name(name)?;
-        let log_keys = self.keysets.iter().flat_map(KeySet::keys);
-        let mut keys = log_keys.chain(self.cosigners.iter().map(|c| &c.key));
-        // Cosignatures do not sign the name: one key under two names would count twice.
-        if keys.any(|other| other.public_key() == key.public_key()) {
-            let name = name.to_owned();
-            return Err(PolicyProblem::DuplicateKey { name });
-        }
+        self.check_new_key(name, &key)?;
         let name = name.to_owned();
         self.cosigners.push(Cosigner { name, role, key });
         Ok(())
@@ -371,6 +450,7 @@ impl Reader {
             pins: self.pins,
             former: self.former,
             distrusted: BTreeSet::new(),
+            v2: self.v2,
         })
     }
 
@@ -384,6 +464,28 @@ impl Reader {
     fn is_defined(&self, name: &str) -> bool {
         let mut cosigners = self.cosigners.iter().map(|c| &c.name);
         cosigners.any(|n| n == name) || self.groups.iter().any(|g| g.name == name)
+    }
+
+    /// Whether a name is a node, or a group with a node at any depth.
+    fn has_node(&self, name: &str) -> bool {
+        if let Some(group) = self.groups.iter().find(|group| group.name == name) {
+            return group.members.iter().any(|member| self.has_node(member));
+        }
+        let is_node = |c: &Cosigner| c.name == name && matches!(c.role, Role::Node { .. });
+        self.cosigners.iter().any(is_node)
+    }
+
+    /// Refuses a key that is already listed. Cosignatures do not sign the name, so one key under
+    /// two names would count twice.
+    fn check_new_key(&self, name: &str, key: &VerifierKey) -> Result<(), PolicyProblem> {
+        let log_keys = self.keysets.iter().flat_map(KeySet::keys);
+        let cosigners = self.cosigners.iter().map(|c| &c.key);
+        let mut keys = log_keys.chain(cosigners).chain(&self.v2.head_keys);
+        if keys.any(|other| other.public_key() == key.public_key()) {
+            let name = name.to_owned();
+            return Err(PolicyProblem::DuplicateKey { name });
+        }
+        Ok(())
     }
 
     fn check_new_name(&self, name: &str) -> Result<(), PolicyProblem> {

@@ -3,23 +3,35 @@
 
 use super::{Bound, ExpectedExport, ExportCheck, ExportReport, GENESIS_FILE, genesis_entry};
 use crate::audit::export::{CHECKPOINT_FILE, Export};
+use crate::audit::outside::OutsideReport;
+use crate::audit::receipt::Receipt;
+use crate::audit::verify::outside::for_outcome;
 use crate::audit::verify::{
     Fault, Finding, Judgement, NOT_AUDITED, Outcome, Tests, Verdict, mismatches, quoted,
 };
 use crate::entry::Body;
-use crate::format::ids::Seq;
+use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::Micros;
-use crate::tree::{Frontier, verify_consistency};
+use crate::tree::{Frontier, leaf_hash, verify_consistency};
 use crate::trust::keyset::KeySet;
 
 impl ExportCheck<'_> {
     /// Finishes the check and compares the export with what the auditor requested.
-    pub fn finish(mut self, expected: &ExpectedExport) -> ExportReport {
+    pub fn finish(self, expected: &ExpectedExport) -> ExportReport {
+        self.finish_with_outside(expected).0
+    }
+
+    /// Like [`ExportCheck::finish`], and also reports the outside evidence.
+    pub fn finish_with_outside(
+        mut self,
+        expected: &ExpectedExport,
+    ) -> (ExportReport, OutsideReport) {
         let committed = self.check_committed();
         if committed {
             self.findings.append(&mut self.broken_rules);
         }
         self.check_genesis();
+        let outside = self.check_outside(committed);
         if committed && self.shown == 0 {
             let (code, problem) = ("entries-not-shown", "the export contains only hashes");
             let (fault, place) = (Fault::NotUnderstood, "the export");
@@ -32,7 +44,7 @@ impl ExportCheck<'_> {
         let caveats = self.caveats();
         let last = self.last();
         let export = self.export;
-        ExportReport {
+        let report = ExportReport {
             outcome: Outcome::of(&self.findings),
             origin: export.origin,
             tenant: export.tenant,
@@ -47,7 +59,41 @@ impl ExportCheck<'_> {
             tests,
             findings: self.findings,
             caveats,
+        };
+        let outside = for_outcome(outside, report.outcome);
+        (report, outside)
+    }
+
+    /// Checks the checkpoint against the auditor's roots and witnesses. The roots inside the range
+    /// count only if the checkpoint commits to the lines.
+    fn check_outside(&mut self, committed: bool) -> OutsideReport {
+        let (Some(mut audit), Some(checkpoint)) = (self.audit.take(), &mut self.checkpoint) else {
+            return OutsideReport::default();
+        };
+        if let Some(history) = &mut audit.history {
+            let genesis = self.genesis.as_deref().map(Receipt::parse);
+            if let Some(Ok(genesis)) = genesis {
+                history.add_genesis(leaf_hash(&genesis.entry), &genesis.proof.path);
+            }
+            for (size, root) in self
+                .roots
+                .iter()
+                .filter(|(size, _)| committed && size.0 > 0)
+            {
+                if let Some(root) = root {
+                    history.add_root(*size, *root);
+                }
+            }
         }
+        let needed = TreeSize(self.export.to.0.saturating_add(1));
+        let mut outside = audit.judge(needed, checkpoint, &mut self.findings);
+        self.caveats.extend(outside.caveats.iter().cloned());
+        if committed {
+            let (silences, caveat) = self.silences.finish();
+            outside.silences = silences;
+            self.caveats.extend(caveat);
+        }
+        outside
     }
 
     /// Returns whether the checkpoint commits to the lines, and records a finding if it does not.

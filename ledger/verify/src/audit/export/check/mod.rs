@@ -15,20 +15,22 @@
 use std::collections::BTreeMap;
 
 use super::{Export, GENESIS_FILE, parse_hidden};
+use crate::audit::outside::{AuditOptions, OutsideProofs, Silences};
 use crate::audit::receipt::Receipt;
 use crate::audit::verify::entries::{
     attestation_problem, fingerprint_problem, seal_problem, unreadable,
 };
 use crate::audit::verify::lifecycle::{LifecycleCheck, chain_broken};
-use crate::audit::verify::members::Members;
 use crate::audit::verify::notes::CheckedNote;
-use crate::audit::verify::{Fault, Finding, NoteReport, Outcome, Tests, quoted};
+use crate::audit::verify::{CheckpointAudit, Fault, Finding, NoteReport, Outcome, Tests, quoted};
 use crate::entry::Entry;
 use crate::format::digest::{ChainHash, TaggedDigest, sha3_256};
 use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::{Micros, TimeError};
 use crate::tree::{Frontier, NodeHash, leaf_hash, verify_inclusion};
-use crate::trust::policy::Policy;
+use crate::trust::checkpoint::Checkpoint;
+use crate::trust::note::Note;
+use crate::trust::policy::{GENESIS_SIZE, Policy};
 
 mod end;
 
@@ -119,7 +121,15 @@ pub struct ExportReport {
 /// An export check in progress.
 pub struct ExportCheck<'p> {
     policy: &'p Policy,
-    members: Members<'p>,
+    changes: Vec<Receipt>,
+    proofs: OutsideProofs,
+    options: AuditOptions,
+    /// Present once the checkpoint was pushed.
+    audit: Option<CheckpointAudit<'p>>,
+    /// The sizes of the auditor's pins and saved checkpoints, with the root if the range reached
+    /// it.
+    roots: BTreeMap<TreeSize, Option<NodeHash>>,
+    silences: Silences,
     export: Export,
     note: Vec<u8>,
     checkpoint: Option<CheckedNote>,
@@ -159,7 +169,12 @@ impl<'p> ExportCheck<'p> {
             .ok();
         let mut check = Self {
             policy,
-            members: Members::follow(policy, &[]),
+            changes: Vec::new(),
+            proofs: OutsideProofs::default(),
+            options: AuditOptions::default(),
+            audit: None,
+            roots: policy.pins().iter().map(|pin| (pin.size, None)).collect(),
+            silences: Silences::default(),
             export,
             note: Vec::new(),
             checkpoint: None,
@@ -185,7 +200,20 @@ impl<'p> ExportCheck<'p> {
     /// Applies the receipts from [`super::MEMBERS_FILE`]. Call this before
     /// [`ExportCheck::push_file`].
     pub fn follow(&mut self, changes: &[Receipt]) {
-        self.members = Members::follow(self.policy, changes);
+        self.changes = changes.to_vec();
+    }
+
+    /// Adds the proofs from [`super::OUTSIDE_FILE`] and the auditor's options. Call this before
+    /// [`ExportCheck::push_file`].
+    pub fn outside(&mut self, proofs: OutsideProofs, options: AuditOptions) {
+        for (_, note) in &options.since {
+            let text = Note::parse(note).map(|note| note.text).unwrap_or_default();
+            if let Ok(saved) = Checkpoint::parse(&text) {
+                self.roots.entry(saved.size).or_default();
+            }
+        }
+        (self.proofs, self.options) = (proofs, options);
+        self.remember_root();
     }
 
     /// Checks one of the files whose digests `export.json` lists.
@@ -199,7 +227,15 @@ impl<'p> ExportCheck<'p> {
         }
         match name {
             super::CHECKPOINT_FILE => self.check_checkpoint(name, bytes),
-            GENESIS_FILE => self.genesis = Some(bytes.to_vec()),
+            GENESIS_FILE => {
+                // The parameters of the genesis apply until the range shows a change.
+                if let Ok(receipt) = Receipt::parse(bytes)
+                    && let Ok(entry) = Entry::parse(&receipt.entry)
+                {
+                    self.silences.push(&entry);
+                }
+                self.genesis = Some(bytes.to_vec());
+            }
             _ => (),
         }
     }
@@ -243,7 +279,10 @@ impl<'p> ExportCheck<'p> {
     }
 
     fn check_checkpoint(&mut self, place: &str, note: &[u8]) {
-        let checked = self.members.check(place, note, &mut self.findings);
+        let (changes, proofs) = (&self.changes, &self.proofs);
+        let audit = CheckpointAudit::new(note, changes, proofs, self.policy, &self.options);
+        let checked = audit.members.check(place, note, &mut self.findings);
+        self.audit = Some(audit);
         if let Some(checkpoint) = &checked.checkpoint {
             let facts = [
                 (
@@ -290,6 +329,7 @@ impl<'p> ExportCheck<'p> {
         self.check_tenant(entry);
         self.check_against_previous(entry);
         self.check_lifecycle(entry);
+        self.silences.push(entry);
         let checkpoint = self.checkpoint.as_ref();
         let own = fingerprint_problem(entry)
             .or_else(|| attestation_problem(entry, checkpoint?.signed_origin()?))
@@ -355,8 +395,18 @@ impl<'p> ExportCheck<'p> {
         self.compare_pins();
     }
 
+    /// Stores the current root, if the auditor knows one at this size.
+    fn remember_root(&mut self) {
+        if let Some(frontier) = &self.frontier
+            && let Some(root) = self.roots.get_mut(&frontier.size())
+        {
+            *root = Some(frontier.root());
+        }
+    }
+
     /// Compares the current root with the policy's pins at this size.
     fn compare_pins(&mut self) {
+        self.remember_root();
         let Some(frontier) = &self.frontier else {
             return;
         };
@@ -366,7 +416,7 @@ impl<'p> ExportCheck<'p> {
         };
         let here = |pin: &&crate::trust::policy::Pin| pin.size == size && pin.origin == *origin;
         for pin in self.policy.pins().iter().filter(here) {
-            self.compared = true;
+            self.compared |= size > GENESIS_SIZE;
             let root = frontier.root();
             if pin.root != root {
                 let problem = format!("the root at size {size} differs from the policy's pin");

@@ -1,0 +1,112 @@
+//! The options of `candor cluster policy` that add parties outside the operator.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow, bail};
+use candor_ledger::policy::Policy;
+use clap::Args;
+
+use crate::common::session;
+
+/// The name of the group that `--witnessed` defines.
+const GROUP: &str = "witnesses";
+
+#[derive(Args)]
+#[command(next_help_heading = "Outside parties (the policy becomes version 2)")]
+pub(super) struct OutsideArgs {
+    /// Trust a witness. Repeatable.
+    #[arg(long = "witness", value_name = "'NAME VKEY [URL]'", value_parser = one_line)]
+    witnesses: Vec<String>,
+    /// Trust a witness that also replays the ledger and recomputes the index, such as
+    /// `candor-audit watch`. Repeatable.
+    #[arg(long = "checker", value_name = "'NAME VKEY [URL]'", value_parser = one_line)]
+    checkers: Vec<String>,
+    /// The number of these witnesses and checkers that an audit requires: `any`, `all`, a number or
+    /// `none`. Default: a majority.
+    #[arg(long, value_name = "COUNT", value_parser = one_line)]
+    witnessed: Option<String>,
+    /// The public key under which heads are sent to witnesses.
+    #[arg(long, value_name = "VKEY", value_parser = one_line)]
+    head_key: Option<String>,
+    /// Trust a time-stamp authority: a PEM file with its certificate or that of its CA. The file's
+    /// name becomes its name in reports. Repeatable.
+    #[arg(long = "tsa", value_name = "FILE")]
+    authorities: Vec<PathBuf>,
+}
+
+impl OutsideArgs {
+    /// Returns the policy with the lines that the options ask for.
+    pub(super) fn apply(&self, text: String) -> anyhow::Result<String> {
+        let lines = self.lines()?;
+        if lines.is_empty() {
+            return Ok(text);
+        }
+        let mut policy = Policy::parse(&text).context("the cluster's policy is invalid")?;
+        for line in lines {
+            let start: Vec<_> = line.split_whitespace().take(2).collect();
+            policy = policy.with_lines(&line).map_err(|error| {
+                anyhow!(
+                    "cannot add the line `{}`: {}",
+                    start.join(" "),
+                    error.problem
+                )
+            })?;
+        }
+        Ok(policy.to_text())
+    }
+
+    fn lines(&self) -> anyhow::Result<Vec<String>> {
+        let mut lines = Vec::new();
+        lines.extend(self.head_key.iter().map(|key| format!("head {key}")));
+        lines.extend(self.witnesses.iter().map(|it| format!("witness {it}")));
+        lines.extend(self.checkers.iter().map(|it| format!("checker {it}")));
+        let parties = self.witnesses.iter().chain(&self.checkers);
+        let names: Vec<_> = parties
+            .filter_map(|it| it.split_whitespace().next())
+            .collect();
+        let majority = (names.len() / 2 + 1).to_string();
+        match self.witnessed.as_deref() {
+            Some(_) if names.is_empty() => bail!("--witnessed needs --witness or --checker"),
+            Some("none") => (),
+            None if names.is_empty() => (),
+            count => lines.extend([
+                format!(
+                    "group {GROUP} {} {}",
+                    count.unwrap_or(&majority),
+                    names.join(" ")
+                ),
+                format!("witnessed {GROUP}"),
+            ]),
+        }
+        for path in &self.authorities {
+            lines.push(authority_line(path)?);
+        }
+        Ok(lines)
+    }
+}
+
+/// Returns the `tsa` line for a PEM file, whose body is already the base64 of the certificate.
+fn authority_line(path: &Path) -> anyhow::Result<String> {
+    let text = session::read_text(path)?;
+    let bodies = text.split("-----BEGIN CERTIFICATE-----").skip(1);
+    let bodies: Vec<_> = bodies
+        .filter_map(|rest| rest.split_once("-----END CERT"))
+        .collect();
+    let [(body, _)] = bodies.as_slice() else {
+        let (path, count) = (path.display(), bodies.len());
+        bail!("`{path}` has {count} PEM certificates: expected exactly one");
+    };
+    let name = path.file_stem().unwrap_or_default().to_string_lossy();
+    let name = name.replace(char::is_whitespace, "-");
+    Ok(format!(
+        "tsa {name} {}",
+        body.split_whitespace().collect::<String>()
+    ))
+}
+
+fn one_line(text: &str) -> Result<String, &'static str> {
+    match text.trim() {
+        text if text.contains(char::is_control) => Err("expected one line"),
+        text => Ok(text.to_owned()),
+    }
+}

@@ -1,0 +1,293 @@
+//! Outside evidence in a full audit: the auditor's own roots, witnessed heads and time stamps.
+//!
+//! A replay computes every root itself, so nothing here needs a consistency path. Heads come from
+//! the auditor, and from the ledger's own `candor.head` records: a cosignature is valid whoever
+//! stored it.
+
+use std::collections::VecDeque;
+
+use candor_verify::checkpoint::Checkpoint;
+use candor_verify::entry::{Body, Entry, reserved};
+use candor_verify::head::Head;
+use candor_verify::ids::{Seq, TreeSize};
+use candor_verify::note::Note;
+use candor_verify::outside::{Observations, OutsideReport, Silences, VerifiedTimestamp};
+use candor_verify::policy::{GENESIS_SIZE, VerifiedHead, WitnessCosignature};
+use candor_verify::text::parse_base64;
+use candor_verify::time::Micros;
+use candor_verify::tree::NodeHash;
+use candor_verify::verify::outside::{
+    drop_unwitnessed_caveat, not_cosigned, not_witnessed, read_head, rewritten,
+};
+use candor_verify::verify::{Fault, Finding};
+
+use super::Replay;
+
+/// The number of recent seals whose roots are kept, to compare them with stored heads. A head is
+/// stored within minutes of its seal.
+const RECENT_SEALS_MAX: usize = 1 << 16;
+
+/// The tenant under which nodes record access to the ledger.
+const CLUSTER_TENANT: &str = "_cluster";
+
+/// A root that was supplied before the replay.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct KnownRoot {
+    pub(super) tree: Head,
+    /// The root's source, such as `--since`.
+    pub(super) source: String,
+    pub(super) authority: Authority,
+}
+
+/// The party that vouches for a root.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Authority {
+    /// A pin in the policy, which may belong to another log.
+    Pin,
+    Auditor,
+    Witnesses(Vec<WitnessCosignature>),
+    Timestamp(VerifiedTimestamp),
+}
+
+/// The outside evidence of an audit in progress.
+#[derive(Debug, Default)]
+pub(super) struct Outside {
+    seen: Observations,
+    pub(super) silences: Silences,
+    /// Whether the policy lists a witness. Without one, stored heads are not read.
+    has_witnesses: bool,
+    recent: VecDeque<RecentSeal>,
+    /// The number of entries up to the last one that witnesses must cover.
+    substantive: TreeSize,
+    /// The same, at the newest checkpoint.
+    needed: TreeSize,
+    /// See [`Replay::allow_unwitnessed`].
+    tail_ms: Option<u64>,
+    founded: Option<Micros>,
+}
+
+#[derive(Debug)]
+struct RecentSeal {
+    size: TreeSize,
+    root: NodeHash,
+    time: Micros,
+}
+
+impl Outside {
+    pub(super) fn new(has_witnesses: bool) -> Self {
+        Self {
+            has_witnesses,
+            ..Self::default()
+        }
+    }
+
+    /// Notes that witnesses must cover the first `size` entries, once they are sealed.
+    pub(super) fn require(&mut self, size: TreeSize) {
+        self.substantive = size;
+    }
+
+    /// Notes a checkpoint at the current size.
+    pub(super) fn sealed(&mut self) {
+        self.needed = self.substantive;
+    }
+
+    fn recent_at(&self, size: TreeSize) -> Option<&RecentSeal> {
+        let at = self.recent.binary_search_by_key(&size, |seal| seal.size);
+        self.recent.get(at.ok()?)
+    }
+}
+
+/// Whether a record of this tenant may be about the ledger itself.
+pub(super) fn is_internal(tenant: &str) -> bool {
+    tenant == reserved::TENANT || tenant == CLUSTER_TENANT
+}
+
+/// Whether an entry is only a by-product of sealing, witnessing or auditing. Such entries always
+/// follow the newest head, so witnesses need not cover them.
+fn is_housekeeping(entry: &Entry) -> bool {
+    match &entry.body {
+        Body::Seal(_) => true,
+        Body::RecordAdd(add) if entry.tenant == CLUSTER_TENANT => {
+            let event = add.record.get("event");
+            event.and_then(|event| event.as_str()) == Some("ledger_read")
+        }
+        _ => reserved::kind_of(entry).is_some(),
+    }
+}
+
+impl Replay<'_> {
+    /// Adds a head that witnesses cosigned; the ledger must be consistent with it. Call this before
+    /// the first entry.
+    pub fn push_head(&mut self, place: &str, note: &[u8]) {
+        match read_head(place, note, self.policy) {
+            Err(finding) => self.findings.push(*finding),
+            Ok(head) if head.cosignatures.is_empty() => self.caveats.push(not_cosigned(place)),
+            Ok(head) => {
+                let source = format!("the witnessed head {place}");
+                self.know(head.head, &source, Authority::Witnesses(head.cosignatures));
+            }
+        }
+    }
+
+    /// Adds a checkpoint whose time stamp the caller has verified; the ledger must be consistent
+    /// with it. Call this before the first entry.
+    pub fn push_timestamp(&mut self, place: &str, note: &[u8], timestamp: VerifiedTimestamp) {
+        let text = Note::parse(note).map(|note| note.text).unwrap_or_default();
+        match Head::parse_prefix(&text) {
+            Ok(tree) => self.know(tree, place, Authority::Timestamp(timestamp)),
+            Err(error) => {
+                let (fault, code) = (Fault::NotUnderstood, "checkpoint-not-readable");
+                let finding = Finding::new(fault, code, place, error.to_string());
+                self.findings.push(finding);
+            }
+        }
+    }
+
+    /// Adds a checkpoint from storage that only the auditor controls. Unlike [`Replay::since`], this
+    /// does not check signatures. Call this before the first entry.
+    pub fn push_anchor(&mut self, place: &str, checkpoint: &Checkpoint) {
+        self.know(Head::of(checkpoint), place, Authority::Auditor);
+    }
+
+    /// Accepts entries that the policy's witnesses do not cover yet, if the newest checkpoint is at
+    /// most this much later than the witnessed one, in ledger time. The report names them.
+    pub fn allow_unwitnessed(&mut self, millis: u64) {
+        self.outside.tail_ms = Some(millis);
+    }
+
+    /// Adds a root to compare with, unless the replay has passed its size.
+    pub(super) fn know(&mut self, tree: Head, source: &str, authority: Authority) {
+        if tree.size <= self.size() {
+            return;
+        }
+        let at = self.known.partition_point(|it| it.tree.size <= tree.size);
+        let source = source.to_owned();
+        let known = KnownRoot {
+            tree,
+            source,
+            authority,
+        };
+        self.known.insert(at, known);
+    }
+
+    /// Compares the current root with those that are known at this size.
+    pub(super) fn check_known_roots(&mut self) {
+        let size = self.size();
+        while let Some(known) = self.known.pop_front_if(|known| known.tree.size == size) {
+            let root = self.tree.root();
+            self.compared |= size > GENESIS_SIZE;
+            if known.tree.root != root {
+                let finding = rewritten(&known.source, size, known.tree.root, root);
+                self.findings.push(finding);
+                continue;
+            }
+            let seen = &mut self.outside.seen;
+            match &known.authority {
+                Authority::Pin | Authority::Auditor => seen.add_known(size, &known.source),
+                Authority::Witnesses(cosignatures) => seen.add_head(size, cosignatures),
+                Authority::Timestamp(timestamp) => seen.add_timestamp(size, timestamp),
+            }
+        }
+    }
+
+    /// Takes an entry that may be the log's own or a reserved record.
+    pub(super) fn observe_outside(&mut self, entry: &Entry) {
+        let (size, outside) = (self.tree.size(), &mut self.outside);
+        outside.silences.push(entry);
+        outside.founded.get_or_insert(entry.time);
+        if !is_housekeeping(entry) {
+            outside.require(size);
+        }
+        if !outside.has_witnesses {
+            return;
+        }
+        if let Body::Seal(_) = entry.body {
+            if outside.recent.len() == RECENT_SEALS_MAX {
+                outside.recent.pop_front();
+            }
+            let (root, time) = (self.tree.root(), entry.time);
+            outside.recent.push_back(RecentSeal { size, root, time });
+        } else if let Some(head) = self.stored_head(entry) {
+            self.compare_stored(entry.seq, &head);
+        }
+    }
+
+    /// Counts the witnesses that cosigned a checkpoint itself, which matches the ledger.
+    pub(super) fn observe_cosignatures(&mut self, note: &[u8]) {
+        if self.outside.has_witnesses
+            && let Ok(verified) = read_head("", note, self.policy)
+        {
+            self.add_cosignatures(&verified);
+        }
+    }
+
+    /// Applies the policy's `witnessed` line, and makes the report.
+    pub(super) fn finish_outside(&mut self) -> OutsideReport {
+        let (needed, seen) = (self.outside.needed, &self.outside.seen);
+        let mut report = seen.report(self.policy, needed);
+        let sealed = self.sealed();
+        if self.stopped.is_none() && self.newest.is_some() {
+            // Thieves can rotate keys too, so no tail may contain a rotation.
+            let required = match report.witnessed.filter(|size| self.is_tail_allowed(*size)) {
+                Some(witnessed) => witnessed.max(self.trust.last_rotation),
+                None => needed.max(self.trust.last_rotation),
+            };
+            self.findings
+                .extend(not_witnessed(self.policy, seen, required));
+        }
+        if let Some(witnessed) = report.witnessed.filter(|witnessed| *witnessed >= needed) {
+            if let Some((_, newest)) = &mut self.newest {
+                drop_unwitnessed_caveat(newest);
+            }
+            if witnessed < sealed {
+                self.caveats.push(format!(
+                    "the entries from {witnessed} on are not witnessed yet: they only record seals, \
+                     anchors and reads of the ledger"
+                ));
+            }
+        }
+        let (silences, caveat) = self.outside.silences.finish();
+        self.caveats.extend(caveat);
+        (report.silences, report.founded) = (silences, self.outside.founded);
+        report
+    }
+
+    fn is_tail_allowed(&self, witnessed: TreeSize) -> bool {
+        let (Some(tail_ms), Some((newest, _))) = (self.outside.tail_ms, &self.newest) else {
+            return false;
+        };
+        let seal = self.outside.recent_at(witnessed);
+        seal.is_some_and(|seal| newest.sealed <= seal.time.plus_millis(tail_ms))
+    }
+
+    /// Returns the head in a `candor.head` record, if a witness in the policy cosigned it. Any other
+    /// content is ignored: the record is permanent, and must not fail every later audit.
+    fn stored_head(&self, entry: &Entry) -> Option<VerifiedHead> {
+        let (Body::RecordAdd(add), Some(reserved::HEAD)) = (&entry.body, reserved::kind_of(entry))
+        else {
+            return None;
+        };
+        let note = parse_base64(add.record.get("note")?.as_str()?)?;
+        let head = read_head("", &note, self.policy).ok()?;
+        let is_ours = self.log.as_ref()?.origin == head.head.origin;
+        (is_ours && !head.cosignatures.is_empty()).then_some(head)
+    }
+
+    fn compare_stored(&mut self, seq: Seq, stored: &VerifiedHead) {
+        let Head { size, root, .. } = stored.head;
+        match self.outside.recent_at(size).map(|seal| seal.root) {
+            Some(found) if found == root => self.add_cosignatures(stored),
+            Some(found) => {
+                let source = format!("the witnessed head in entry {seq}");
+                self.findings.push(rewritten(&source, size, root, found));
+            }
+            None => (),
+        }
+    }
+
+    fn add_cosignatures(&mut self, verified: &VerifiedHead) {
+        let seen = &mut self.outside.seen;
+        seen.add_head(verified.head.size, &verified.cosignatures);
+        seen.compact();
+    }
+}

@@ -1,0 +1,257 @@
+//! The part of a verdict that does not rest on the operator's keys.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use super::{Silence, VerifiedTimestamp};
+use crate::format::escape::escaped;
+use crate::format::ids::TreeSize;
+use crate::format::time::Micros;
+use crate::trust::policy::{GENESIS_SIZE, Policy, WitnessCosignature};
+
+/// The number of cosignatures that a full audit keeps, to find the earliest time bound among them.
+const RECENT_COSIGNATURES: usize = 256;
+
+/// A statement from outside the operator about the first `size` entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Attested {
+    /// The source: a name in the policy, or a description.
+    pub name: String,
+    /// The number of entries that it covers.
+    pub size: TreeSize,
+    /// The time of the statement by the source's own clock, if it gives one.
+    pub time: Option<Micros>,
+}
+
+/// The outside evidence behind a verdict.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OutsideReport {
+    /// Whether the ledger starts with the genesis entry that the policy pins.
+    pub genesis_pinned: bool,
+    /// The number of entries up to the last one that the verdict is about.
+    pub needed: TreeSize,
+    /// The number of entries that enough witnesses cover: the policy's `witnessed` group or, without
+    /// one, any of its witnesses.
+    pub witnessed: Option<TreeSize>,
+    /// The cosignature that covers the most, for each witness and checker.
+    pub witnesses: Vec<Attested>,
+    /// The same, for checkers only.
+    pub checkers: Vec<Attested>,
+    /// The valid time stamps.
+    pub timestamps: Vec<Attested>,
+    /// The pins and saved checkpoints that match, except the genesis pin.
+    pub known: Vec<Attested>,
+    /// The earliest time at which the needed entries, or else as many as possible, provably existed.
+    pub no_later_than: Option<Attested>,
+    /// The time of the genesis entry by the ledger's clock, in a full audit.
+    pub founded: Option<Micros>,
+    /// The periods without a seal; at most the 1,000 longest.
+    pub silences: Vec<Silence>,
+    /// Proofs that were ignored, and why. The report's caveats include them.
+    pub caveats: Vec<String>,
+    /// Whether tampering was found. Nothing above is reported then.
+    pub refuted: bool,
+}
+
+/// Verified statements about one history, from which a report is made.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Observations {
+    cosignatures: Vec<Attested>,
+    timestamps: Vec<Attested>,
+    known: Vec<Attested>,
+    genesis_pinned: bool,
+}
+
+impl Observations {
+    /// Adds the cosignatures on a head that covers `size` entries.
+    pub fn add_head(&mut self, size: TreeSize, cosignatures: &[WitnessCosignature]) {
+        self.cosignatures.extend(cosignatures.iter().map(|one| {
+            let time = Micros::from_millis(one.time_unix_s.saturating_mul(1_000));
+            Attested {
+                name: one.name.clone(),
+                size,
+                // Witnesses round down to whole seconds, and 0 states no time.
+                time: (one.time_unix_s > 0).then(|| time.plus_millis(1_000)),
+            }
+        }));
+    }
+
+    /// Adds a time stamp that covers `size` entries.
+    pub fn add_timestamp(&mut self, size: TreeSize, timestamp: &VerifiedTimestamp) {
+        self.timestamps.push(Attested {
+            name: timestamp.authority.clone(),
+            size,
+            time: Some(timestamp.time),
+        });
+    }
+
+    /// Adds a root of the auditor's own that covers `size` entries.
+    pub fn add_known(&mut self, size: TreeSize, source: &str) {
+        if size == GENESIS_SIZE {
+            self.genesis_pinned = true;
+            return;
+        }
+        let (name, time) = (source.to_owned(), None);
+        self.known.push(Attested { name, size, time });
+    }
+
+    /// Drops all but the most recent cosignatures and each witness's best, so that memory does not
+    /// grow with the ledger.
+    pub fn compact(&mut self) {
+        if self.cosignatures.len() >= 2 * RECENT_COSIGNATURES {
+            let best = self.best_of_each();
+            let older = self.cosignatures.len() - RECENT_COSIGNATURES;
+            self.cosignatures.splice(..older, best);
+        }
+    }
+
+    /// Returns the number of entries that enough witnesses cover. Their heads may differ in size,
+    /// because all belong to this history.
+    pub fn witnessed(&self, policy: &Policy) -> Option<TreeSize> {
+        let sizes: BTreeSet<_> = self.cosignatures.iter().map(|one| one.size).collect();
+        let is_met = |size: &TreeSize| policy.is_witnessed_by(&self.signers(*size, None));
+        sizes.into_iter().rev().find(is_met)
+    }
+
+    /// Returns the witnesses that are missing for `size` entries to meet the policy.
+    pub fn missing(&self, policy: &Policy, size: TreeSize) -> Vec<String> {
+        policy.missing_witnesses(&self.signers(size, None))
+    }
+
+    /// Makes the report for a verdict about the first `needed` entries.
+    pub fn report(&self, policy: &Policy, needed: TreeSize) -> OutsideReport {
+        let (witnessed, best) = (self.witnessed(policy), self.best_of_each());
+        let stamped = self.timestamps.iter().map(|stamp| Attested {
+            name: format!("time-stamp authority {}", stamp.name),
+            ..stamp.clone()
+        });
+        let cosigned = witnessed.and_then(|size| self.cosigned_at(policy, size.min(needed)));
+        let bounds = stamped.chain(cosigned);
+        let checkers = best.iter().filter(|one| policy.is_checker(&one.name));
+        OutsideReport {
+            genesis_pinned: self.genesis_pinned,
+            needed,
+            witnessed,
+            checkers: checkers.cloned().collect(),
+            witnesses: best,
+            timestamps: self.timestamps.clone(),
+            known: self.known.clone(),
+            no_later_than: bounds.min_by_key(|one| (Reverse(one.size.min(needed)), one.time)),
+            ..OutsideReport::default()
+        }
+    }
+
+    /// Returns the earliest time by which enough witnesses had cosigned `size` entries. One
+    /// witness with a wrong clock cannot lower it, unless the policy trusts that witness alone.
+    fn cosigned_at(&self, policy: &Policy, size: TreeSize) -> Option<Attested> {
+        let times: BTreeSet<_> = self.cosignatures.iter().filter_map(|c| c.time).collect();
+        times.into_iter().find_map(|time| {
+            let signers = self.signers(size, Some(time));
+            policy.is_witnessed_by(&signers).then(|| Attested {
+                name: Vec::from_iter(signers).join(", "),
+                size,
+                time: Some(time),
+            })
+        })
+    }
+
+    fn signers(&self, size: TreeSize, until: Option<Micros>) -> BTreeSet<String> {
+        let in_time = |one: &&Attested| until.is_none() || one.time.is_some() && one.time <= until;
+        let covering = self.cosignatures.iter().filter(|one| one.size >= size);
+        covering.filter(in_time).map(|c| c.name.clone()).collect()
+    }
+
+    fn best_of_each(&self) -> Vec<Attested> {
+        let mut best = self.cosignatures.clone();
+        best.sort_by_key(|c| (c.name.clone(), Reverse(c.size), c.time.is_none(), c.time));
+        best.dedup_by(|later, first| later.name == first.name);
+        best
+    }
+}
+
+impl OutsideReport {
+    /// Returns the checker whose cosignature covers the most entries.
+    pub fn checked(&self) -> Option<&Attested> {
+        self.checkers.iter().max_by_key(|checker| checker.size)
+    }
+
+    /// Returns the first lines of a verdict: how far it holds against the operator. Names are
+    /// escaped.
+    pub fn summary(&self) -> Vec<String> {
+        if self.refuted {
+            return vec!["nobody outside the operator vouches for this: see the findings".into()];
+        }
+        let mut lines = vec![self.headline()];
+        if let Some(bound) = &self.no_later_than
+            && let Some(time) = bound.time
+        {
+            let (entries, source) = (self.entries(bound.size), escaped(&bound.name));
+            lines.push(format!(
+                "{entries} were recorded no later than {time}, according to {source}"
+            ));
+        }
+        if let Some(known) = self.known.iter().max_by_key(|known| known.size) {
+            let (entries, source) = (self.entries(known.size), escaped(&known.name));
+            lines.push(format!("{entries} are consistent with {source}"));
+        }
+        if let Some(checker) = self.checked() {
+            let (entries, name) = (self.entries(checker.size), escaped(&checker.name));
+            lines.push(format!("{entries} were replayed by the checker {name}"));
+        }
+        lines
+    }
+
+    /// Returns the report for a verdict of tampering, in which no statement about entries holds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_refuted(self) -> Self {
+        Self {
+            needed: self.needed,
+            caveats: self.caveats,
+            refuted: true,
+            ..Self::default()
+        }
+    }
+
+    fn headline(&self) -> String {
+        let Some(size) = self.witnessed else {
+            return self.unwitnessed().to_owned();
+        };
+        let covers = |one: &&Attested| one.size >= size.min(self.needed);
+        let names = self.witnesses.iter().filter(covers);
+        let names: Vec<_> = names.map(|one| escaped(&one.name).to_string()).collect();
+        let witnessed = format!(
+            "{} are witnessed by {}",
+            self.entries(size),
+            names.join(", ")
+        );
+        if size >= self.needed {
+            return witnessed;
+        }
+        format!("{witnessed}; the operator alone could have made the later ones")
+    }
+
+    fn unwitnessed(&self) -> &'static str {
+        if !self.timestamps.is_empty() || !self.known.is_empty() {
+            "no witness: the operator could show others a different ledger, and could alone have \
+             made the entries that the next lines do not cover"
+        } else if self.genesis_pinned {
+            "no outside evidence: the operator alone could have made this ledger, and rewritten \
+             anything after the pinned genesis entry"
+        } else {
+            "no outside evidence: the operator alone could have made this ledger, at any time and \
+             with any content"
+        }
+    }
+
+    fn entries(&self, size: TreeSize) -> String {
+        if size >= self.needed {
+            "these entries".to_owned()
+        } else {
+            format!("the entries below {size}")
+        }
+    }
+}
