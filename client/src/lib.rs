@@ -104,6 +104,7 @@ pub use proof::unproven::Unproven;
 pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::deduplicate::Deduplicator;
 pub use record::erase::{ErasedValue, Erasure, Remaining, RemainingReason};
+pub use record::waiting::{ErasureGuard, WaitingRecord};
 pub use record::{NextPage, SearchPage};
 pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,

@@ -9,6 +9,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, Content, Entry, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::rules::{Index, names};
 use candor_proto::record_v1 as wire;
 use candor_records::privacy::{self, PrivacyPolicy};
 use zeroize::Zeroizing;
@@ -33,11 +34,14 @@ use crate::verify::entry::{proved, recorded};
 use crate::verify::own_entry::own_entry;
 use crate::verify::{operation, tagged};
 
+mod by_id;
 mod conceal;
 pub(crate) mod deduplicate;
 pub(crate) mod erase;
+mod erasure_request;
 mod reserved;
 mod schema;
+pub(crate) mod waiting;
 
 /// Maximum records per call. Larger batches are split.
 const ITEMS_MAX: usize = 256;
@@ -50,6 +54,10 @@ const RECORD_BYTES: usize = 2 * 1024;
 
 /// The media type of a record's content key.
 const KEY_MEDIA_TYPE: &str = "application/vnd.candor.record-key";
+
+/// The roles of a response as it was sent, and of a streamed response's text.
+const ANSWER_ROLE: &str = "answer";
+const ANSWER_TEXT_ROLE: &str = "answer_text";
 
 /// Entries requested per page.
 const PAGE_SIZE: u32 = 500;
@@ -76,6 +84,23 @@ pub struct NextPage {
     checkpoint: Option<Arc<VerifiedCheckpoint>>,
     /// Another pseudonym of the same person, to search for afterwards.
     then: Option<String>,
+    size: u32,
+    /// A second name in the trace index that entries must have. The client applies it.
+    filter: Option<String>,
+}
+
+impl NextPage {
+    /// Returns the cursor for the first page of a search whose names are already encoded.
+    fn first(search: Search) -> Self {
+        Self {
+            search,
+            token: String::new(),
+            checkpoint: None,
+            then: None,
+            size: PAGE_SIZE,
+            filter: None,
+        }
+    }
 }
 
 /// A record that is validated, encrypted and ready to send.
@@ -278,6 +303,11 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn find_records(&self, search: &Search) -> Result<SearchPage, Error> {
+        self.find_more(&self.first_page(search)).await
+    }
+
+    /// Encodes a search's names as the ledger stores them.
+    fn first_page(&self, search: &Search) -> NextPage {
         let mut search = search.clone();
         for name in [
             &mut search.model,
@@ -291,13 +321,10 @@ impl Client {
         // Records from before the tenant had a key carry the unkeyed pseudonym.
         let unkeyed = person.map(|person| privacy::pseudonym(&person, |digest| digest));
         let then = unkeyed.filter(|unkeyed| search.person.as_ref() != Some(unkeyed));
-        self.find_more(&NextPage {
-            search,
-            token: String::new(),
-            checkpoint: None,
+        NextPage {
             then,
-        })
-        .await
+            ..NextPage::first(search)
+        }
     }
 
     /// Returns the next page of a search.
@@ -312,10 +339,8 @@ impl Client {
                 ..page.search.clone()
             };
             let page = NextPage {
-                search,
-                token: String::new(),
-                checkpoint: None,
-                then: None,
+                filter: page.filter.clone(),
+                ..NextPage::first(search)
             };
             let mut older = self.find_page(&page).await?;
             found.entries.append(&mut older.entries);
@@ -341,7 +366,7 @@ impl Client {
                 model_version: name(&search.model_version),
                 actor: name(&search.actor),
                 kind: name(&search.kind),
-                page_size: PAGE_SIZE,
+                page_size: page.size,
                 page_token: token.clone(),
                 known_size: channel.known_size(),
             });
@@ -366,6 +391,10 @@ impl Client {
                 }
                 entries.push(item);
             }
+            if let Some(name) = &page.filter {
+                let wanted = (Index::Trace, name.clone());
+                entries.retain(|item| names(&item.entry).contains(&wanted));
+            }
             let (search, token) = (search.clone(), response.next_page_token);
             Ok(SearchPage {
                 entries,
@@ -375,6 +404,8 @@ impl Client {
                     token,
                     checkpoint,
                     then: page.then.clone(),
+                    size: PAGE_SIZE,
+                    filter: page.filter.clone(),
                 }),
             })
         };
@@ -415,7 +446,8 @@ impl Client {
     }
 
     /// Builds the timeline of everything recorded about a decision. With `with_contents`, it also
-    /// reads the contents, and each read is recorded in the ledger.
+    /// reads the contents, and each read is recorded in the ledger. Of a streamed response it reads
+    /// the text, `answer_text`, and not the events.
     ///
     /// # Errors
     /// See [`Error`].
@@ -482,8 +514,11 @@ impl Client {
             let Body::RecordAdd(record) = &event.entry.body else {
                 continue;
             };
+            let text = record.content.get(ANSWER_TEXT_ROLE);
+            let has_answer_text = text.is_some_and(|text| !erased.contains(&text.digest));
             for (role, content) in &record.content {
-                if role == KEY_ROLE || erased.contains(&content.digest) {
+                let is_raw_stream = role == ANSWER_ROLE && has_answer_text;
+                if role == KEY_ROLE || is_raw_stream || erased.contains(&content.digest) {
                     continue;
                 }
                 let read = match self.read_content(event.entry.seq, role).await {

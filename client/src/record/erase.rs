@@ -11,6 +11,7 @@ use candor_records::privacy::{self, PrivacyPolicy, Storage};
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::erasure_request::{Request, decision_target};
 use crate::request::options::{ChangeOptions, WaitFor};
 use crate::request::record::{KEY_ROLE, Search};
 use crate::response::recorded::Recorded;
@@ -95,6 +96,7 @@ impl fmt::Display for Remaining {
 
 impl Client {
     /// Erases the contents of every decision about a person, and the cached outputs of their calls.
+    /// It first records a request, which [`crate::ErasureGuard`] applies to records that still wait.
     /// Repeating it is safe. Both lists of the result are empty if the ledger does not know the person.
     ///
     /// # Errors
@@ -105,8 +107,10 @@ impl Client {
         reason: &str,
         approver: &str,
     ) -> Result<Erasure, Error> {
-        // Searches see only sealed entries, and a node may lag.
-        self.read_barrier().await?;
+        // This also is a read barrier: searches see only sealed entries, and a node may lag.
+        Request::new(self.pseudonym(person), &[], reason, approver)
+            .record(self)
+            .await?;
         let mut eraser = Eraser::new(self, reason, approver, WaitFor::Committed);
         eraser.pseudonyms = Some([
             self.pseudonym(person),
@@ -148,8 +152,58 @@ impl Client {
         approver: &str,
     ) -> Result<Erasure, Error> {
         let mut eraser = Eraser::new(self, reason, approver, WaitFor::Sealed);
+        if matches!(subject, Subject::Decision(_))
+            && self.trail_or_empty(subject).await?.hold().is_none()
+        {
+            Request::new(decision_target(subject), roles, reason, approver)
+                .record(self)
+                .await?;
+        }
         eraser.subject(subject, roles).await?;
         Ok(eraser.result)
+    }
+
+    /// Applies an earlier request to one record that reached the ledger after it.
+    pub(super) async fn erase_late_record(
+        &self,
+        subject: &Subject,
+        seq: Seq,
+        request: &Request,
+    ) -> Result<(), Error> {
+        let trail = self.trail_or_empty(subject).await?;
+        let event = trail.entries.iter().find(|event| event.entry.seq == seq);
+        let Some(Body::RecordAdd(record)) = event.map(|event| &event.entry.body) else {
+            return Ok(());
+        };
+        if trail.hold().is_some() {
+            return Ok(());
+        }
+        let mut eraser = Eraser::new(self, &request.reason, &request.approver, WaitFor::Committed);
+        eraser.contents(&trail, seq, record, &request.roles).await?;
+        if request.roles.is_empty() {
+            eraser.cached_outputs(&trail, &[record]).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns a subject's lifecycle. That of a decision is empty while all its records wait in a
+    /// journal, although its answers may be cached already.
+    pub(super) async fn trail_or_empty(&self, subject: &Subject) -> Result<AuditTrail, Error> {
+        match self.auditlog(&subject.to_string()).await {
+            Err(error)
+                if error.code() == "UNKNOWN_FINGERPRINT"
+                    && matches!(subject, Subject::Decision(_)) =>
+            {
+                Ok(AuditTrail {
+                    origin: self.origin().to_owned(),
+                    tenant: self.tenant().to_owned(),
+                    subject: subject.clone(),
+                    entries: Vec::new(),
+                    checkpoint: None,
+                })
+            }
+            trail => trail,
+        }
     }
 }
 
@@ -186,7 +240,7 @@ impl<'e> Eraser<'e> {
     }
 
     async fn subject(&mut self, subject: &Subject, roles: &[String]) -> Result<(), Error> {
-        let trail = self.client.auditlog(&subject.to_string()).await?;
+        let trail = self.client.trail_or_empty(subject).await?;
         if let Some(hold) = trail.hold() {
             let (time, seq) = (hold.entry.time, hold.entry.seq);
             self.remains(

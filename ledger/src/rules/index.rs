@@ -17,10 +17,20 @@ words! {
         Model = "model",
         /// The person concerned, by a pseudonym.
         Person = "person",
-        /// The trace that the entry belongs to.
+        /// The trace that the entry belongs to. This index also holds the names of [`id_name`] and
+        /// [`observed_model_name`], which contain a space and so are never a trace ID.
         Trace = "trace",
     }
 }
+
+/// The fields that identify one call, by which [`id_name`] finds its record.
+pub const ID_FIELDS: [&str; 5] = [
+    "request_id",
+    "span_id",
+    "provider_request_id",
+    "response_id",
+    "call_id",
+];
 
 /// Returns the names under which an entry is indexed. Only records and writes have any.
 pub fn names(entry: &Entry) -> Vec<(Index, String)> {
@@ -59,6 +69,11 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
     }
     names.extend(field("person").map(|person| (Index::Person, person)));
     names.extend(field("trace_id").map(|trace| (Index::Trace, trace)));
+    let ids = ID_FIELDS.into_iter().filter_map(field);
+    names.extend(ids.map(|id| (Index::Trace, id_name(&id))));
+    // Not in `Index::Model`: released clients would reject these entries as results of a search
+    // for a model.
+    names.extend(field("observed_model").map(|name| (Index::Trace, observed_model_name(&name))));
     if let Some((name, version)) = model {
         names.extend(version.map(|version| {
             let name = name.clone();
@@ -72,6 +87,16 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
 /// Returns a model's name as stored in [`Index::Model`], without a version.
 pub fn model_name(name: &str) -> String {
     candor_verify::entry::escape(name)
+}
+
+/// Returns the name in [`Index::Trace`] of the records that have `id` in one of [`ID_FIELDS`].
+pub fn id_name(id: &str) -> String {
+    format!("id {id}")
+}
+
+/// Returns the name in [`Index::Trace`] of the records with this `observed_model`.
+pub fn observed_model_name(name: &str) -> String {
+    format!("observed {name}")
 }
 
 impl Index {

@@ -14,6 +14,7 @@ mod allowed;
 mod decide;
 mod dedup;
 mod effect;
+pub mod erasure_request;
 mod error;
 mod evolve;
 mod index;
@@ -32,7 +33,7 @@ pub use decide::{DecideError, Ruling, SealDue, ValueName, decide};
 pub use error::{EvolveError, Rule};
 pub(crate) use evolve::{Digests, advance};
 pub use evolve::{evolve, evolve_all};
-pub use index::{Index, model_name, names};
+pub use index::{ID_FIELDS, Index, id_name, model_name, names, observed_model_name};
 pub use operation::{
     AddRecord, Admin, Attest, Change, EraseValue, Get, Item, ModelSupersede, Operation, ReadAsOf,
     ReadContent, Request, RequestError, Revoke, Set, Stamp, Supersede,

@@ -8,8 +8,8 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body, Entry};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{
-    AddRecord, EraseValue, HoldAction, Index, Key, Operation, Prefix, ReadContent, model_name,
-    names,
+    AddRecord, EraseValue, HoldAction, Index, Key, Operation, Prefix, ReadContent, erasure_request,
+    model_name, names,
 };
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Acknowledgement;
@@ -95,14 +95,22 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Requires `write` for a record that lifts a legal hold, because that allows erasure.
+    /// Requires `write` for a record that lifts a legal hold or requests an erasure, because both
+    /// lead to erasure.
     fn authorize_record(&self, call: &Call, operation: &Operation) -> Result<(), ApiError> {
-        let lifts = matches!(operation, Operation::AddRecord(add)
-            if HoldAction::of(&add.kind, add.record.get("action")) == Some(HoldAction::Lift));
-        if !lifts || call.principal.may(Right::Write) {
-            return Ok(());
-        }
-        let message = "lifting a legal hold requires the right `write`";
+        let message = match operation {
+            _ if call.principal.may(Right::Write) => return Ok(()),
+            Operation::AddRecord(add)
+                if HoldAction::of(&add.kind, add.record.get("action"))
+                    == Some(HoldAction::Lift) =>
+            {
+                "lifting a legal hold requires the right `write`"
+            }
+            Operation::AddRecord(add) if erasure_request::is_request(&add.subject, &add.kind) => {
+                "requesting an erasure requires the right `write`"
+            }
+            _ => return Ok(()),
+        };
         let error = ApiError::new(ErrorCode::PermissionDenied, message);
         let method = "/candor.record.v1.RecordService/batch_add";
         self.record_denial(method, Some(&call.principal), &error);

@@ -6,8 +6,9 @@ use candor_ledger::digest::ChainHash;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{RECORD_VERSION, StateDigest};
 
-/// The version of the encoding.
-const VERSION: u8 = 2;
+/// The version of the encoding, and of the names under which entries are indexed. A store with
+/// another version is rebuilt from the ledger.
+const VERSION: u8 = 3;
 
 /// Identifies a set of records by their digest and by the ledger prefix that they derive from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,104 @@
+//! The record that an erasure leaves for programs whose records are not in the ledger yet.
+
+use candor_ledger::canonical::{Object, Value};
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_ledger::rules::erasure_request::{DECISION, KIND, is_request};
+use candor_ledger::time::Micros;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::options::{ChangeOptions, WaitFor};
+use crate::request::record::NewRecord;
+
+/// The start of a target that is a decision. Any other target is a person's pseudonym.
+const DECISION_PREFIX: &str = "decision:";
+
+/// An order to erase what was produced about a decision or a person until a point in time.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) target: String,
+    /// The roles of the contents to erase. If it is empty, all contents and the cached outputs.
+    pub(super) roles: Vec<String>,
+    pub(super) reason: String,
+    pub(super) approver: String,
+    /// The time of the request's entry.
+    pub(super) time: Micros,
+}
+
+/// Returns a decision's name in a request. It is hashed, because the request is recorded even if
+/// what the user typed is no decision.
+pub(super) fn decision_target(subject: &Subject) -> String {
+    let digest = TaggedDigest::sha3(sha3_256(subject.to_string().as_bytes()));
+    format!("{DECISION_PREFIX}{digest}")
+}
+
+impl Request {
+    pub(super) fn new(target: String, roles: &[String], reason: &str, approver: &str) -> Self {
+        Self {
+            target,
+            roles: roles.to_vec(),
+            reason: reason.to_owned(),
+            approver: approver.to_owned(),
+            time: Micros(0),
+        }
+    }
+
+    pub(super) fn of(entry: &Entry) -> Option<Self> {
+        let record = match &entry.body {
+            Body::RecordAdd(add) if is_request(&entry.subject, &add.kind) => &add.record,
+            _ => return None,
+        };
+        let text = |name| Some(record.get(name)?.as_str()?.to_owned());
+        let Value::Array(roles) = record.get("erased_roles")? else {
+            return None;
+        };
+        let roles = roles.iter().map(|role| Some(role.as_str()?.to_owned()));
+        Some(Self {
+            target: text("erasure_target")?,
+            roles: roles.collect::<Option<_>>()?,
+            reason: text("erasure_reason")?,
+            approver: text("approver")?,
+            time: entry.time,
+        })
+    }
+
+    pub(super) fn is_about_a_person(&self) -> bool {
+        !self.target.starts_with(DECISION_PREFIX)
+    }
+
+    /// Adds the request to the ledger, and waits until it is sealed.
+    pub(super) async fn record(&self, client: &Client) -> Result<(), Error> {
+        for (field, name) in [("reason", &self.reason), ("approver", &self.approver)] {
+            if let Some(problem) = name_problem(name) {
+                return Err(FieldError { field, problem }.into());
+            }
+        }
+        let roles = self.roles.iter().map(|role| role.as_str().into());
+        let fields = [
+            ("approver", self.approver.as_str().into()),
+            ("erased_roles", Value::Array(roles.collect())),
+            ("erasure_reason", self.reason.as_str().into()),
+            ("erasure_target", self.target.as_str().into()),
+        ];
+        let names = fields.each_ref().map(|(name, _)| (*name).to_owned());
+        let mut record = Object::new();
+        for (name, value) in fields {
+            record.insert(name.to_owned(), value);
+        }
+        let record = NewRecord {
+            subject: Subject::Decision(DECISION.to_owned()),
+            kind: KIND.to_owned(),
+            schema: candor_records::schema_of(KIND),
+            record,
+            contents: Vec::new(),
+        };
+        let options = ChangeOptions {
+            wait_for: Some(WaitFor::Sealed),
+            ..ChangeOptions::default()
+        };
+        let client = client.clone().with_permanent_fields(&names);
+        client.add_record(record, options).await.map(drop)
+    }
+}

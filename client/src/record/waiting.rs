@@ -1,0 +1,283 @@
+//! Applies erasures to records that were waiting outside the ledger when they were requested.
+//!
+//! An erasure records a request, and then erases what the ledger has. A record that enters the
+//! ledger before the request is therefore found by the erasure. For one that enters it later, the
+//! guard sees the request either before the record is sent, or when it looks again afterwards.
+
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+use candor_ledger::canonical::Value;
+use candor_ledger::entry::{Body, Subject};
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::erasure_request::{DECISION, KIND};
+use candor_ledger::time::Micros;
+use candor_records::privacy;
+use tokio::time::Instant;
+
+use super::NextPage;
+use super::erasure_request::{Request, decision_target};
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::record::{KEY_ROLE, NewRecord, Search};
+
+/// The shortest time between two searches for new requests.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The same for a token that may not search. The nodes record each denial.
+const DENIED_INTERVAL: Duration = Duration::from_mins(10);
+
+/// The size of the first page of a search, which usually finds nothing new.
+const FIRST_PAGE_SIZE: u32 = 2;
+
+/// The limit of watched records, which accumulate only while nothing is sealed.
+const WATCHED_MAX: usize = 100_000;
+
+const PERMISSION_DENIED: &str = "PERMISSION_DENIED";
+
+/// Keeps a program that queues records from adding contents that were erased in the meantime.
+///
+/// Call [`refresh`](Self::refresh) and [`redact`](Self::redact) before sending records,
+/// [`watch`](Self::watch) for each that was added, and [`settle`](Self::settle) from time to time.
+pub struct ErasureGuard {
+    client: Client,
+    /// The requests by target. One about a person is also listed under each of their decisions.
+    requests: HashMap<String, Vec<Request>>,
+    /// All requests from this time on are known.
+    horizon: Micros,
+    newest: Option<Seq>,
+    /// All requests among this many entries are known.
+    covered: TreeSize,
+    next_refresh: Instant,
+    is_denied: bool,
+    added: VecDeque<(WaitingRecord, Seq)>,
+}
+
+/// The parts of a queued record that decide whether an erasure covers it.
+#[derive(Clone, Debug)]
+pub struct WaitingRecord {
+    subject: Subject,
+    person: Option<String>,
+    since: Micros,
+}
+
+impl WaitingRecord {
+    /// Describes a record whose data has existed since the given time. Erasures that were requested
+    /// before that time do not cover it.
+    pub fn new(record: &NewRecord, since: Micros) -> Self {
+        let person = record.record.get("person").and_then(Value::as_str);
+        Self {
+            subject: record.subject.clone(),
+            person: person.map(str::to_owned),
+            since,
+        }
+    }
+}
+
+impl ErasureGuard {
+    /// Creates a guard that knows no requests yet.
+    pub fn new(client: Client) -> Self {
+        Self {
+            client,
+            requests: HashMap::new(),
+            horizon: Micros(u64::MAX),
+            newest: None,
+            covered: TreeSize(0),
+            next_refresh: Instant::now(),
+            is_denied: false,
+            added: VecDeque::new(),
+        }
+    }
+
+    /// Whether the client's token may not search the ledger, so that the guard has no effect.
+    pub fn is_denied(&self) -> bool {
+        self.is_denied
+    }
+
+    /// Loads the requests that were made from `since` on, unless it has just done so.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn refresh(&mut self, since: Micros) -> Result<(), Error> {
+        let is_due = Instant::now() >= self.next_refresh;
+        if !is_due && (self.is_denied || since >= self.horizon) {
+            return Ok(());
+        }
+        self.is_denied = match self.load(since).await {
+            Ok(()) => false,
+            Err(error) if error.code() == PERMISSION_DENIED => true,
+            Err(error) => return Err(error),
+        };
+        let interval = if self.is_denied {
+            DENIED_INTERVAL
+        } else {
+            REFRESH_INTERVAL
+        };
+        self.next_refresh = Instant::now() + interval;
+        Ok(())
+    }
+
+    /// Returns the roles of a record's contents that were erased: an empty list for all of them,
+    /// and `None` if no request covers the record or a legal hold protects it.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn erased_roles(
+        &mut self,
+        record: &WaitingRecord,
+    ) -> Result<Option<Vec<String>>, Error> {
+        let requests = self.covering(record);
+        if requests.is_empty() {
+            return Ok(None);
+        }
+        let trail = self.client.trail_or_empty(&record.subject).await?;
+        if trail.hold().is_some() {
+            return Ok(None);
+        }
+        let is_total = |request: &Request| {
+            request.roles.is_empty() || request.roles.iter().any(|role| role == KEY_ROLE)
+        };
+        if requests.iter().any(is_total) {
+            return Ok(Some(Vec::new()));
+        }
+        let roles = requests.into_iter().flat_map(|request| request.roles);
+        Ok(Some(roles.collect()))
+    }
+
+    /// Removes the contents with these roles from a record, or all if there are none. That includes
+    /// the fields that the client's privacy policy would store as a content.
+    pub fn redact(&self, record: &mut NewRecord, roles: &[String]) {
+        *record = record.under(&self.client.privacy);
+        record
+            .contents
+            .retain(|content| !roles.is_empty() && !roles.contains(&content.role));
+    }
+
+    /// Notes that a record was added as the entry `seq`.
+    pub fn watch(&mut self, record: WaitingRecord, seq: Seq) {
+        if self.added.len() >= WATCHED_MAX {
+            self.added.pop_front();
+        }
+        self.added.push_back((record, seq));
+    }
+
+    /// Erases the contents and cached outputs of the watched records that a request covers, and
+    /// stops watching those that every later erasure will find.
+    ///
+    /// # Errors
+    /// See [`Error`]. After `PERMISSION_DENIED`, the record in question is no longer watched.
+    pub async fn settle(&mut self) -> Result<(), Error> {
+        let Some(since) = self.added.iter().map(|(record, _)| record.since).min() else {
+            return Ok(());
+        };
+        self.refresh(since).await?;
+        if self.is_denied {
+            self.added.clear();
+        }
+        let covered = self.covered;
+        while let Some((record, seq)) = self.added.pop_front_if(|(_, seq)| seq.0 < covered.0) {
+            for request in self.covering(&record) {
+                let erased = self
+                    .client
+                    .erase_late_record(&record.subject, seq, &request);
+                if let Err(error) = erased.await {
+                    if error.code() != PERMISSION_DENIED {
+                        self.added.push_front((record, seq));
+                    }
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the requests that cover a record.
+    fn covering(&mut self, record: &WaitingRecord) -> Vec<Request> {
+        if self.requests.is_empty() {
+            return Vec::new();
+        }
+        let pseudonyms = record.person.as_ref().map(|person| {
+            let unkeyed = privacy::pseudonym(person, |digest| digest);
+            [self.client.pseudonym(person), unkeyed]
+        });
+        let decision = decision_target(&record.subject);
+        for pseudonym in pseudonyms.iter().flatten() {
+            for request in self.requests.get(pseudonym).cloned().unwrap_or_default() {
+                if record.since <= request.time {
+                    self.insert(decision.clone(), request);
+                }
+            }
+        }
+        let is_about_another = |request: &Request| {
+            let own = pseudonyms.as_ref();
+            request.is_about_a_person() && own.is_some_and(|own| !own.contains(&request.target))
+        };
+        let requests = self.requests.get(&decision).into_iter().flatten();
+        requests
+            .filter(|request| record.since <= request.time && !is_about_another(request))
+            .cloned()
+            .collect()
+    }
+
+    fn insert(&mut self, target: String, request: Request) {
+        let known = self.requests.entry(target).or_default();
+        let is_same = |other: &Request| {
+            (&other.target, &other.roles, other.time)
+                == (&request.target, &request.roles, request.time)
+        };
+        if !known.iter().any(is_same) {
+            known.push(request);
+        }
+    }
+
+    async fn load(&mut self, since: Micros) -> Result<(), Error> {
+        let known = self.newest.filter(|_| since >= self.horizon);
+        let horizon = since.min(self.horizon);
+        let search = Search {
+            decision: Some(DECISION.to_owned()),
+            kind: Some(KIND.to_owned()),
+            ..Search::default()
+        };
+        let first = NextPage {
+            size: FIRST_PAGE_SIZE,
+            ..NextPage::first(search)
+        };
+        let mut page = self.client.find_more(&first).await?;
+        let covered = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
+        let newest = page.entries.first().map(|item| item.entry.seq);
+        'pages: loop {
+            for item in &page.entries {
+                if Some(item.seq()) <= known || item.entry.time < horizon {
+                    break 'pages;
+                }
+                if let Some(request) = Request::of(&item.entry) {
+                    self.learn(request).await?;
+                }
+            }
+            let Some(next) = &page.next else { break };
+            page = self.client.find_more(next).await?;
+        }
+        (self.horizon, self.newest) = (horizon, newest.max(self.newest));
+        self.covered = covered.unwrap_or(self.covered);
+        Ok(())
+    }
+
+    /// Stores a request. Erasing a person also erases those records of their decisions that name
+    /// nobody.
+    async fn learn(&mut self, request: Request) -> Result<(), Error> {
+        if request.is_about_a_person() {
+            let search = Search {
+                person: Some(request.target.clone()),
+                ..Search::default()
+            };
+            for item in self.client.find_all(&search).await? {
+                if matches!(item.entry.body, Body::RecordAdd(_)) && item.entry.time <= request.time
+                {
+                    self.insert(decision_target(&item.entry.subject), request.clone());
+                }
+            }
+        }
+        self.insert(request.target.clone(), request);
+        Ok(())
+    }
+}

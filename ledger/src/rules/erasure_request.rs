@@ -1,0 +1,15 @@
+//! The records that announce an erasure to programs whose records have not reached the ledger yet.
+//! No rule reads them.
+
+use candor_verify::entry::Subject;
+
+/// The ID of the decision under which a tenant's requests are recorded.
+pub const DECISION: &str = "erasure-requests";
+
+/// The kind of a request's record.
+pub const KIND: &str = "erasure";
+
+/// Returns whether a record of this subject and kind is an erasure request.
+pub fn is_request(subject: &Subject, kind: &str) -> bool {
+    kind == KIND && matches!(subject, Subject::Decision(id) if id == DECISION)
+}
