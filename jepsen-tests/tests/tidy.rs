@@ -69,6 +69,7 @@ const DIRECTION: [(&str, &[&str]); 19] = [
             "candor-audit",
             "candor-client",
             "candor-gateway",
+            "candor-journal",
             "candor-ledger",
             "candor-local",
             "candor-mock-upstream",

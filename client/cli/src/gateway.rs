@@ -47,6 +47,8 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    #[command(subcommand)]
+    DeadLetters(crate::dead_letters::Command),
     /// Print an example configuration that documents every key and its default.
     Example,
     /// List calls without an outcome, and count those waiting to be written to the ledger.
@@ -69,6 +71,7 @@ enum Cache {
 
 pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     match args.command {
+        Some(Command::DeadLetters(command)) => return crate::dead_letters::run(&command, output),
         Some(Command::Example) => {
             write_data(EXAMPLE.as_bytes(), false)?;
             return Ok(ExitCode::SUCCESS);

@@ -14,10 +14,13 @@ mod cluster;
 #[cfg(feature = "server")]
 mod config;
 #[cfg(feature = "server")]
+mod dead_letters;
+#[cfg(feature = "server")]
 mod dev;
 #[cfg(feature = "server")]
 mod gateway;
 mod keys;
+mod model;
 #[cfg(feature = "server")]
 mod node;
 mod record;

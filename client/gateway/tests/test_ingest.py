@@ -10,6 +10,7 @@ import unittest
 import httpx
 import litellm
 import yaml
+from gateway import run
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
@@ -77,6 +78,20 @@ class Ingest(SenderTest):
                 self.post("ingest/records", body)
         restart.join()
         self.assert_each_recorded_once("step")
+
+    def test_lines_that_the_ledger_cannot_take_do_not_hold_up_the_next(self) -> None:
+        lines = [
+            {"step": 0, "prompt": "x" * (9 << 20)},
+            {"step": 1, "timestamp": "once"},
+            {"step": 2},
+        ]
+        for line in lines:
+            self.post("ingest/records", json.dumps({"decision": self.run_id, "model": "m", **line}))
+        self.gateway.wait_until_recorded()
+        recorded = [(record.get("step"), record.get("contents")) for record in self.recorded()]
+        self.assertEqual(recorded, [(2, None), (None, None), (0, "too-long")])
+        folder = str(self.gateway.folder / "gateway")
+        self.assertIn("2 dead letters", run("gateway", "dead-letters", "list", "--folder", folder))
 
     def post(self, path: str, body: str) -> None:
         """Posts `body`, retrying until the gateway is reachable."""

@@ -11,14 +11,18 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+mod dead_letter;
 mod file;
 mod journal;
+mod keeper;
 mod record;
 mod recorder;
+mod segment;
 mod sender;
 mod spool;
 
-pub use journal::{Backlog, Journal};
+pub use dead_letter::{DeadLetter, DeadLetterContent, DeadLetters};
+pub use journal::{Backlog, Journal, JournalOptions};
 pub use record::{PendingRecord, SpoolRecord};
 pub use recorder::Recorder;
 pub use spool::{FlushTicket, Spool, SpoolError, SpoolStatus};

@@ -2,22 +2,25 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_client::{Client, NewRecord};
+use candor_client::{Client, NewContent, NewRecord};
 use candor_ledger::canonical::Value;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_ledger::rules::ID_FIELDS;
+use candor_ledger::time::Micros;
 use candor_records::Verdict;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Map, json};
 
-/// The maximum size of a record's contents in base64. Nodes accept messages of up to 10 MiB.
+/// The maximum size of a spooled record's contents in base64. Nodes accept messages of up to 10 MiB.
 const MAX_CONTENT_BYTES: usize = 8 << 20;
 
 /// The role under which the SDK stores a record's own key.
 const KEY_ROLE: &str = "key";
 
-/// The schema of a dead letter: a record that carries a rejected record as its content.
+/// The kind of the record that stands in the ledger for a rejected one.
+pub(crate) const DEAD_LETTER_KIND: &str = "unfit";
 const DEAD_LETTER_SCHEMA: &str = "candor.unfit/1";
 
 /// A record that is waiting to be added to the ledger. Its fields are the stored format.
@@ -47,11 +50,25 @@ pub struct SpoolRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingBatch {
     pub(crate) number: u64,
-    /// True for records that their source may have delivered before.
-    pub(crate) may_be_duplicate: bool,
+    pub(crate) origin: Origin,
+    /// The time at which the batch was written.
+    pub(crate) since: Micros,
     /// The schema of the records, or `None` for the default of each kind.
     pub(crate) schema: Option<String>,
     pub(crate) records: Vec<PendingRecord>,
+}
+
+/// The way in which a batch arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A proxied call.
+    Call,
+    /// A program, which hands over each record once.
+    Program,
+    /// A source that may have delivered the records before.
+    Redelivered,
+    /// A dead letter that the operator has queued again.
+    Retry,
 }
 
 impl SpoolRecord {
@@ -120,13 +137,6 @@ impl SpoolRecord {
 impl PendingRecord {
     pub(crate) fn to_new_record(&self, schema: &str) -> Result<NewRecord, FieldError> {
         let mut record = self.without_contents(schema)?;
-        if self.content_bytes() > MAX_CONTENT_BYTES {
-            // Drop the contents. The record still has their digests.
-            record
-                .record
-                .insert("contents".to_owned(), "too-long".into());
-            return Ok(record);
-        }
         for (role, media_type, value) in &self.contents {
             let value = STANDARD.decode(value);
             let value = value.map_err(|error| invalid("contents", error.to_string()))?;
@@ -135,41 +145,68 @@ impl PendingRecord {
         Ok(record)
     }
 
-    /// Wraps a record that the ledger rejects as the content of one that it accepts.
+    /// Returns the record that stands in the ledger for this one if the ledger rejects it.
     ///
-    /// There are three versions, to be tried in order, because the contents, the size or the
-    /// subject may be the reason for the rejection. Each holds less than the one before.
-    pub(crate) fn dead_letters(&self) -> [NewRecord; 3] {
+    /// There are four versions, to be tried in order, because the contents, the size or the subject
+    /// may be the reason for the rejection. Each holds less than the one before.
+    pub(crate) fn stand_in(&self, version: usize) -> Option<NewRecord> {
         let original = json!({ "subject": self.subject, "kind": self.kind, "record": self.record });
         let original = original.to_string();
         let digest = TaggedDigest::sha3(sha3_256(original.as_bytes())).to_string();
         let fallback = Subject::Decision(digest.trim_start_matches("sha3-256:").to_owned());
-        let fields = json!({ "original": digest, "source_id": digest }).to_string();
-        let minimal = NewRecord::new(fallback, "unfit", DEAD_LETTER_SCHEMA, &fields)
-            .expect("invariant: a record with only digests is valid");
-
-        let mut partial = minimal
-            .clone()
-            .with("original", "application/json", original);
-        if let Ok(subject) = candor_records::parse_subject(&self.subject) {
-            partial.subject = subject;
+        let mut fields = self.identifying_fields();
+        fields.insert("original".to_owned(), digest.as_str().into());
+        fields.insert("source_id".to_owned(), digest.into());
+        let fields = serde_json::Value::Object(fields).to_string();
+        let mut record = NewRecord::new(fallback, DEAD_LETTER_KIND, DEAD_LETTER_SCHEMA, &fields)
+            .expect("invariant: a record with only names and digests is valid");
+        record.contents.clear();
+        if version < 3
+            && let Ok(subject) = candor_records::parse_subject(&self.subject)
+        {
+            record.subject = subject;
         }
-        // Erasing a person has to find their dead letters too.
-        if let Some(person) = self.person(&partial.subject) {
-            partial.record.insert("person".to_owned(), person);
+        if version < 2 {
+            record = record.with("original", "application/json", original);
         }
-        let mut complete = partial.clone();
-        if !self.contents.is_empty() {
+        if version < 1 && !self.contents.is_empty() {
             let contents = json!(self.contents).to_string();
-            complete = complete.with("contents", "application/json", contents);
+            record = record.with("contents", "application/json", contents);
         }
-        [complete, partial, minimal]
+        (version < 4).then_some(record)
     }
 
-    fn person(&self, subject: &Subject) -> Option<Value> {
-        let schema = candor_records::schema_of(&self.kind);
-        let record = NewRecord::new(subject.clone(), &self.kind, &schema, &self.record).ok()?;
-        record.record.get("person").cloned()
+    /// Returns a record with some of this one's contents, which the ledger did not take.
+    pub(crate) fn remainder(&self, contents: &[NewContent]) -> Self {
+        let mut fields = self.identifying_fields();
+        let digest = TaggedDigest::sha3(sha3_256(self.record.as_bytes()));
+        fields.insert("source_id".to_owned(), digest.to_string().into());
+        let stored = |content: &NewContent| {
+            let (role, media_type) = (content.role.clone(), content.media_type.clone());
+            (role, media_type, STANDARD.encode(&content.value))
+        };
+        Self {
+            subject: self.subject.clone(),
+            kind: DEAD_LETTER_KIND.to_owned(),
+            record: serde_json::Value::Object(fields).to_string(),
+            contents: contents.iter().map(stored).collect(),
+        }
+    }
+
+    /// Returns the fields by which erasures find a record, its call's IDs, and its place in the
+    /// gateway's numbering. Values that the ledger might reject are left out.
+    fn identifying_fields(&self) -> Map<String, serde_json::Value> {
+        let mut all: Map<_, _> = serde_json::from_str(&self.record).unwrap_or_default();
+        candor_records::apply_aliases(&self.kind, &mut all);
+        all.retain(|name, value| match (name.as_str(), &*value) {
+            ("person", value) => value.is_string() || value.is_number(),
+            ("source_seq", value) => value.as_u64().is_some_and(|number| number < 1 << 53),
+            (name, serde_json::Value::String(text)) => {
+                (name == "source" || ID_FIELDS.contains(&name)) && name_problem(text).is_none()
+            }
+            _ => false,
+        });
+        all
     }
 
     fn without_contents(&self, schema: &str) -> Result<NewRecord, FieldError> {

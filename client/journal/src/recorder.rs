@@ -1,5 +1,7 @@
 //! Moves records from the journal to the ledger, in order, retrying until they are committed.
 
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,10 +13,15 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::journal::Journal;
-use crate::sender::{MAX_BATCHES, MAX_BYTES, Sender};
+use crate::keeper::DeadLetterKeeper;
+use crate::segment;
+use crate::sender::Sender;
 
 /// The pause that lets records accumulate. A batch costs the nodes as much as a single record.
 const BATCH_DELAY: Duration = Duration::from_millis(500);
+
+/// The pause between two checks for erasures and for dead letters that the operator has changed.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -76,46 +83,91 @@ impl Recorder {
 
     /// Drains the journal forever.
     pub async fn run(&self) {
+        let mut sender = self.sender.lock().await;
+        let mut letters = DeadLetterKeeper::new(Arc::clone(&self.journal));
         // Records left by an earlier process may already be in the ledger.
         let mut is_in_sync = false;
+        let mut next_upkeep = Instant::now();
         loop {
-            match self.send_round(is_in_sync).await {
-                Ok(true) => is_in_sync = true,
+            let sent = self
+                .send_oldest(&mut sender, &mut letters, is_in_sync)
+                .await;
+            if Instant::now() >= next_upkeep {
+                letters.upkeep(sent.is_ok().then_some(&mut *sender)).await;
+                next_upkeep = Instant::now() + UPKEEP_INTERVAL;
+            }
+            match sent {
+                Ok(true) => {
+                    is_in_sync = true;
+                    if self.is_failing.swap(false, Ordering::Relaxed) {
+                        tracing::info!("recording has resumed");
+                    }
+                    sender.settle().await;
+                    if !self.journal.has_sealed_segment() {
+                        tokio::time::sleep(BATCH_DELAY).await;
+                    }
+                }
                 Ok(false) => {
-                    self.journal.changed.notified().await;
-                    continue;
+                    is_in_sync = true;
+                    sender.settle().await;
+                    let changed = self.journal.changed.notified();
+                    let _ = tokio::time::timeout_at(next_upkeep, changed).await;
                 }
                 Err(error) => {
                     if !self.is_failing.swap(true, Ordering::Relaxed) {
                         tracing::warn!(problem = %error, "failed to record calls in the ledger; they stay in the journal");
                     }
                     is_in_sync = false;
+                    sender.clear_cache();
                     tokio::time::sleep(RETRY_DELAY).await;
-                    continue;
                 }
-            }
-            *self.last_check.lock().await = Some((Instant::now(), true));
-            if self.is_failing.swap(false, Ordering::Relaxed) {
-                tracing::info!("recording has resumed");
-            }
-            if self.journal.pending_count() < MAX_BATCHES {
-                tokio::time::sleep(BATCH_DELAY).await;
             }
         }
     }
 
-    /// Sends one round of records. Returns `false` if nothing was pending.
-    async fn send_round(&self, is_in_sync: bool) -> Result<bool, String> {
-        let batches = self.journal.pending_batches(MAX_BATCHES, MAX_BYTES);
-        let batches = batches.map_err(|error| error.to_string())?;
-        if batches.is_empty() {
+    /// Sends the oldest segment and deletes it. Returns `false` if there is none.
+    async fn send_oldest(
+        &self,
+        sender: &mut Sender,
+        letters: &mut DeadLetterKeeper,
+        is_in_sync: bool,
+    ) -> io::Result<bool> {
+        let Some(path) = self.journal.oldest_segment().await? else {
             return Ok(false);
+        };
+        let sending = segment::send(&path, sender, is_in_sync, |letter| letters.store(&letter));
+        let attempt = match sending.await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                tracing::error!(file = %path.display(), "a segment of the journal was deleted; its records are lost");
+                segment::Attempt::default()
+            }
+            attempt => attempt?,
+        };
+        if attempt.is_damaged {
+            self.journal.repair(&path).await?;
         }
-        let round = self.sender.lock().await.send(&batches, is_in_sync).await;
-        if !round.recorded.is_empty() {
-            let marked = self.journal.recorded(round.recorded).await;
-            marked.map_err(|error| error.to_string())?;
+        // A probe may hold the lock for a while, and then has a result that is as recent.
+        if attempt.error.is_none()
+            && !attempt.recorded.is_empty()
+            && let Ok(mut last_check) = self.last_check.try_lock()
+        {
+            *last_check = Some((Instant::now(), true));
         }
-        round.error.map_or(Ok(true), Err)
+        self.finish(path, attempt).await.map(|()| true)
+    }
+
+    /// Removes from the disk what the ledger now has, and returns the attempt's error.
+    async fn finish(&self, path: PathBuf, attempt: segment::Attempt) -> io::Result<()> {
+        let journal = Arc::clone(&self.journal);
+        let finish = move || match &attempt.error {
+            None => journal.remove_oldest(&path),
+            Some(error) => {
+                if attempt.needs_compaction() {
+                    journal.compact_oldest(&path, &attempt.recorded)?;
+                }
+                Err(io::Error::other(error.clone()))
+            }
+        };
+        tokio::task::spawn_blocking(finish).await?
     }
 }

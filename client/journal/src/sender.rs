@@ -1,24 +1,36 @@
 //! Adds a round of pending records to the ledger, without duplicates.
+//!
+//! A record that the ledger rejects is sent again in a reduced form: without the contents that are
+//! too large, or else as a stand-in. Only if the smallest stand-in is rejected too does the record
+//! stay pending, because the cause then is not the record.
 
 use std::collections::BTreeSet;
-use std::slice;
 
-use candor_client::{ChangeOptions, Client, Deduplicator, Error, NewRecord, WaitFor};
+use candor_client::{
+    ChangeOptions, Client, Deduplicator, ErasureGuard, Error, Fault, NewContent, NewRecord,
+    WaitFor, WaitingRecord,
+};
+use candor_ledger::canonical::Value;
+use candor_ledger::entry::ENTRY_LEN_MAX;
+use candor_ledger::time::Micros;
 
-use crate::record::{PendingBatch, PendingRecord};
+use crate::dead_letter::DeadLetter;
+use crate::record::{DEAD_LETTER_KIND, Origin, PendingBatch, PendingRecord};
 
-/// The maximum number of batches to send in one round.
-pub(crate) const MAX_BATCHES: usize = 256;
+/// A round ends once it has this many records.
+pub(crate) const ROUND_RECORDS: usize = 256;
 
-/// The maximum number of stored bytes to read in one round.
-pub(crate) const MAX_BYTES: usize = 16 << 20;
+/// The most that the SDK sends for one record, less room for encryption and for the fields that
+/// its privacy policy moves into a content.
+const MAX_CONTENT_BYTES: usize = (8 << 20) - (128 << 10);
 
-/// Error codes for which a retry would fail in the same way.
-const PERMANENT_ERRORS: [&str; 3] = ["INVALID_FIELD", "TOO_LARGE", "OUT_OF_RANGE"];
-
-/// This code may concern one record or the token as a whole. In the second case the dead letter is
-/// denied too, and the record stays pending until the token is fixed.
-const PERMISSION_DENIED: &str = "PERMISSION_DENIED";
+/// Error codes that may concern a single record, and for which a retry would fail in the same way.
+const REJECTIONS: [&str; 4] = [
+    "INVALID_FIELD",
+    "OUT_OF_RANGE",
+    "PERMISSION_DENIED",
+    "TOO_LARGE",
+];
 
 const OPTIONS: ChangeOptions = ChangeOptions {
     wait_for: Some(WaitFor::Committed),
@@ -28,6 +40,8 @@ const OPTIONS: ChangeOptions = ChangeOptions {
 pub(crate) struct Sender {
     client: Client,
     duplicates: Deduplicator,
+    pub(crate) erasures: ErasureGuard,
+    has_warned: bool,
 }
 
 /// The result of one round.
@@ -35,31 +49,36 @@ pub(crate) struct Sender {
 pub(crate) struct Round {
     /// The numbers of the batches that are completely in the ledger.
     pub(crate) recorded: Vec<u64>,
-    /// The reason for the rejection of each record that became a dead letter.
-    pub(crate) dead_letters: Vec<String>,
+    /// The records, or parts of records, that the ledger did not take.
+    pub(crate) dead_letters: Vec<DeadLetter>,
     /// The reason why the other batches are still pending.
     pub(crate) error: Option<String>,
 }
 
-/// A record that is about to be sent.
-struct Outgoing<'a> {
-    /// The number of its batch.
-    number: u64,
-    record: NewRecord,
+/// A record on its way to the ledger.
+struct Item<'a> {
+    batch: &'a PendingBatch,
     pending: &'a PendingRecord,
-}
-
-/// A record that the ledger does not accept.
-struct Rejected<'a> {
-    number: u64,
-    reason: String,
-    pending: &'a PendingRecord,
+    /// The time from which erasures cover the record.
+    since: Micros,
+    /// The number of its largest contents that the nodes have rejected.
+    oversized: usize,
+    /// The contents that the form being sent lacks.
+    left_out: Vec<NewContent>,
+    /// The version of the stand-in to send in the record's place.
+    stand_in: Option<usize>,
+    /// The reason why the record is not sent as it is.
+    reason: Option<String>,
+    /// The result of [`ErasureGuard::erased_roles`].
+    erased: Option<Vec<String>>,
 }
 
 impl Sender {
     pub(crate) fn new(client: Client) -> Self {
         Self {
             duplicates: Deduplicator::new(client.clone()),
+            erasures: ErasureGuard::new(client.clone()),
+            has_warned: false,
             client,
         }
     }
@@ -69,135 +88,274 @@ impl Sender {
         self.duplicates.clear();
     }
 
+    /// Applies the erasures that were requested while records were being sent.
+    pub(crate) async fn settle(&mut self) {
+        match self.erasures.settle().await {
+            Err(error) if error.code() == "PERMISSION_DENIED" => {
+                tracing::error!(problem = %error, "failed to complete an erasure for a record that arrived after it; run `candor erase` again");
+            }
+            // The next call repeats it.
+            Err(error) => tracing::debug!(problem = %error, "failed to check for erasures"),
+            Ok(()) => {}
+        }
+        if self.erasures.is_denied() && !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(
+                "the token lacks the right `read`, so erasures do not reach records that wait here"
+            );
+        }
+    }
+
     /// Sends the batches. `is_in_sync` means that none of them was sent before.
     pub(crate) async fn send(&mut self, batches: &[PendingBatch], is_in_sync: bool) -> Round {
-        let (mut round, mut rejected) = (Round::default(), Vec::new());
-        let new = match self.new_records(batches, is_in_sync, &mut rejected).await {
-            Ok(new) => new,
-            Err(error) => {
-                round.error = Some(error.to_string());
-                return round;
+        let mut items: Vec<_> = batches.iter().flat_map(Item::all_of).collect();
+        let (mut round, mut failed) = (Round::default(), BTreeSet::new());
+        while !items.is_empty() {
+            let numbers: Vec<_> = items.iter().map(|item| item.batch.number).collect();
+            items = match self.pass(items, is_in_sync, &mut round, &mut failed).await {
+                Ok(rejected) => rejected,
+                Err(error) => {
+                    failed.extend(numbers);
+                    round.error = Some(error.to_string());
+                    Vec::new()
+                }
+            };
+            if !items.is_empty() || round.error.is_some() {
+                self.clear_cache();
             }
-        };
-        let (origins, records): (Vec<_>, Vec<_>) = new
-            .into_iter()
-            .map(|item| ((item.number, item.pending), item.record))
-            .unzip();
-        let outcomes = self.client.add_records(records, OPTIONS).await;
-        let mut failed = BTreeSet::new();
-        for ((number, pending), outcome) in origins.into_iter().zip(outcomes) {
-            let Err(error) = outcome else { continue };
-            let reason = error.to_string();
-            if is_permanent(&error) || error.code() == PERMISSION_DENIED {
-                rejected.push(Rejected {
-                    number,
-                    reason,
-                    pending,
-                });
-            } else {
-                failed.insert(number);
-                round.error = Some(reason);
-            }
-        }
-        for Rejected {
-            number,
-            reason,
-            pending,
-        } in rejected
-        {
-            if round.error.is_none() {
-                round.error = self
-                    .add_dead_letter(pending)
-                    .await
-                    .err()
-                    .map(|error| error.to_string());
-            }
-            if round.error.is_none() {
-                tracing::warn!(problem = %reason, "a record was rejected; stored it as a dead letter");
-                round.dead_letters.push(reason);
-            } else {
-                failed.insert(number);
-            }
-        }
-        if round.error.is_some() {
-            self.clear_cache();
         }
         let numbers = batches.iter().map(|batch| batch.number);
         round.recorded = numbers.filter(|number| !failed.contains(number)).collect();
         round
     }
 
-    /// Returns, in order, the valid records that are not yet in the ledger.
-    async fn new_records<'a>(
+    /// Sends each item once. Returns those that must be sent again in a reduced form.
+    async fn pass<'a>(
         &mut self,
-        batches: &'a [PendingBatch],
+        items: Vec<Item<'a>>,
         is_in_sync: bool,
-        rejected: &mut Vec<Rejected<'a>>,
-    ) -> Result<Vec<Outgoing<'a>>, Error> {
-        let (mut valid, mut uncertain) = (Vec::new(), Vec::new());
-        for batch in batches {
-            let (number, is_new) = (batch.number, is_in_sync && !batch.may_be_duplicate);
-            for pending in &batch.records {
-                let schema = batch.schema.clone();
-                let schema = schema.unwrap_or_else(|| candor_records::schema_of(&pending.kind));
-                match pending.to_new_record(&schema) {
-                    Ok(record) => {
-                        if !is_new {
-                            uncertain.push(record.clone());
-                        }
-                        valid.push((
-                            is_new,
-                            Outgoing {
-                                number,
-                                record,
-                                pending,
-                            },
-                        ));
-                    }
-                    Err(error) => rejected.push(Rejected {
-                        number,
-                        reason: error.to_string(),
-                        pending,
-                    }),
+        round: &mut Round,
+        failed: &mut BTreeSet<u64>,
+    ) -> Result<Vec<Item<'a>>, Error> {
+        let outgoing = self.prepare(items, round).await?;
+        let outgoing = self.without_duplicates(outgoing, is_in_sync, round).await?;
+        let watched = |(item, record): &(Item<'_>, _)| WaitingRecord::new(record, item.since);
+        let watched: Vec<_> = outgoing.iter().map(watched).collect();
+        let (items, records): (Vec<_>, Vec<_>) = outgoing.into_iter().unzip();
+        let outcomes = self.client.add_records(records, OPTIONS).await;
+        let mut rejected = Vec::new();
+        for ((mut item, watched), outcome) in items.into_iter().zip(watched).zip(outcomes) {
+            match outcome {
+                Ok(recorded) => {
+                    self.erasures.watch(watched, recorded.seq());
+                    round.dead_letters.extend(item.dead_letter());
+                }
+                Err(error) if is_rejection(&error) && item.batch.origin == Origin::Retry => {
+                    round.dead_letters.push(item.unchanged(error.to_string()));
+                }
+                Err(error) if is_rejection(&error) && item.reduce(&error) => rejected.push(item),
+                Err(error) => {
+                    failed.insert(item.batch.number);
+                    round.error = Some(error.to_string());
                 }
             }
         }
-        if !uncertain.is_empty() {
-            let mut duplicates = self
-                .duplicates
-                .find_duplicates(&uncertain)
-                .await?
-                .into_iter();
-            valid.retain(|(is_new, _)| *is_new || duplicates.next() != Some(true));
-        }
-        Ok(valid.into_iter().map(|(_, item)| item).collect())
+        Ok(rejected)
     }
 
-    /// Adds the most complete dead letter that the ledger accepts.
-    async fn add_dead_letter(&mut self, pending: &PendingRecord) -> Result<(), Error> {
-        let mut result = Ok(());
-        for record in pending.dead_letters() {
-            result = self.add_once(record).await;
-            if !result.as_ref().is_err_and(is_permanent) {
-                break;
+    /// Builds the form of each item that is to be sent, without the contents that were erased.
+    async fn prepare<'a>(
+        &mut self,
+        items: Vec<Item<'a>>,
+        round: &mut Round,
+    ) -> Result<Vec<(Item<'a>, NewRecord)>, Error> {
+        let mut outgoing = Vec::with_capacity(items.len());
+        for mut item in items {
+            let record = item.build(&self.client);
+            match item.reason.clone() {
+                Some(reason) if item.batch.origin == Origin::Retry => {
+                    round.dead_letters.push(item.unchanged(reason));
+                }
+                _ => outgoing.push((item, record)),
             }
-            self.clear_cache();
         }
-        result
+        // If only searching fails, recording goes on, and `settle` catches up later.
+        if let Some(oldest) = outgoing.iter().map(|(item, _)| item.since).min()
+            && let Err(error) = self.erasures.refresh(oldest).await
+            && error.fault() == Fault::World
+        {
+            return Err(error);
+        }
+        for (item, record) in &mut outgoing {
+            let waiting = WaitingRecord::new(record, item.since);
+            let erased = self.erasures.erased_roles(&waiting).await?;
+            item.erased = erased.or(item.erased.take());
+            match &item.erased {
+                // A stand-in has the original's contents under roles of its own.
+                Some(_) if item.stand_in.is_some() => self.erasures.redact(record, &[]),
+                Some(roles) => self.erasures.redact(record, roles),
+                None => {}
+            }
+        }
+        Ok(outgoing)
     }
 
-    async fn add_once(&mut self, record: NewRecord) -> Result<(), Error> {
-        let duplicates = self
-            .duplicates
-            .find_duplicates(slice::from_ref(&record))
-            .await?;
-        if !duplicates.contains(&true) {
-            self.client.add_record(record, OPTIONS).await?;
+    async fn without_duplicates<'a>(
+        &mut self,
+        mut outgoing: Vec<(Item<'a>, NewRecord)>,
+        is_in_sync: bool,
+        round: &mut Round,
+    ) -> Result<Vec<(Item<'a>, NewRecord)>, Error> {
+        let is_new = |item: &Item<'_>| {
+            is_in_sync && matches!(item.batch.origin, Origin::Call | Origin::Program)
+        };
+        let uncertain = outgoing.iter().filter(|(item, _)| !is_new(item));
+        let uncertain: Vec<_> = uncertain.map(|(_, record)| record.clone()).collect();
+        if uncertain.is_empty() {
+            return Ok(outgoing);
         }
-        Ok(())
+        let duplicates = self.duplicates.find_duplicates(&uncertain).await?;
+        let mut duplicates = duplicates.into_iter();
+        outgoing.retain(|(item, _)| {
+            let is_duplicate = !is_new(item) && duplicates.next() == Some(true);
+            // The process may have died between adding the stand-in and storing the dead letter.
+            if is_duplicate && !is_in_sync {
+                round.dead_letters.extend(item.dead_letter());
+            }
+            !is_duplicate
+        });
+        Ok(outgoing)
     }
 }
 
-fn is_permanent(error: &Error) -> bool {
-    PERMANENT_ERRORS.contains(&error.code())
+impl<'a> Item<'a> {
+    fn all_of(batch: &'a PendingBatch) -> impl Iterator<Item = Self> {
+        batch.records.iter().map(move |pending| Self {
+            batch,
+            pending,
+            since: batch.since,
+            oversized: 0,
+            left_out: Vec::new(),
+            stand_in: None,
+            reason: None,
+            erased: None,
+        })
+    }
+
+    /// Returns the form of the record that is to be sent next.
+    fn build(&mut self, client: &Client) -> NewRecord {
+        if self.stand_in.is_none() {
+            match self.build_original(client) {
+                Ok(record) => return record,
+                Err(reason) => self.reason = Some(reason),
+            }
+        }
+        let version = *self.stand_in.get_or_insert(0);
+        let record = self.pending.stand_in(version);
+        record.expect("invariant: `reduce` selects only versions that exist")
+    }
+
+    fn build_original(&mut self, client: &Client) -> Result<NewRecord, String> {
+        let (pending, schema) = (self.pending, self.batch.schema.clone());
+        let schema = schema.unwrap_or_else(|| candor_records::schema_of(&pending.kind));
+        let record = pending.to_new_record(&schema);
+        let mut record = record.map_err(|error| error.to_string())?;
+        // An erasure also covers the calls that were in flight.
+        if self.batch.origin == Origin::Call
+            && let Some(occurred) = record.record.get("occurred").and_then(Value::as_str)
+        {
+            self.since = Micros::parse(occurred).map_or(self.since, |time| time.min(self.since));
+        }
+        // A node would drop a message that is far too large, which looks like a network failure.
+        if pending.record.len() > ENTRY_LEN_MAX {
+            let len = Value::Object(client.ledger_fields(&record)).to_text().len();
+            if len > ENTRY_LEN_MAX {
+                return Err(format!(
+                    "its permanent fields have {len} bytes, more than an entry can hold"
+                ));
+            }
+        }
+        self.leave_out_largest(&mut record);
+        Ok(record)
+    }
+
+    fn leave_out_largest(&mut self, record: &mut NewRecord) {
+        self.left_out.clear();
+        let total = |record: &NewRecord| {
+            let lengths = record.contents.iter().map(|content| content.value.len());
+            lengths.sum::<usize>()
+        };
+        let must_leave_out = self.oversized;
+        let mut rejected = 0;
+        while total(record) > MAX_CONTENT_BYTES || rejected < must_leave_out {
+            rejected += usize::from(total(record) <= MAX_CONTENT_BYTES);
+            let contents = record.contents.iter().enumerate();
+            let Some((at, _)) = contents.max_by_key(|(_, content)| content.value.len()) else {
+                break;
+            };
+            self.left_out.push(record.contents.remove(at));
+        }
+        if self.left_out.is_empty() {
+            return;
+        }
+        record
+            .record
+            .insert("contents".to_owned(), "too-long".into());
+        let describe =
+            |content: &NewContent| format!("`{}` ({} bytes)", content.role, content.value.len());
+        let list: Vec<_> = self.left_out.iter().map(describe).collect();
+        self.reason = Some(format!(
+            "too large for the ledger, which has the record without it: {}",
+            list.join(", ")
+        ));
+    }
+
+    /// Selects a smaller form after a rejection. Returns `false` if there is none.
+    fn reduce(&mut self, error: &Error) -> bool {
+        let is_content_too_large = matches!(error, Error::Rejected { code, field: Some(field), .. }
+            if code == "TOO_LARGE" && field.ends_with("contents"));
+        // One more than it has, because the privacy policy may add a content.
+        let has_contents = self.left_out.len() <= self.pending.contents.len()
+            && self.oversized <= self.left_out.len();
+        match self.stand_in {
+            None if is_content_too_large && has_contents => self.oversized += 1,
+            None => (self.stand_in, self.reason) = (Some(0), Some(error.to_string())),
+            Some(version) if self.pending.stand_in(version + 1).is_some() => {
+                self.stand_in = Some(version + 1);
+            }
+            Some(_) => return false,
+        }
+        true
+    }
+
+    /// Returns what the ledger lacks once it has the form that was sent.
+    fn dead_letter(&self) -> Option<DeadLetter> {
+        let letter = match (&self.reason, self.stand_in) {
+            (Some(reason), Some(_)) => self.unchanged(reason.clone()),
+            (Some(reason), None) => {
+                let remainder = self.pending.remainder(&self.left_out);
+                DeadLetter::new(&remainder, reason.clone(), self.since)
+            }
+            // The gateway itself makes such a record of a line that it cannot convert.
+            (None, _)
+                if self.pending.kind == DEAD_LETTER_KIND
+                    && self.batch.origin == Origin::Redelivered =>
+            {
+                let fields: serde_json::Value = serde_json::from_str(&self.pending.record).ok()?;
+                self.unchanged(fields.get("problem")?.as_str()?.to_owned())
+            }
+            (None, _) => return None,
+        };
+        match &self.erased {
+            Some(roles) => letter.without(roles),
+            None => Some(letter),
+        }
+    }
+
+    fn unchanged(&self, reason: String) -> DeadLetter {
+        DeadLetter::new(self.pending, reason, self.since)
+    }
+}
+
+fn is_rejection(error: &Error) -> bool {
+    REJECTIONS.contains(&error.code())
 }

@@ -10,6 +10,7 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum as _};
 use clap_complete::Shell;
 
 use crate::common::output::{Output, write_data};
+use crate::model;
 use crate::{audit, backup, cache, certs, cluster, keys, record, replay};
 #[cfg(feature = "server")]
 use crate::{config, dev, gateway, node};
@@ -68,6 +69,8 @@ enum Command {
     #[command(subcommand)]
     Keys(keys::Command),
     ManPages(ManPagesArgs),
+    #[command(subcommand)]
+    Model(model::Command),
     #[cfg(feature = "server")]
     Node(node::Arguments),
     Receipt(audit::ReceiptArgs),
@@ -179,6 +182,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Health(args) => node::health::run(&args),
         Command::Keys(command) => keys::run(command),
         Command::ManPages(args) => man_pages(&args),
+        Command::Model(command) => model::run(&command, output),
         #[cfg(feature = "server")]
         Command::Node(args) => node::run(&args, output),
         Command::Receipt(args) => audit::receipt(&args, output),

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use candor_client::{Client, Erasure, RemainingReason};
 use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use clap::Args;
 use serde_json::json;
@@ -13,10 +14,13 @@ use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection};
 
+const WAITING: &str = "Records that still wait in a journal will arrive without their contents";
+
 /// Permanently erase the contents of a decision or a person, or a cached output, from all nodes.
 ///
 /// For a decision or a person, this also erases the cached outputs of their calls, and then lists
-/// what remains and why. Ledger entries and their proofs stay valid. Older backups still contain
+/// what remains and why. Records that still wait in a gateway's journal or in a spool reach the
+/// ledger without their contents. Ledger entries and their proofs stay valid. Older backups still contain
 /// the erased bytes. The exit status is 1 if a legal hold prevents any of it.
 #[derive(Args)]
 #[command(after_help = "\
@@ -90,7 +94,7 @@ async fn erase_person(client: &Client, person: &str, args: &Arguments) -> anyhow
     if erasure.erased.is_empty() && erasure.remaining.is_empty() {
         bail!(
             "found nothing to erase about `{}`: the identifier must match the recorded one exactly, \
-             and the client needs the tenant key under which it was recorded",
+             and the client needs the tenant key under which it was recorded. {WAITING}",
             escaped(person)
         );
     }
@@ -118,6 +122,9 @@ async fn erase_subject(client: &Client, text: &str, args: &Arguments) -> anyhow:
             "{hold}, so nothing was erased; to lift a hold, run \
              `candor record add DECISION --kind hold --field action=lift --field approver=NAME`"
         ),
+        None if matches!(subject, Subject::Decision(_)) => {
+            bail!("`{subject}` has nothing left to erase. {WAITING}")
+        }
         None => bail!("`{subject}` has nothing left to erase"),
     }
 }

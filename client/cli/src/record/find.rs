@@ -45,12 +45,15 @@ pub(crate) struct Arguments {
     /// Filter by the person concerned, using the identifier that was recorded.
     #[arg(long, value_name = "ID")]
     person: Option<String>,
-    /// Filter by model name.
+    /// Filter by model name: the requested one, or the one that the provider's response named.
     #[arg(long, value_name = "NAME")]
     model: Option<String>,
-    /// Filter by model version.
+    /// Filter by model version: the stated one, or the model that the provider's response named.
     #[arg(long, requires = "model", value_name = "VERSION")]
     model_version: Option<String>,
+    /// Filter by the model that the provider's response named, such as `gpt-4o-2024-08-06`.
+    #[arg(long, value_name = "NAME")]
+    observed_model: Option<String>,
     /// Filter by the actor that added the record.
     #[arg(long)]
     actor: Option<String>,
@@ -71,18 +74,22 @@ pub(crate) struct Arguments {
     connection: Connection,
 }
 
+/// A search, and the `observed_model` that its results must have.
+type Query = (Search, Option<String>);
+
 pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let searches = args.searches()?;
+    let queries = args.queries()?;
     let (mut matches, mut size) = (Vec::new(), None);
     session::block_on(async {
         let client = args.connection.client()?;
-        for search in &searches {
-            let covered = args.collect(&client, search, &mut matches).await?;
+        for query in &queries {
+            let covered = args.collect(&client, query, &mut matches).await?;
             size = size.or(covered);
         }
         Ok(())
     })?;
     matches.sort_by_key(|recorded| Reverse(recorded.seq()));
+    matches.dedup_by_key(|recorded| recorded.seq());
     let more = matches.len() > args.limit;
     matches.truncate(args.limit);
     let entries: Result<Vec<serde_json::Value>, _> = matches
@@ -109,7 +116,8 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 }
 
 impl Arguments {
-    fn searches(&self) -> anyhow::Result<Vec<Search>> {
+    /// Returns the queries whose results together are the matches.
+    fn queries(&self) -> anyhow::Result<Vec<Query>> {
         let decision = self
             .decision
             .as_deref()
@@ -126,11 +134,18 @@ impl Arguments {
             actor: self.actor.clone(),
             kind: self.kind.clone(),
         };
+        if self.observed_model.is_some() {
+            return Ok(vec![(search, self.observed_model.clone())]);
+        }
         if search != Search::default() {
-            return Ok(vec![search]);
+            // Providers state the version as part of the model's name in the response.
+            let mut rest = search.clone();
+            let observed = rest.model_version.take().or_else(|| rest.model.take());
+            let by_observed = observed.map(|name| (rest, Some(name)));
+            return Ok([(search, None)].into_iter().chain(by_observed).collect());
         }
         if self.from.or(self.to).is_none() {
-            let filters = "--decision, --trace, --person, --model, --actor, --kind, --from or --to";
+            let filters = "--decision, --trace, --person, --model, --observed-model, --actor, --kind, --from or --to";
             return Err(Usage(format!("pass at least one filter: {filters}")).into());
         }
         Ok(KINDS
@@ -138,6 +153,7 @@ impl Arguments {
                 kind: Some(kind.to_owned()),
                 ..Search::default()
             })
+            .map(|search| (search, None))
             .into())
     }
 
@@ -145,12 +161,15 @@ impl Arguments {
     async fn collect(
         &self,
         client: &Client,
-        search: &Search,
+        (search, observed): &Query,
         matches: &mut Vec<Recorded>,
     ) -> anyhow::Result<Option<TreeSize>> {
         let range = self.from.unwrap_or(Micros(0))..=self.to.unwrap_or(Micros(u64::MAX));
         let enough = matches.len().saturating_add(self.limit);
-        let mut page = client.find_records(search).await?;
+        let mut page = match observed {
+            Some(name) => client.find_by_observed_model(name, search).await?,
+            None => client.find_records(search).await?,
+        };
         let size = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
         loop {
             matches.extend(
@@ -173,7 +192,7 @@ fn parse_end(text: &str) -> Result<Micros, String> {
     ))
 }
 
-fn field(recorded: &Recorded, name: &str) -> Option<String> {
+pub(super) fn field(recorded: &Recorded, name: &str) -> Option<String> {
     let Body::RecordAdd(record) = &recorded.entry.body else {
         return None;
     };
@@ -196,7 +215,7 @@ fn format_match(recorded: &Recorded) -> String {
     };
     let time = time_of(recorded).to_string();
     let time = time.split('.').next().unwrap_or(&time);
-    let details = ["model", "prediction"]
+    let details = ["model", "observed_model", "prediction"]
         .map(|name| field(recorded, name).map(|value| format!("  {name}={value}")));
     let line = format!(
         "{time}Z {kind:<10} {}{}",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use candor_client::{ChangeOptions, NewRecord};
+use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
@@ -13,12 +13,13 @@ use serde_json::json;
 
 use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::error::Usage;
-use crate::common::output::{Output, write_file};
+use crate::common::output::Output;
 use crate::common::session::{self, Connection};
 
 pub(crate) mod erase;
 mod find;
 mod import;
+mod show;
 
 /// Add, import, find and show records of decisions and models.
 #[derive(Subcommand)]
@@ -27,7 +28,7 @@ pub(crate) enum Command {
     Find(find::Arguments),
     Import(Box<import::Arguments>),
     Read(ReadArgs),
-    Show(ShowArgs),
+    Show(show::Arguments),
 }
 
 /// Add a record about a decision or a model.
@@ -82,34 +83,13 @@ pub(crate) struct ReadArgs {
     connection: Connection,
 }
 
-/// Show a decision's timeline: model, inputs, result, reviews and outcomes.
-#[derive(Args)]
-#[command(after_help = "\
-Example:
-  candor record show loan-17 --contents --html loan-17.html")]
-pub(crate) struct ShowArgs {
-    /// Decision ID, or a subject: `decision:<id>` or `model:<name>/<version>`.
-    subject: String,
-    /// Also write an evidence file, which anyone can verify offline with `candor audit verify`.
-    #[arg(long, value_name = "FILE")]
-    evidence: Option<PathBuf>,
-    /// Also write the timeline as a self-contained, printable HTML page with the evidence embedded.
-    #[arg(long, alias = "page", value_name = "FILE")]
-    html: Option<PathBuf>,
-    /// Include the records' contents. The access is recorded in the ledger.
-    #[arg(long)]
-    contents: bool,
-    #[command(flatten)]
-    connection: Connection,
-}
-
 pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Add(args) => add(args, output),
         Command::Find(args) => find::run(args, output),
         Command::Import(args) => import::run(args, output),
         Command::Read(args) => read(args, output),
-        Command::Show(args) => show(args, output),
+        Command::Show(args) => show::run(args, output),
     }
 }
 
@@ -151,15 +131,8 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     let recorded = session::block_on(async {
         let client = args.connection.client()?;
         let recorded = client.add_record(record, ChangeOptions::default()).await?;
-        // The record is in the ledger, so a caller without the right to read it must not see a failure.
-        if args.kind == "model"
-            && let Ok(trail) = client.auditlog(&recorded.entry.subject.to_string()).await
-        {
-            let own = trail
-                .irregular_model_events()
-                .into_iter()
-                .filter(|(seq, _)| *seq == recorded.seq());
-            own.for_each(|(_, warning)| eprintln!("warning: {}", escaped(&warning)));
+        if args.kind == "model" {
+            warn_if_irregular(&client, &recorded).await;
         }
         Ok(recorded)
     })?;
@@ -176,6 +149,18 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
             recorded_text(&recorded)
         )
     })
+}
+
+/// Prints a warning if a model's event is out of order, such as a deployment without an approval.
+pub(crate) async fn warn_if_irregular(client: &Client, recorded: &Recorded) {
+    // The record is in the ledger, so a caller without the right to read it must not see a failure.
+    if let Ok(trail) = client.auditlog(&recorded.entry.subject.to_string()).await {
+        let own = trail
+            .irregular_model_events()
+            .into_iter()
+            .filter(|(seq, _)| *seq == recorded.seq());
+        own.for_each(|(_, warning)| eprintln!("warning: {}", escaped(&warning)));
+    }
 }
 
 fn read(args: &ReadArgs, output: Output) -> anyhow::Result<ExitCode> {
@@ -197,47 +182,6 @@ fn read(args: &ReadArgs, output: Output) -> anyhow::Result<ExitCode> {
             escaped(&content.media_type)
         )
     })
-}
-
-fn show(args: &ShowArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let subject = subject(&args.subject)?;
-    let timeline = session::block_on(async {
-        let client = args.connection.client()?;
-        Ok(client.story(&subject, args.contents).await?)
-    })?;
-    if timeline.trail.entries.is_empty() && timeline.results.is_empty() {
-        anyhow::bail!(
-            "the ledger has no records about `{}`",
-            escaped(&subject.to_string())
-        );
-    }
-    if let Some(path) = &args.evidence {
-        write_file(path, timeline.trail.evidence(&[])?.render().as_bytes())?;
-        eprintln!(
-            "wrote {}; verify it with `candor audit verify`",
-            path.display()
-        );
-    }
-    if let Some(path) = &args.html {
-        write_file(path, timeline.page()?.as_bytes())?;
-        eprintln!("wrote {}", path.display());
-    }
-    let json = |line: &Vec<u8>| serde_json::from_slice::<serde_json::Value>(line);
-    let events = timeline.trail.entries.iter().map(|event| json(&event.line));
-    let models = timeline.models.iter().map(|event| json(&event.line));
-    let results = timeline.results.iter().map(|event| json(&event.line));
-    let contents = timeline.contents.iter().map(|((seq, role), content)| {
-        json!({ "entry": seq.0, "role": role, "media_type": content.media_type,
-                "text": std::str::from_utf8(&content.value).ok(), "len": content.value.len() })
-    });
-    let fields = json!({
-        "subject": subject.to_string(),
-        "events": events.collect::<Result<Vec<_>, _>>()?,
-        "models": models.collect::<Result<Vec<_>, _>>()?,
-        "results": results.collect::<Result<Vec<_>, _>>()?,
-        "contents": contents.collect::<Vec<_>>(),
-    });
-    output.print(fields, || timeline.to_string())
 }
 
 /// Parses a bare decision ID or a subject.

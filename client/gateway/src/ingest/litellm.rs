@@ -22,6 +22,9 @@ const OPERATIONS: [(&str, &str); 10] = [
     ("", "chat"),
 ];
 
+/// The response headers in which providers state their ID of a request.
+const PROVIDER_ID_HEADERS: [&str; 3] = ["x-request-id", "request-id", "x-amzn-requestid"];
+
 pub(super) fn parse(body: &[u8], store_content: bool) -> Result<Ingested, String> {
     let calls = objects(body)?;
     let records = calls.iter().map(|call| record(call, store_content));
@@ -40,6 +43,13 @@ fn record(call: &Map<String, Value>, store_content: bool) -> PendingRecord {
         (time >= 0.0).then(|| (time * 1_000.0).round())
     };
     let metadata = |name: &str| text_of(call.get("metadata").and_then(|object| object.get(name)));
+    let nested = |name: &str, path: &str| text_of(call.get(name)?.pointer(path));
+    let provider_request_id = PROVIDER_ID_HEADERS.iter().find_map(|header| {
+        nested(
+            "hidden_params",
+            &format!("/additional_headers/llm_provider-{header}"),
+        )
+    });
     let operation = text("call_type").unwrap_or_default();
     let known = OPERATIONS.iter().find(|(theirs, _)| *theirs == operation);
     let was_cached = call.get("cache_hit") == Some(&Value::Bool(true));
@@ -68,11 +78,14 @@ fn record(call: &Map<String, Value>, store_content: bool) -> PendingRecord {
         "input_hash": request.as_deref().map(digest),
         "latency_ms": millis_between("startTime", "endTime"),
         "model": text("model").unwrap_or_else(|| "none".to_owned()),
+        "observed_model": nested("response", "/model"),
         "occurred": occurred.map(|time| time.to_string()),
         "operation": known.map_or(operation.as_str(), |(_, ours)| *ours),
         "output_hash": response.as_deref().map(digest),
         "person": text("end_user"),
         "provider": text("custom_llm_provider"),
+        "provider_request_id": provider_request_id,
+        "request_id": nested("metadata", "/requester_custom_headers/x-request-id"),
         "response_id": text("id"),
         "served_from": was_cached.then_some("exact"),
         "source": "litellm",
@@ -104,7 +117,10 @@ mod tests {
     fn every_payload_format_gives_the_same_records() {
         let call = r#"{"id": "chatcmpl-1", "trace_id": "run-7", "call_type": "acompletion", "status": "success",
             "model": "gpt-4o", "prompt_tokens": 3, "completion_tokens": 2, "startTime": 1767225599.25,
-            "endTime": 1767225599.75, "response_cost": 0.00002, "cache_hit": null, "messages": [{"role": "user"}]}"#
+            "endTime": 1767225599.75, "response_cost": 0.00002, "cache_hit": null,
+            "hidden_params": {"additional_headers": {"llm_provider-x-request-id": "req_1"}},
+            "metadata": {"requester_custom_headers": {"x-request-id": "mine"}},
+            "response": {"model": "gpt-4o-2024-08-06"}, "messages": [{"role": "user"}]}"#
             .replace('\n', " ");
         let parse = |body: String| parse(body.as_bytes(), false).unwrap().records;
         let records = parse(call.clone());
@@ -116,6 +132,10 @@ mod tests {
         );
         assert_eq!(fields["tokens"], json!({ "input": 3, "output": 2 }));
         assert_eq!(fields["occurred"], "2025-12-31T23:59:59.250000Z");
+        assert_eq!(
+            ["request_id", "provider_request_id", "observed_model"].map(|name| &fields[name]),
+            ["mine", "req_1", "gpt-4o-2024-08-06"]
+        );
         let twice = [records[0].clone(), records[0].clone()];
         assert_eq!(parse(format!("[{call}, null, {call}]")), twice);
         assert_eq!(parse(format!("{call}\n{call}")), twice);

@@ -1,10 +1,10 @@
 //! Converts the JSON objects that log shippers such as Fluent Bit send.
 
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
-use candor_records::{Mapper, Mapping, is_subject_column, is_time_column};
+use candor_records::{Mapper, Mapping, apply_aliases, is_subject_column, is_time_column};
 use serde_json::{Map, Value, json};
 
-use super::{Ingested, content, digest, objects, subject_of};
+use super::{Ingested, content, digest, objects, subject_of, text_of};
 use crate::journal::PendingRecord;
 
 /// The field in which Fluent Bit puts the time at which it read a line.
@@ -41,15 +41,26 @@ fn record(line: Map<String, Value>) -> PendingRecord {
         line.insert("decision".to_owned(), subject.into());
     }
     let kind = if is_record { "decision" } else { "log" };
-    match map(line, kind, &id) {
-        Ok(record) => record,
-        // The sender cannot correct the line, so store it unchanged as a dead letter.
-        Err(error) => PendingRecord {
-            record: json!({ "capture": "shipped", "problem": error, "source_id": id }).to_string(),
-            subject: subject_of(&id),
-            kind: "unfit".to_owned(),
-            contents: vec![content("original", &text)],
-        },
+    map(line, kind, &id).unwrap_or_else(|error| dead_letter(&text, &id, &error))
+}
+
+/// Stores a line unchanged, because its sender cannot correct it. The record has the line's
+/// decision and person if they are readable, so that erasing either finds it.
+fn dead_letter(text: &str, id: &str, error: &str) -> PendingRecord {
+    let line: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
+    let mut aliased = line.clone();
+    apply_aliases("decision", &mut aliased);
+    let mut fields = json!({ "capture": "shipped", "problem": error, "source_id": id });
+    if let (Some(fields), Some(person)) = (fields.as_object_mut(), text_of(aliased.get("person"))) {
+        fields.insert("person".to_owned(), person.into());
+    }
+    let ids = line.into_iter().filter(|(name, _)| is_subject_column(name));
+    let subject = map(ids.collect(), "log", id).map(|record| record.subject);
+    PendingRecord {
+        record: fields.to_string(),
+        subject: subject.unwrap_or_else(|_| subject_of(id)),
+        kind: "unfit".to_owned(),
+        contents: vec![content("original", text)],
     }
 }
 
@@ -122,12 +133,14 @@ mod tests {
 
     #[test]
     fn lines_that_are_not_valid_records_are_still_stored() {
-        let lines = "{\"date\": 1767225599.25, \"log\": \"GET /\"}\n{\"decision\": \"1\", \"time\": \"once\"}";
+        let lines = "{\"date\": 1767225599.25, \"log\": \"GET /\"}\n{\"decision\": \"1\", \"time\": \"once\", \"userId\": \"anna\"}";
         let records = records(lines);
         assert_eq!(
             (records[0].kind.as_str(), records[1].kind.as_str()),
             ("log", "unfit")
         );
         assert_eq!(records[1].contents[0].0, "original");
+        assert_eq!(records[1].subject, "decision:1");
+        assert!(records[1].record.contains(r#""person":"anna""#));
     }
 }

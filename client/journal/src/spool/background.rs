@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 
 use super::directory::{Directory, mark_as_sending, remove_segment};
 use super::queue::{Queue, Segment};
-use crate::file::{JournalLine, State, preserve_damaged};
+use crate::file::{compact, preserve_damaged};
 use crate::locked;
-use crate::sender::{MAX_BATCHES, MAX_BYTES, Sender};
+use crate::sender::Sender;
 
 /// The pause between flushes to the disk, between partly filled batches, and after a failure.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -110,18 +110,16 @@ impl Shared {
             if progress.queue.front().is_none() {
                 progress.queue.close_segment();
             }
-            let Some(mut segment) = progress.queue.front().cloned() else {
-                continue;
-            };
+            let front = progress.queue.front().cloned();
             drop(progress);
-            let result = runtime.block_on(async {
-                tokio::select! {
-                    biased;
-                    () = self.stop.notified() => None,
-                    result = self.send_segment(&mut sender, &mut segment) => Some(result),
-                }
-            });
-            let Some(result) = result else { return };
+            if self.until_stopped(runtime, sender.settle()).is_none() {
+                return;
+            }
+            let Some(mut segment) = front else { continue };
+            let sending = self.send_segment(&mut sender, &mut segment);
+            let Some(result) = self.until_stopped(runtime, sending) else {
+                return;
+            };
             let error = match result {
                 Ok(error) => error,
                 Err(_) if matches!(segment.path.try_exists(), Ok(false)) => {
@@ -139,6 +137,17 @@ impl Shared {
         }
     }
 
+    /// Runs a future. Returns `None` if the spool is closed first.
+    fn until_stopped<T>(&self, runtime: &Handle, future: impl Future<Output = T>) -> Option<T> {
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = self.stop.notified() => None,
+                result = future => Some(result),
+            }
+        })
+    }
+
     /// Sends a segment and removes it. If the ledger does not take all of it, shrinks it to the
     /// rest and returns the reason.
     async fn send_segment(
@@ -147,44 +156,30 @@ impl Shared {
         segment: &mut Segment,
     ) -> io::Result<Option<String>> {
         let is_in_sync = mark_as_sending(&mut segment.path)?;
-        let (mut state, _) = State::read(&segment.path)?;
-        let name = segment
-            .path
-            .file_stem()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned();
-        let mut is_stale = state.damaged > 0;
-        if is_stale {
-            let root = &self.directory.root;
-            let copy = preserve_damaged(&segment.path, root, &format!("{name}.damaged"))?;
-            let (bytes, copy) = (state.damaged, copy.display());
+        sender.clear_cache();
+        let attempt = crate::segment::send(&segment.path, sender, is_in_sync, |letter| {
+            locked(&self.progress).dead_letters += 1;
+            let reason = letter.reason;
             self.warn(format!(
-                "{bytes} bytes of the spool are damaged and were not sent: see `{copy}`"
+                "a record was rejected and stored as a dead letter: {reason}"
+            ));
+        });
+        let attempt = attempt.await?;
+        if attempt.is_damaged {
+            let stem = segment.path.file_stem().unwrap_or_default();
+            let name = format!("{}.damaged", stem.to_string_lossy());
+            let copy = preserve_damaged(&segment.path, &self.directory.root, &name)?;
+            self.warn(format!(
+                "lines of the spool are damaged and were not sent: see `{}`",
+                copy.display()
             ));
         }
-        sender.clear_cache();
-        while !state.pending.is_empty() {
-            let batches = state.pending_batches(MAX_BATCHES, MAX_BYTES)?;
-            let round = sender.send(&batches, is_in_sync).await;
-            for reason in round.dead_letters {
-                locked(&self.progress).dead_letters += 1;
-                self.warn(format!(
-                    "a record was rejected and stored as a dead letter: {reason}"
-                ));
-            }
-            is_stale |= !round.recorded.is_empty();
-            state.apply(&JournalLine::Recorded(round.recorded), (0, 0));
-            if round.error.is_some() {
-                if is_stale {
-                    state.compact(&segment.path, &name)?;
-                    segment.len = state.len;
-                }
-                return Ok(round.error);
-            }
+        if attempt.error.is_none() {
+            remove_segment(&segment.path)?;
+        } else if attempt.needs_compaction() {
+            segment.len = compact(&segment.path, &attempt.recorded)?.bytes;
         }
-        remove_segment(&segment.path)?;
-        Ok(None)
+        Ok(attempt.error)
     }
 
     fn finish_attempt(&self, segment: Segment, error: Option<String>) {

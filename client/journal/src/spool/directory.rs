@@ -16,13 +16,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::file::{FILE_MODE, sync_parent};
+use crate::file::{DIRECTORY_MODE, FILE_MODE, sync_parent};
 use crate::locked;
 
 const PREFIX: &str = "spool-";
 const UNSENT: &str = "jsonl";
 const SENDING: &str = "sending";
-const DIRECTORY_MODE: u32 = 0o700;
 
 /// The subdirectory that one spool owns.
 pub(super) struct Directory {

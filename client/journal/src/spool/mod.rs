@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 
 use self::background::{Progress, Shared};
 use self::directory::Directory;
-use crate::file::JournalLine;
+use crate::file::Event;
 use crate::locked;
 use crate::record::SpoolRecord;
 use crate::sender::Sender;
@@ -149,9 +149,7 @@ impl Spool {
         for record in records {
             record.validate(&self.client)?;
             let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-            let written = serde_json::to_writer(&mut lines, &JournalLine::Spooled(number, record));
-            written.map_err(|error| self.io_error(error.into()))?;
-            lines.push(b'\n');
+            Event::Spooled(number, record).encode(&mut lines);
         }
         let needed = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         let mut progress = locked(&self.shared.progress);

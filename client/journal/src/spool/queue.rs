@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::directory::Directory;
-use crate::sender::MAX_BATCHES;
+use crate::sender::ROUND_RECORDS;
 
-/// The size at which a segment is closed, even if it has fewer than [`MAX_BATCHES`] records.
+/// The size at which a segment is closed, even if it has fewer than [`ROUND_RECORDS`] records.
 const SEGMENT_BYTES: u64 = 4 << 20;
 
 /// A segment that is no longer written to.
@@ -78,7 +78,7 @@ impl Queue {
         {
             self.unsynced.push(Arc::clone(&open.file));
         }
-        if open.records >= MAX_BATCHES || open.segment.len >= SEGMENT_BYTES {
+        if open.records >= ROUND_RECORDS || open.segment.len >= SEGMENT_BYTES {
             self.close_segment();
         }
         Ok(())

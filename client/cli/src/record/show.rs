@@ -1,0 +1,244 @@
+//! `candor record show`.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::bail;
+use candor_client::{Client, Recorded, Search, Story};
+use candor_ledger::entry::{Body, Subject};
+use candor_ledger::escape::escaped;
+use candor_ledger::rules::ID_FIELDS;
+use candor_records::privacy::encode_name;
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::find::field;
+use crate::common::error::Usage;
+use crate::common::output::{Lines, Output, write_file};
+use crate::common::session::{self, Connection};
+
+/// Show a decision's timeline: model, inputs, result, reviews and outcomes.
+///
+/// The ID may also be that of a call: the caller's `x-request-id`, the gateway's, the provider's,
+/// the completion's `id`, or a trace ID. Every decision with such a call is shown.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor record show loan-17 --contents --html loan-17.html
+  candor record show chatcmpl-9f2c --contents")]
+pub(crate) struct Arguments {
+    /// Decision ID, the ID of a call, or a subject: `decision:<id>` or `model:<name>/<version>`.
+    #[arg(value_name = "ID")]
+    subject: String,
+    /// Also write an evidence file, which anyone can verify offline with `candor audit verify`.
+    #[arg(long, value_name = "FILE")]
+    evidence: Option<PathBuf>,
+    /// Also write the timeline as a self-contained, printable HTML page with the evidence embedded.
+    #[arg(long, alias = "page", value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Include the records' contents. The access is recorded in the ledger.
+    #[arg(long)]
+    contents: bool,
+    /// Include a streamed response's raw events as well as its text.
+    #[arg(long, requires = "contents")]
+    raw: bool,
+    /// Maximum number of decisions to show for the ID of a call.
+    #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    limit: u16,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The records that have an ID, newest first.
+#[derive(Default)]
+struct Matches {
+    records: Vec<Recorded>,
+    /// Their subjects, each once.
+    subjects: Vec<Subject>,
+    /// True if further subjects match.
+    more: bool,
+}
+
+pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    let (timelines, matches) = session::block_on(args.read())?;
+    let Some(first) = timelines.first() else {
+        bail!(
+            "the ledger has no records about `{}`, and no call with that ID; a gateway's calls \
+             arrive about a second after they end",
+            escaped(&args.subject)
+        );
+    };
+    args.write_files(first)?;
+    let (mut text, mut all) = (Lines::default(), Vec::new());
+    let mut found = Vec::new();
+    for record in &matches.records {
+        let (name, subject) = (
+            args.matching_field(record),
+            record.entry.subject.to_string(),
+        );
+        let (id, seq) = (escaped(&args.subject), record.seq());
+        text.push(format_args!(
+            "{id} is the {name} of entry {seq} in {}",
+            escaped(&subject)
+        ));
+        found.push(json!({ "entry": seq.0, "field": name, "subject": subject }));
+    }
+    if matches.more {
+        text.push("more decisions match, raise --limit to see them");
+    }
+    for (at, timeline) in timelines.iter().enumerate() {
+        if at > 0 || !found.is_empty() {
+            text.push("");
+        }
+        let (fields, timeline) = render(timeline)?;
+        text.push(timeline.trim_end_matches('\n'));
+        all.push(fields);
+    }
+    let mut fields = all.remove(0);
+    if let Some(fields) = fields.as_object_mut() {
+        fields.insert("matches".to_owned(), found.into());
+        fields.insert("other_timelines".to_owned(), all.into());
+        fields.insert("more".to_owned(), matches.more.into());
+    }
+    output.print(fields, || text.into_text())
+}
+
+impl Arguments {
+    /// Returns the timeline of the subject with this ID, if there is one, and then those of the
+    /// decisions that have a call with it.
+    async fn read(&self) -> anyhow::Result<(Vec<Story>, Matches)> {
+        let id = self.subject.trim();
+        let is_subject = id.starts_with("decision:") || id.starts_with("model:");
+        let named = match candor_records::parse_subject(id) {
+            Err(error) if is_subject || id.is_empty() => return Err(Usage(error).into()),
+            parsed => parsed.ok(),
+        };
+        let client = self.connection.client()?;
+        let mut timelines = Vec::new();
+        if let Some(subject) = &named {
+            timelines.extend(self.timeline(&client, subject).await?);
+        }
+        let wants_files = self.evidence.is_some() || self.html.is_some();
+        if is_subject || (wants_files && !timelines.is_empty()) {
+            return Ok((timelines, Matches::default()));
+        }
+        let mut matches = self.matches(&client, id, timelines.is_empty()).await?;
+        let is_other = |subject: &Subject| Some(subject) != named.as_ref();
+        matches.subjects.retain(is_other);
+        matches.records.retain(|item| is_other(&item.entry.subject));
+        if wants_files && (matches.subjects.len() > 1 || matches.more) {
+            let subjects = matches.subjects.iter().map(ToString::to_string);
+            bail!(
+                "--evidence and --html need one decision, but `{}` matches several; pass one of: {}",
+                escaped(id),
+                escaped(&subjects.collect::<Vec<_>>().join(", "))
+            );
+        }
+        for subject in &matches.subjects {
+            timelines.extend(self.timeline(&client, subject).await?);
+        }
+        Ok((timelines, matches))
+    }
+
+    async fn matches(&self, client: &Client, id: &str, or_trace: bool) -> anyhow::Result<Matches> {
+        let mut page = client.find_by_id(id).await?;
+        if page.entries.is_empty() && or_trace {
+            let search = Search {
+                trace_id: Some(id.to_owned()),
+                ..Search::default()
+            };
+            page = client.find_records(&search).await?;
+        }
+        let mut matches = Matches::default();
+        loop {
+            let is_record = |item: &Recorded| matches!(item.entry.body, Body::RecordAdd(_));
+            for item in page.entries.into_iter().filter(is_record) {
+                if !matches.subjects.contains(&item.entry.subject) {
+                    if matches.subjects.len() == usize::from(self.limit) {
+                        matches.more = true;
+                        return Ok(matches);
+                    }
+                    matches.subjects.push(item.entry.subject.clone());
+                }
+                matches.records.push(item);
+            }
+            match page.next {
+                Some(next) => page = client.find_more(&next).await?,
+                None => return Ok(matches),
+            }
+        }
+    }
+
+    fn matching_field(&self, record: &Recorded) -> &'static str {
+        let id = Some(encode_name(self.subject.trim()));
+        let mut names = ID_FIELDS.into_iter();
+        names
+            .find(|name| field(record, name) == id)
+            .unwrap_or("trace_id")
+    }
+
+    async fn timeline(&self, client: &Client, subject: &Subject) -> anyhow::Result<Option<Story>> {
+        let mut story = match client.story(subject, self.contents).await {
+            Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => return Ok(None),
+            story => story?,
+        };
+        if self.raw {
+            read_raw_streams(client, &mut story).await?;
+        }
+        Ok((!story.trail.entries.is_empty() || !story.results.is_empty()).then_some(story))
+    }
+
+    fn write_files(&self, timeline: &Story) -> anyhow::Result<()> {
+        if let Some(path) = &self.evidence {
+            write_file(path, timeline.trail.evidence(&[])?.render().as_bytes())?;
+            eprintln!(
+                "wrote {}; verify it with `candor audit verify`",
+                path.display()
+            );
+        }
+        if let Some(path) = &self.html {
+            write_file(path, timeline.page()?.as_bytes())?;
+            eprintln!("wrote {}", path.display());
+        }
+        Ok(())
+    }
+}
+
+/// Adds the responses that a timeline has only as text.
+async fn read_raw_streams(client: &Client, story: &mut Story) -> anyhow::Result<()> {
+    for event in &story.trail.entries {
+        let Body::RecordAdd(record) = &event.entry.body else {
+            continue;
+        };
+        let (seq, role) = (event.entry.seq, "answer".to_owned());
+        let remaining = story.trail.remaining_contents(seq);
+        let answer = record.content.get(&role);
+        if answer.is_some_and(|answer| remaining.contains(&answer.digest))
+            && !story.contents.contains_key(&(seq, role.clone()))
+        {
+            let content = client.read_content(seq, &role).await?;
+            story.contents.insert((seq, role), content);
+        }
+    }
+    Ok(())
+}
+
+/// Renders one timeline as JSON and as text.
+fn render(timeline: &Story) -> anyhow::Result<(Value, String)> {
+    let json = |line: &Vec<u8>| serde_json::from_slice::<Value>(line);
+    let events = timeline.trail.entries.iter().map(|event| json(&event.line));
+    let models = timeline.models.iter().map(|event| json(&event.line));
+    let results = timeline.results.iter().map(|event| json(&event.line));
+    let contents = timeline.contents.iter().map(|((seq, role), content)| {
+        json!({ "entry": seq.0, "role": role, "media_type": content.media_type,
+                "text": std::str::from_utf8(&content.value).ok(), "len": content.value.len() })
+    });
+    let fields = json!({
+        "subject": timeline.trail.subject.to_string(),
+        "events": events.collect::<Result<Vec<_>, _>>()?,
+        "models": models.collect::<Result<Vec<_>, _>>()?,
+        "results": results.collect::<Result<Vec<_>, _>>()?,
+        "contents": contents.collect::<Vec<_>>(),
+    });
+    Ok((fields, timeline.to_string()))
+}

@@ -1,0 +1,245 @@
+//! Records that the ledger will never accept as they are, stored for the operator.
+//!
+//! ```text
+//! dead-letters/<id>.json          one for each record
+//! dead-letters/retry/<id>.json    those that the gateway is to send again
+//! ```
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use candor_ledger::digest::sha3_256_parts;
+use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::file::{DIRECTORY_MODE, sync_parent, write_atomically};
+use crate::record::PendingRecord;
+
+const DIRECTORY: &str = "dead-letters";
+const RETRY_DIRECTORY: &str = "retry";
+const ID_BYTES: usize = 8;
+
+/// The longest reason that is stored. An error may quote the value that it is about.
+const REASON_CHARS_MAX: usize = 500;
+
+/// A record that the ledger rejected, or the contents of a record that were too large. Its fields
+/// are the stored format, which an operator may edit before a retry.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct DeadLetter {
+    /// The reason for the rejection.
+    pub reason: String,
+    /// The time at which the record arrived, in RFC 3339.
+    pub received: String,
+    /// A decision ID or a full subject.
+    pub subject: String,
+    /// The record's kind.
+    pub kind: String,
+    /// The record's fields: an object, or their JSON text if parsing it would change it.
+    pub fields: Value,
+    /// The record's contents.
+    pub contents: Vec<DeadLetterContent>,
+}
+
+/// A content of a [`DeadLetter`], as text if it is UTF-8.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct DeadLetterContent {
+    /// The content's role.
+    pub role: String,
+    /// The content's media type.
+    pub media_type: String,
+    /// The content, if it is text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    /// The content in base64, if it is not text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base64: Option<String>,
+}
+
+impl DeadLetter {
+    pub(crate) fn new(record: &PendingRecord, mut reason: String, received: Micros) -> Self {
+        let content = |(role, media_type, encoded): &(String, String, String)| {
+            let bytes = STANDARD.decode(encoded).ok();
+            let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+            DeadLetterContent {
+                role: role.clone(),
+                media_type: media_type.clone(),
+                base64: text.is_none().then(|| encoded.clone()),
+                text,
+            }
+        };
+        let is_exact = |fields: &Value| {
+            fields.is_object() && serde_json::to_string(fields).is_ok_and(|t| t == record.record)
+        };
+        let fields = serde_json::from_str(&record.record).ok().filter(is_exact);
+        if let Some((end, _)) = reason.char_indices().nth(REASON_CHARS_MAX) {
+            reason.truncate(end);
+        }
+        Self {
+            reason,
+            received: received.to_string(),
+            subject: record.subject.clone(),
+            kind: record.kind.clone(),
+            fields: fields.unwrap_or_else(|| record.record.as_str().into()),
+            contents: record.contents.iter().map(content).collect(),
+        }
+    }
+
+    pub(crate) fn to_record(&self) -> PendingRecord {
+        let content = |content: &DeadLetterContent| {
+            let encoded = match &content.text {
+                Some(text) => STANDARD.encode(text),
+                None => content.base64.clone().unwrap_or_default(),
+            };
+            (content.role.clone(), content.media_type.clone(), encoded)
+        };
+        PendingRecord {
+            subject: self.subject.clone(),
+            kind: self.kind.clone(),
+            record: self.fields_text(),
+            contents: self.contents.iter().map(content).collect(),
+        }
+    }
+
+    /// Returns the time from which erasures cover the record. If it is unreadable, all do.
+    pub(crate) fn since(&self) -> Micros {
+        Micros::parse(&self.received).unwrap_or(Micros(0))
+    }
+
+    /// Applies an erasure of the contents with these roles. With no roles, nothing remains.
+    pub(crate) fn without(mut self, roles: &[String]) -> Option<Self> {
+        self.contents
+            .retain(|content| !roles.contains(&content.role));
+        (!roles.is_empty()).then_some(self)
+    }
+
+    /// Returns a name that is the same whenever this record is rejected.
+    pub(crate) fn id(&self) -> String {
+        let fields = self.fields_text();
+        let parts = [&self.subject, "\n", &self.kind, "\n", &fields];
+        hex::encode(
+            sha3_256_parts(&parts.map(str::as_bytes))
+                .split_at(ID_BYTES)
+                .0,
+        )
+    }
+
+    fn fields_text(&self) -> String {
+        match &self.fields {
+            Value::String(text) => text.clone(),
+            fields => fields.to_string(),
+        }
+    }
+}
+
+/// The dead letters of a gateway. They can be read and changed whether or not it is running.
+#[derive(Clone, Debug)]
+pub struct DeadLetters {
+    path: PathBuf,
+}
+
+impl DeadLetters {
+    /// Returns the dead letters of the journal in `folder`.
+    pub fn of(folder: &Path) -> Self {
+        Self {
+            path: folder.join(DIRECTORY),
+        }
+    }
+
+    /// Returns those that are queued for a retry. They are not among the others.
+    #[must_use]
+    pub fn queued(&self) -> Self {
+        Self {
+            path: self.path.join(RETRY_DIRECTORY),
+        }
+    }
+
+    /// Lists the IDs, in no particular order.
+    pub fn ids(&self) -> io::Result<Vec<String>> {
+        let entries = match fs::read_dir(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut ids = Vec::new();
+        for entry in entries {
+            let name = entry?.file_name();
+            let id = name.to_str().and_then(|name| name.strip_suffix(".json"));
+            ids.extend(id.filter(|id| is_id(id)).map(str::to_owned));
+        }
+        Ok(ids)
+    }
+
+    /// Returns the path of a dead letter's file.
+    ///
+    /// # Errors
+    /// Returns `InvalidInput` unless `id` has the form of an ID.
+    pub fn file(&self, id: &str) -> io::Result<PathBuf> {
+        if !is_id(id) {
+            let error = format!("invalid ID `{}`: expected 16 hex digits", escaped(id));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, error));
+        }
+        Ok(self.path.join(format!("{id}.json")))
+    }
+
+    /// Reads a dead letter.
+    pub fn read(&self, id: &str) -> io::Result<DeadLetter> {
+        let bytes = fs::read(self.file(id)?)?;
+        // An editor may have added a byte order mark.
+        let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes);
+        Ok(serde_json::from_slice(bytes)?)
+    }
+
+    /// Queues a dead letter, so that the gateway sends it again. If the ledger rejects it again,
+    /// it returns with the new reason.
+    ///
+    /// # Errors
+    /// Returns any I/O error, and `InvalidData` if the file is no longer a dead letter.
+    pub fn retry(&self, id: &str) -> io::Result<()> {
+        self.read(id)?;
+        self.move_to(&self.queued(), id)
+    }
+
+    /// Deletes a dead letter.
+    pub fn remove(&self, id: &str) -> io::Result<()> {
+        let path = self.file(id)?;
+        fs::remove_file(&path)?;
+        sync_parent(&path)
+    }
+
+    pub(crate) fn move_to(&self, other: &Self, id: &str) -> io::Result<()> {
+        let destination = other.file(id)?;
+        fs::rename(self.file(id)?, &destination)?;
+        sync_parent(&destination)
+    }
+
+    /// Durably stores a dead letter, and returns the size of its file.
+    pub(crate) fn write(&self, id: &str, letter: &DeadLetter) -> io::Result<u64> {
+        // The gateway creates both, so that they belong to it even if root runs `retry`.
+        if !self.queued().path.exists() {
+            let mut directories = DirBuilder::new();
+            directories.recursive(true).mode(DIRECTORY_MODE);
+            directories.create(self.queued().path)?;
+            sync_parent(&self.path)?;
+        }
+        write_atomically(&self.file(id)?, &self.temporary_file(), |out| {
+            serde_json::to_writer_pretty(&mut *out, letter)?;
+            out.write_all(b"\n")
+        })
+    }
+
+    /// Returns the file that a crash during `write` may leave behind.
+    pub(crate) fn temporary_file(&self) -> PathBuf {
+        self.path.join("new.tmp")
+    }
+}
+
+fn is_id(text: &str) -> bool {
+    text.len() == 2 * ID_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}

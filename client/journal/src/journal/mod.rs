@@ -1,0 +1,350 @@
+//! The write-ahead journal of calls that are not yet in the ledger.
+//!
+//! A call gets a sequence number on disk before it is forwarded, and its outcome is on disk before
+//! the caller receives the end of the response. A number without an outcome therefore reveals a
+//! call whose result is unknown.
+//!
+//! The journal is a series of files, called segments. Each starts with the next number and the open
+//! calls, so the oldest can be deleted as soon as the ledger has its records. Memory holds the open
+//! calls and the size of each segment, but nothing for each waiting record.
+
+mod replay;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
+
+use tokio::sync::{Notify, oneshot};
+
+use self::replay::{LEGACY_SEGMENT, Replay, segment_path};
+use self::writer::{Job, Operation, State, Writer};
+use crate::dead_letter::DeadLetters;
+use crate::file::{
+    DIRECTORY_MODE, Event, FIRST_INGEST_NUMBER, compact, create_private, preserve_damaged,
+    sync_parent,
+};
+use crate::locked;
+use crate::record::PendingRecord;
+use crate::sender::ROUND_RECORDS;
+
+/// The name under which damaged lines are preserved for inspection.
+const DAMAGED_FILE: &str = "calls.damaged";
+const LOCK_FILE: &str = "lock";
+
+/// How often a reader starts over because the running gateway has deleted a segment.
+const READ_ATTEMPTS: usize = 100;
+
+/// A gateway's on-disk log of the calls that are not yet in the ledger.
+pub struct Journal {
+    name: String,
+    pub(crate) folder: PathBuf,
+    pub(crate) max_bytes: u64,
+    jobs: mpsc::Sender<Job>,
+    state: Arc<Mutex<State>>,
+    /// These numbers only have to be distinct within a segment.
+    next_ingest: AtomicU64,
+    pub(crate) dead_letters: AtomicU64,
+    /// Notified after each write, to wake the recorder.
+    pub(crate) changed: Arc<Notify>,
+    _lock: File,
+}
+
+/// The settings of a [`Journal`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct JournalOptions {
+    max_bytes: u64,
+}
+
+impl JournalOptions {
+    /// The default size limit: 1 GiB.
+    pub const DEFAULT_MAX_BYTES: u64 = 1 << 30;
+
+    /// Sets the size at which the journal refuses new calls and ingested records. Dead letters may
+    /// take as much again.
+    #[must_use]
+    pub fn max_bytes(mut self, max_bytes: u64) -> Self {
+        self.max_bytes = max_bytes;
+        self
+    }
+}
+
+impl Default for JournalOptions {
+    fn default() -> Self {
+        Self {
+            max_bytes: Self::DEFAULT_MAX_BYTES,
+        }
+    }
+}
+
+/// The unfinished work in a journal.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// The calls without an outcome: the initial record fields as JSON, by call number.
+    pub open: BTreeMap<u64, String>,
+    /// The number of finished calls and ingested batches that are not yet in the ledger.
+    pub waiting: usize,
+}
+
+impl Journal {
+    /// Opens the journal in `folder` with the default options, creating it if necessary.
+    ///
+    /// # Errors
+    /// Returns any I/O error, and `ResourceBusy` if another gateway holds the lock.
+    pub fn open(folder: &Path) -> io::Result<Self> {
+        Self::open_with(folder, JournalOptions::default())
+    }
+
+    /// Opens the journal in `folder`, creating it if necessary.
+    ///
+    /// # Errors
+    /// Returns any I/O error, and `ResourceBusy` if another gateway holds the lock.
+    pub fn open_with(folder: &Path, options: JournalOptions) -> io::Result<Self> {
+        let lock = lock(folder)?;
+        let replay = Replay::of(folder)?;
+        let name = replay.name.clone();
+        let name = name.unwrap_or_else(|| format!("gw-{:08x}", rand::random::<u32>()));
+        let last = replay.segments.last().map_or(0, |segment| segment.number);
+        let state = Arc::new(Mutex::new(State {
+            open: replay.open,
+            ..State::default()
+        }));
+        let changed = Arc::new(Notify::new());
+        // The new segment comes first: it keeps what only the damaged lines reveal.
+        let (shared, notify) = (Arc::clone(&state), Arc::clone(&changed));
+        let writer = Writer::create(folder, &name, (last + 1, replay.next), shared, notify)?;
+        for mut segment in replay.segments {
+            let path = segment_path(folder, segment.number);
+            if segment.is_damaged {
+                set_damage_aside(&path, folder)?;
+            }
+            // An earlier release kept recorded lines, in a file that others may be able to read.
+            if segment.is_damaged || segment.number == LEGACY_SEGMENT {
+                segment.size = compact(&path, &segment.recorded)?;
+            }
+            locked(&state).push_sealed(segment.number, segment.size);
+        }
+        let dead_letters = DeadLetters::of(folder).ids()?.len();
+        let (jobs, receiver) = mpsc::channel();
+        std::thread::Builder::new()
+            .name("journal".to_owned())
+            .spawn(move || writer.run(&receiver))?;
+        Ok(Self {
+            name,
+            folder: folder.to_owned(),
+            max_bytes: options.max_bytes,
+            jobs,
+            state,
+            next_ingest: AtomicU64::new(FIRST_INGEST_NUMBER),
+            dead_letters: AtomicU64::new(u64::try_from(dead_letters).unwrap_or(u64::MAX)),
+            changed,
+            _lock: lock,
+        })
+    }
+
+    /// Reads the backlog of the journal in `folder`, whether or not its gateway is running.
+    ///
+    /// # Errors
+    /// Returns any I/O error, and `NotFound` if the directory has no journal.
+    pub fn read_backlog(folder: &Path) -> io::Result<Backlog> {
+        for _ in 0..READ_ATTEMPTS {
+            match Replay::of(folder) {
+                Ok(replay) if replay.name.is_some() => {
+                    let segments = replay.segments.iter();
+                    return Ok(Backlog {
+                        waiting: segments.map(|segment| segment.size.batches).sum(),
+                        open: replay.open,
+                    });
+                }
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        let error = "no gateway journal in this directory: pass the `folder` from the gateway's \
+                     configuration";
+        Err(io::Error::new(io::ErrorKind::NotFound, error))
+    }
+
+    /// Returns the gateway's name, which records carry in `source`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the current backlog.
+    pub fn backlog(&self) -> Backlog {
+        let state = locked(&self.state);
+        Backlog {
+            open: state.open.clone(),
+            waiting: state.total.batches,
+        }
+    }
+
+    /// The former name of `read_backlog`.
+    #[doc(hidden)]
+    pub fn left_in(folder: &Path) -> io::Result<Backlog> {
+        Self::read_backlog(folder)
+    }
+
+    /// The former name of `backlog`.
+    #[doc(hidden)]
+    pub fn left(&self) -> Backlog {
+        self.backlog()
+    }
+
+    /// Counts the finished calls and ingested batches that are not yet in the ledger.
+    pub fn pending_count(&self) -> usize {
+        locked(&self.state).total.batches
+    }
+
+    /// Returns the size of the journal on disk, without its dead letters.
+    pub fn size_bytes(&self) -> u64 {
+        locked(&self.state).total.bytes
+    }
+
+    /// Counts the dead letters that wait for the operator.
+    pub fn dead_letter_count(&self) -> u64 {
+        self.dead_letters.load(Ordering::Relaxed)
+    }
+
+    /// Whether the journal has reached its size limit. It then refuses new calls and ingested
+    /// records until some of the waiting ones are in the ledger.
+    pub fn is_full(&self) -> bool {
+        let total = locked(&self.state).total;
+        total.batches > 0 && total.bytes >= self.max_bytes
+    }
+
+    /// Durably assigns the next number to a call.
+    ///
+    /// # Errors
+    /// Returns any I/O error, and `StorageFull` if the journal [is full](Self::is_full).
+    pub async fn begin(&self, fields: String) -> io::Result<u64> {
+        self.require_space()?;
+        self.write(Operation::Begin(fields)).await
+    }
+
+    /// Durably stores the records of a finished call, even if the journal is full.
+    pub async fn end(&self, call: u64, records: Vec<PendingRecord>) -> io::Result<()> {
+        let mut line = Vec::with_capacity(stored_len(&records));
+        Event::Finished(call, records).encode(&mut line);
+        self.write(Operation::End(call, line)).await.map(drop)
+    }
+
+    /// Durably stores ingested records.
+    ///
+    /// # Errors
+    /// Returns any I/O error, and `StorageFull` if the journal [is full](Self::is_full).
+    pub async fn ingest(&self, records: Vec<PendingRecord>) -> io::Result<()> {
+        self.require_space()?;
+        let (mut lines, mut count) = (Vec::with_capacity(stored_len(&records)), 0);
+        // The recorder holds whole batches in memory, so a large request becomes several.
+        let mut records = records.into_iter().peekable();
+        while records.peek().is_some() {
+            let number = self.next_ingest.fetch_add(1, Ordering::Relaxed);
+            let batch = records.by_ref().take(ROUND_RECORDS).collect();
+            Event::Ingested(number, batch).encode(&mut lines);
+            count += 1;
+        }
+        self.write(Operation::Ingest(lines, count)).await.map(drop)
+    }
+
+    /// Whether any segment is ready to be sent without sealing the active one.
+    pub(crate) fn has_sealed_segment(&self) -> bool {
+        !locked(&self.state).sealed.is_empty()
+    }
+
+    /// Returns the oldest segment, which is sealed first if necessary, or `None` if nothing waits.
+    pub(crate) async fn oldest_segment(&self) -> io::Result<Option<PathBuf>> {
+        if !self.has_sealed_segment() && self.pending_count() > 0 {
+            self.write(Operation::Seal).await?;
+        }
+        let oldest = locked(&self.state).sealed.front().copied();
+        Ok(oldest.map(|(number, _)| segment_path(&self.folder, number)))
+    }
+
+    /// Ends the calls that a damaged segment leaves without an outcome, and preserves the lines.
+    pub(crate) async fn repair(&self, segment: &Path) -> io::Result<()> {
+        self.write(Operation::Repair).await?;
+        set_damage_aside(segment, &self.folder)
+    }
+
+    /// Drops the lines of these numbers from the oldest segment.
+    pub(crate) fn compact_oldest(&self, path: &Path, recorded: &BTreeSet<u64>) -> io::Result<()> {
+        let rest = compact(path, recorded)?;
+        locked(&self.state).shrink_oldest(Some(rest));
+        Ok(())
+    }
+
+    /// Deletes the oldest segment. That must be durable before the next is sent, because only the
+    /// oldest is checked for duplicates after a crash.
+    pub(crate) fn remove_oldest(&self, path: &Path) -> io::Result<()> {
+        // A crash during a compaction leaves a partial copy.
+        for path in [&path.with_extension("new"), path] {
+            match fs::remove_file(path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        sync_parent(path)?;
+        locked(&self.state).shrink_oldest(None);
+        Ok(())
+    }
+
+    fn require_space(&self) -> io::Result<()> {
+        if !self.is_full() {
+            return Ok(());
+        }
+        let error = format!(
+            "the journal has reached its limit of {} bytes, because the ledger does not take \
+             records fast enough",
+            self.max_bytes
+        );
+        Err(io::Error::new(io::ErrorKind::StorageFull, error))
+    }
+
+    async fn write(&self, operation: Operation) -> io::Result<u64> {
+        let (done, written) = oneshot::channel();
+        let stopped = || io::Error::other("the journal's writer thread has stopped");
+        self.jobs
+            .send(Job { operation, done })
+            .map_err(|_| stopped())?;
+        written.await.map_err(|_| stopped())?
+    }
+}
+
+/// Creates the journal's directory if necessary, and locks it.
+fn lock(folder: &Path) -> io::Result<File> {
+    let mut directories = DirBuilder::new();
+    directories.recursive(true).mode(DIRECTORY_MODE);
+    directories.create(folder)?;
+    let lock = create_private(&folder.join(LOCK_FILE))?;
+    if lock.try_lock().is_err() {
+        let error = format!("`{}` is in use by another gateway", folder.display());
+        return Err(io::Error::new(io::ErrorKind::ResourceBusy, error));
+    }
+    Ok(lock)
+}
+
+fn set_damage_aside(segment: &Path, folder: &Path) -> io::Result<()> {
+    let copy = preserve_damaged(segment, folder, DAMAGED_FILE)?;
+    tracing::warn!(file = %copy.display(), "the journal is damaged: some calls may have no outcome");
+    Ok(())
+}
+
+/// Estimates the length of the line for these records, so that its buffer need not grow.
+fn stored_len(records: &[PendingRecord]) -> usize {
+    let len = |record: &PendingRecord| {
+        let contents = record
+            .contents
+            .iter()
+            .map(|(_, _, value)| value.len() + 128);
+        record.record.len() * 5 / 4 + contents.sum::<usize>() + 256
+    };
+    records.iter().map(len).sum()
+}

@@ -1,0 +1,151 @@
+//! Reads a journal's segments to find its name, its next number and its open calls.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::file::{Event, FIRST_INGEST_NUMBER, Lines, Outline, Size, decode, len_of};
+
+/// The number under which `calls.jsonl`, the only file of earlier releases, counts as a segment.
+pub(super) const LEGACY_SEGMENT: u64 = 0;
+
+/// A lower bound on the length of a line that assigns a call number.
+const MIN_LINE_LEN: u64 = 12;
+
+/// The placeholder for the fields of a call whose line is unreadable.
+pub(super) const UNKNOWN: &str = "unknown: its line in the journal is damaged";
+
+pub(super) fn segment_path(folder: &Path, number: u64) -> PathBuf {
+    match number {
+        LEGACY_SEGMENT => folder.join("calls.jsonl"),
+        _ => folder.join(format!("calls-{number:012}.jsonl")),
+    }
+}
+
+fn segment_number(name: &str) -> Option<u64> {
+    match name.strip_prefix("calls")?.strip_suffix(".jsonl")? {
+        "" => Some(LEGACY_SEGMENT),
+        rest => rest.strip_prefix('-')?.parse().ok(),
+    }
+}
+
+/// What a replay found in one segment.
+#[derive(Default)]
+pub(super) struct Scanned {
+    pub(super) number: u64,
+    pub(super) size: Size,
+    pub(super) is_damaged: bool,
+    /// The numbers that still have lines, although the ledger has their records.
+    pub(super) recorded: BTreeSet<u64>,
+}
+
+/// The state that a journal's files describe.
+pub(super) struct Replay {
+    pub(super) name: Option<String>,
+    /// The next call number.
+    pub(super) next: u64,
+    pub(super) open: BTreeMap<u64, String>,
+    /// Oldest first.
+    pub(super) segments: Vec<Scanned>,
+    damaged_bytes: u64,
+    /// The number of damaged lines since the last one that shows a call number.
+    trailing_damaged: u64,
+}
+
+impl Replay {
+    /// Replays all segments in `folder`.
+    pub(super) fn of(folder: &Path) -> io::Result<Self> {
+        let mut numbers = Vec::new();
+        for entry in fs::read_dir(folder)? {
+            numbers.extend(entry?.file_name().to_str().and_then(segment_number));
+        }
+        numbers.sort_unstable();
+        let mut replay = Self {
+            name: None,
+            next: 1,
+            open: BTreeMap::new(),
+            segments: Vec::new(),
+            damaged_bytes: 0,
+            trailing_damaged: 0,
+        };
+        for number in numbers {
+            replay.read(folder, number)?;
+        }
+        // Damaged lines at the end may have assigned numbers, which must not be reused.
+        for _ in 0..replay.trailing_damaged {
+            replay.open.insert(replay.next, UNKNOWN.to_owned());
+            replay.next += 1;
+        }
+        Ok(replay)
+    }
+
+    fn read(&mut self, folder: &Path, number: u64) -> io::Result<()> {
+        let mut lines = Lines::open(&segment_path(folder, number))?;
+        let (mut pending, mut segment) = (BTreeSet::new(), Scanned::default());
+        while let Some(line) = lines.read()? {
+            segment.size.bytes += len_of(line) + 1;
+            let Some((_, event)) = decode::<Outline>(line) else {
+                segment.is_damaged = true;
+                self.damaged_bytes += len_of(line) + 1;
+                self.trailing_damaged += 1;
+                continue;
+            };
+            match &event {
+                Event::Finished(batch, _) | Event::Ingested(batch, _) => {
+                    pending.insert(*batch);
+                }
+                Event::Recorded(batches) => {
+                    let batches = batches.iter().filter(|batch| pending.remove(*batch));
+                    segment.recorded.extend(batches);
+                }
+                _ => {}
+            }
+            self.apply(event);
+        }
+        (segment.number, segment.size.batches) = (number, pending.len());
+        self.segments.push(segment);
+        Ok(())
+    }
+
+    fn apply(&mut self, event: Outline) {
+        match event {
+            Event::Header(name, next) => {
+                // An earlier release, run on this folder, has started a numbering of its own.
+                if self.name.as_ref().is_some_and(|known| *known != name) {
+                    (self.next, self.open) = (next, BTreeMap::new());
+                }
+                self.advance(next, next);
+                self.name = Some(name);
+            }
+            Event::Started(call, fields) => {
+                self.advance(call, call.saturating_add(1));
+                self.open.insert(call, fields);
+            }
+            Event::Finished(call, _) => {
+                self.advance(call, call.saturating_add(1));
+                self.open.remove(&call);
+            }
+            Event::Recorded(calls) => {
+                for call in calls.into_iter().filter(|call| *call < FIRST_INGEST_NUMBER) {
+                    self.next = self.next.max(call + 1);
+                    self.open.remove(&call);
+                }
+            }
+            Event::Ingested(..) | Event::Spooled(..) => {}
+        }
+    }
+
+    /// Moves on to the number `next`, and opens a placeholder for each unseen number below `seen`.
+    /// Numbers are assigned in order, so such a number was on a damaged line.
+    fn advance(&mut self, seen: u64, next: u64) {
+        if seen.saturating_sub(self.next) <= self.damaged_bytes / MIN_LINE_LEN {
+            let skipped = (self.next..seen).map(|call| (call, UNKNOWN.to_owned()));
+            self.open.extend(skipped);
+        }
+        if seen >= self.next {
+            self.trailing_damaged = 0;
+        }
+        self.next = self.next.max(next);
+    }
+}

@@ -1,0 +1,105 @@
+//! Sends the records of one file to the ledger, holding one round of them in memory.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+use crate::dead_letter::DeadLetter;
+use crate::file::{Event, Lines, decode};
+use crate::record::{Origin, PendingBatch};
+use crate::sender::{ROUND_RECORDS, Sender};
+
+/// A round ends once it has this many stored bytes.
+const ROUND_BYTES: usize = 4 << 20;
+
+/// The result of an attempt to send a file.
+#[derive(Default)]
+pub(crate) struct Attempt {
+    /// The numbers whose records are now in the ledger.
+    pub(crate) recorded: BTreeSet<u64>,
+    /// True if the file has damaged lines, which compacting or removing it would destroy.
+    pub(crate) is_damaged: bool,
+    /// The reason why the other records are still pending.
+    pub(crate) error: Option<String>,
+}
+
+impl Attempt {
+    /// Whether the file has lines that must not be read again.
+    pub(crate) fn needs_compaction(&self) -> bool {
+        self.is_damaged || !self.recorded.is_empty()
+    }
+}
+
+/// Sends a file's records in order, and passes each dead letter to `rejected`. `is_in_sync` means
+/// that none of them was sent before.
+pub(crate) async fn send(
+    path: &Path,
+    sender: &mut Sender,
+    is_in_sync: bool,
+    mut rejected: impl FnMut(DeadLetter),
+) -> io::Result<Attempt> {
+    let (mut lines, mut attempt) = (Lines::open(path)?, Attempt::default());
+    loop {
+        let batches = read_round(&mut lines, &mut attempt.is_damaged)?;
+        if batches.is_empty() {
+            return Ok(attempt);
+        }
+        let round = sender.send(&batches, is_in_sync).await;
+        round.dead_letters.into_iter().for_each(&mut rejected);
+        attempt.recorded.extend(round.recorded);
+        if round.error.is_some() {
+            attempt.error = round.error;
+            if attempt.needs_compaction() {
+                attempt.is_damaged |= has_damage(&mut lines)?;
+            }
+            return Ok(attempt);
+        }
+    }
+}
+
+/// Returns whether any of the remaining lines is damaged.
+fn has_damage(lines: &mut Lines) -> io::Result<bool> {
+    while let Some(line) = lines.read()? {
+        if decode::<Event>(line).is_none() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+pub(crate) fn read_round(
+    lines: &mut Lines,
+    is_damaged: &mut bool,
+) -> io::Result<Vec<PendingBatch>> {
+    let (mut batches, mut count, mut bytes) = (Vec::new(), 0, 0);
+    while count < ROUND_RECORDS && bytes < ROUND_BYTES {
+        let Some(line) = lines.read()? else { break };
+        let Some((since, event)) = decode::<Event>(line) else {
+            *is_damaged = true;
+            continue;
+        };
+        let (number, origin, schema, records) = match event {
+            Event::Finished(number, records) => (number, Origin::Call, None, records),
+            Event::Ingested(number, records) => (number, Origin::Redelivered, None, records),
+            Event::Spooled(number, spooled) => {
+                let origin = if spooled.deduplicate {
+                    Origin::Redelivered
+                } else {
+                    Origin::Program
+                };
+                (number, origin, Some(spooled.schema), vec![spooled.record])
+            }
+            Event::Header(..) | Event::Started(..) | Event::Recorded(_) => continue,
+        };
+        count += records.len();
+        bytes += line.len();
+        batches.push(PendingBatch {
+            number,
+            origin,
+            since,
+            schema,
+            records,
+        });
+    }
+    Ok(batches)
+}
