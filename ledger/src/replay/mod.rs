@@ -32,14 +32,15 @@ use candor_verify::verify::lifecycle::chain_broken;
 use candor_verify::verify::{Fault, Finding, NoteReport, quoted};
 
 mod end;
+mod extra;
 mod hashes;
-mod lookup;
 mod outside;
 mod parse;
 mod state;
 mod trust;
 
 pub use end::LedgerReport;
+use extra::ExtraCheck;
 use outside::{Authority, KnownRoot, Outside};
 pub use parse::{Mode, ReadEntry, RecordText};
 use parse::{Parsed, Read};
@@ -85,6 +86,7 @@ pub struct Replay<'p> {
     /// The entry at which the audit stopped, if it did.
     stopped: Option<Seq>,
     watcher: Option<Watcher<'p>>,
+    extra_check: Option<ExtraCheck<'p>>,
 }
 
 /// A callback that receives the replayed entries.
@@ -150,6 +152,7 @@ impl<'p> Replay<'p> {
             caveats: Vec::new(),
             stopped: None,
             watcher: None,
+            extra_check: None,
         };
         for pin in policy.pins() {
             let tree = Head::new(&pin.origin, pin.size, pin.root);
@@ -167,6 +170,11 @@ impl<'p> Replay<'p> {
             writes: true,
         });
         self
+    }
+
+    /// Passes each valid entry to `check`, and reports its findings. The audit goes on after them.
+    pub fn check_each(&mut self, check: impl FnMut(&ReadEntry) -> Option<Finding> + 'p) {
+        self.extra_check = Some(ExtraCheck(Box::new(check)));
     }
 
     /// Like [`Replay::watched`], but skips most lookups, which make up most of a ledger and are
@@ -315,10 +323,13 @@ impl<'p> Replay<'p> {
             return false;
         }
         match self.apply_entry(read) {
-            Ok(read) => {
-                self.tree.push_with(read.leaf, completed);
-                self.head = read.head;
-                self.observe(read);
+            Ok(applied) => {
+                self.tree.push_with(applied.leaf, completed);
+                self.head = applied.head;
+                self.observe(applied);
+                if let Some(ExtraCheck(check)) = &mut self.extra_check {
+                    self.findings.extend(check(read));
+                }
                 true
             }
             Err(finding) => {

@@ -6,12 +6,16 @@ use std::collections::BTreeMap;
 use candor_ledger::canonical::Object;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, RecordAdd, RulesChange, Subject, reserved};
-use candor_ledger::ids::Seq;
-use candor_ledger::index::{Leaf, Name, Run, Slice, names};
+use candor_ledger::head::Head;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::index::{IndexEntry, IndexEvidence, Leaf, Name, Run, RunProof, Slice, names};
+use candor_ledger::outside::LinkedHead;
+use candor_ledger::policy::Policy;
 use candor_ledger::rules::{AddRecord, Operation, RULES_V2, Request};
-use candor_ledger::tree::{Frontier, MemoryNodes, consistency_path};
+use candor_ledger::signing::{HeadKey, WitnessKey};
+use candor_ledger::tree::{Frontier, MemoryNodes, consistency_path, inclusion_path, root_at};
 
-use crate::sample::{Sample, TENANT, request_id};
+use crate::sample::{ORIGIN, Sample, TENANT, bytes_from, request_id};
 
 /// Creates a ledger whose rules allow records.
 pub(crate) fn ledger(seed: &str) -> Sample {
@@ -131,16 +135,10 @@ impl PlainRun {
     /// Returns the positions of a name's leaves with their neighbours.
     pub(crate) fn span(&self, name: &Name) -> (usize, usize) {
         let bounds = Leaf::bounds(TENANT, name, &(Seq(0)..=self.to));
-        let first = self
-            .leaves
-            .iter()
-            .take_while(|it| *it < bounds.start())
-            .count();
-        let after = self
-            .leaves
-            .iter()
-            .take_while(|it| *it <= bounds.end())
-            .count();
+        // Searching from the end passes over a leaf that a liar has moved to the front.
+        let count = |last: Option<usize>| last.map_or(0, |last| last + 1);
+        let first = count(self.leaves.iter().rposition(|it| it < bounds.start()));
+        let after = count(self.leaves.iter().rposition(|it| it <= bounds.end()));
         (first.saturating_sub(1), self.leaves.len().min(after + 1))
     }
 
@@ -151,4 +149,117 @@ impl PlainRun {
             .for_each(|leaf| tree.push(leaf.hash()));
         tree
     }
+}
+
+/// A ledger with two runs. Ann has one record in the first and three in the second.
+pub(crate) struct Indexed {
+    pub(crate) sample: Sample,
+    pub(crate) runs: Vec<(Seq, PlainRun)>,
+    pub(crate) of_ann: Vec<Seq>,
+}
+
+impl Indexed {
+    pub(crate) fn honest() -> Self {
+        Self::with(|_| ())
+    }
+
+    /// Lets the operator change the second run before it is recorded.
+    pub(crate) fn with(falsify: impl FnOnce(&mut PlainRun)) -> Self {
+        let (sample, runs, of_ann) = (ledger("index"), Vec::new(), Vec::new());
+        let mut ledger = Self {
+            sample,
+            runs,
+            of_ann,
+        };
+        ledger.add_round();
+        ledger.index(|_| ());
+        (0..3).for_each(|_| ledger.add_round());
+        ledger.index(falsify);
+        ledger
+    }
+
+    fn add_round(&mut self) {
+        decide(&mut self.sample, "bob");
+        self.of_ann.push(decide(&mut self.sample, "ann"));
+        decide_for(&mut self.sample, "other", &pseudonym("ann"));
+        let stranger = format!("stranger-{}", self.of_ann.len());
+        decide(&mut self.sample, &stranger);
+    }
+
+    /// Records a run of all entries since the last one.
+    pub(crate) fn index(&mut self, falsify: impl FnOnce(&mut PlainRun)) {
+        self.sample.seal();
+        let from = self.runs.last().map_or(0, |(_, run)| run.to.0 + 1);
+        let mut run = PlainRun::of(&self.sample, Seq(from));
+        falsify(&mut run);
+        let fields = run.run(&self.sample).to_record();
+        self.runs.push((record_run(&mut self.sample, fields), run));
+        self.sample.seal();
+    }
+
+    /// Returns a policy with a witness and a checker, named `witness` and `checker`.
+    pub(crate) fn policy(&self) -> Policy {
+        let line = |name| format!("{name} {name} {}\n", witness_key(name).verifier_key());
+        let lines = line("witness") + &line("checker");
+        self.sample.policy().with_lines(&lines).unwrap()
+    }
+
+    pub(crate) fn head(&self, signer: &str, size: u64) -> LinkedHead {
+        let (nodes, size) = (&self.sample.nodes, TreeSize(size));
+        let head = Head::new(ORIGIN, size, root_at(nodes, size).unwrap());
+        let key = HeadKey::generate(ORIGIN, &mut bytes_from("head")).unwrap();
+        let mut note = key.sign(&head).unwrap();
+        let cosignature = witness_key(signer).cosign(&note.text, 1_800_000_000);
+        note.signatures.push(cosignature.unwrap());
+        let path = consistency_path(nodes, size, self.sample.sealed()).unwrap();
+        LinkedHead::new(note.encode(), path)
+    }
+
+    /// Adds the checker's head.
+    pub(crate) fn checked(&self, mut file: IndexEvidence) -> IndexEvidence {
+        file.outside.heads = vec![self.head("checker", self.sample.sealed().0)];
+        file
+    }
+
+    /// Returns the file that follows from the recorded runs, without a head.
+    pub(crate) fn file(&self, names: &[Name]) -> IndexEvidence {
+        let note = self.sample.notes[&self.sample.sealed().0].clone();
+        let mut file = IndexEvidence::new(ORIGIN, TENANT, names.to_vec(), note);
+        let mut shown = Vec::new();
+        for (record, run) in &self.runs {
+            let slices = file.names.iter().map(|name| run.slice_for(name)).collect();
+            file.runs.push(RunProof::new(*record, slices));
+            file.to = run.to;
+            for name in names.iter().filter(|name| !name.is_wildcard()) {
+                let bounds = Leaf::bounds(TENANT, name, &(Seq(0)..=run.to));
+                let (start, end) = run.span(name);
+                let listed = run.leaves[start..end]
+                    .iter()
+                    .filter(|it| bounds.contains(it));
+                shown.extend(listed.map(|leaf| leaf.seq()));
+            }
+            shown.push(*record);
+        }
+        self.show(&mut file, &shown);
+        file
+    }
+
+    /// Adds entries to a file.
+    pub(crate) fn show(&self, file: &mut IndexEvidence, seqs: &[Seq]) {
+        for seq in seqs {
+            let line = self.sample.lines[usize::try_from(seq.0).unwrap()].clone();
+            let path = inclusion_path(&self.sample.nodes, *seq, self.sample.sealed()).unwrap();
+            file.entries.push(IndexEntry::new(
+                *seq,
+                String::from_utf8(line).unwrap(),
+                path,
+            ));
+        }
+        file.entries.sort_by_key(|entry| entry.index);
+        file.entries.dedup();
+    }
+}
+
+fn witness_key(name: &str) -> WitnessKey {
+    WitnessKey::generate(name, &mut bytes_from(name)).unwrap()
 }

@@ -53,7 +53,7 @@ def names_of(entry: Json) -> list[tuple[str, str]]:
         if trace := fields.get("trace_id"):
             found.add(("trace", trace))
 
-    if entry["tenant"] in ("", "_anchor"):
+    if entry["tenant"] in ("", "_anchor", "_cluster"):
         return []
     kind, _, rest = entry["subject"].partition(":")
     if kind == "decision":
@@ -234,6 +234,7 @@ def main() -> None:
     ledger.record("other", "decision:a%2Fb", "decision", fields | {"person": keyed})
     ledger.record("acme", "decision:odd", "decision", {"model": "a b", "person": 7})
     ledger.record("acme", "model:org%2Fllm/2", "model", {"model": "org/llm"})
+    ledger.record("_cluster", "decision:trail", "cluster_event", {"event": "ledger_read"})
     runs.append(ledger.run(1))
     fields = {
         "fingerprint": result,

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod disk;
+mod lies;
 mod vectors;
 
 #[path = "../../common/indexed.rs"]

@@ -23,7 +23,7 @@ use crate::format::text::base64;
 use crate::tree::NodeHash;
 
 mod proofs;
-mod read;
+pub(super) mod read;
 
 pub use proofs::{
     EvidenceFile, HEADS_MAX, LINKS_MAX, Link, LinkedHead, LinkedTimestamp, OutsideProofs,

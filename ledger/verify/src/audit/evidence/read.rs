@@ -17,7 +17,7 @@ pub(super) fn json(bytes: &[u8]) -> Result<Value, EvidenceError> {
 }
 
 /// Returns a file's format, which must be one of `formats`, and its other members.
-pub(super) fn open(
+pub(crate) fn open(
     bytes: &[u8],
     formats: &[&'static str],
 ) -> Result<(&'static str, ObjectReader), EvidenceError> {
@@ -175,11 +175,11 @@ fn value(at: &str, item: Value) -> Result<EvidenceValue, EvidenceError> {
     Ok(EvidenceValue { output_hash, bytes })
 }
 
-pub(super) fn bytes(at: &str, item: Value) -> Result<Vec<u8>, EvidenceError> {
+pub(crate) fn bytes(at: &str, item: Value) -> Result<Vec<u8>, EvidenceError> {
     parse_base64(&as_text(item, at)?).ok_or_else(|| field(at, NOT_BASE64))
 }
 
-pub(super) fn hash(at: &str, item: Value) -> Result<NodeHash, EvidenceError> {
+pub(crate) fn hash(at: &str, item: Value) -> Result<NodeHash, EvidenceError> {
     let hash = bytes(at, item)?
         .try_into()
         .map_err(|_| field(at, "expected 32 bytes"))?;
@@ -234,7 +234,7 @@ fn claim(position: usize, item: Value) -> Result<Claim, EvidenceError> {
 }
 
 /// An object whose keys are consumed one by one. A leftover key is an error.
-pub(super) struct ObjectReader {
+pub(crate) struct ObjectReader {
     at: String,
     members: Object,
 }
@@ -244,24 +244,24 @@ impl ObjectReader {
         Self { at, members }
     }
 
-    pub(super) fn object(item: Value, at: &str) -> Result<Self, EvidenceError> {
+    pub(crate) fn object(item: Value, at: &str) -> Result<Self, EvidenceError> {
         match item {
             Value::Object(members) => Ok(Self::of(members, at.to_owned())),
             other => Err(wrong_kind(at, "an object", &other)),
         }
     }
 
-    pub(super) fn take(&mut self, key: &str) -> Result<Value, EvidenceError> {
+    pub(crate) fn take(&mut self, key: &str) -> Result<Value, EvidenceError> {
         let missing = || field(&self.at, &format!("the key `{key}` is missing"));
         self.members.remove(key).ok_or_else(missing)
     }
 
-    pub(super) fn text(&mut self, key: &str) -> Result<String, EvidenceError> {
+    pub(crate) fn text(&mut self, key: &str) -> Result<String, EvidenceError> {
         let at = self.path(key);
         as_text(self.take(key)?, &at)
     }
 
-    pub(super) fn number(&mut self, key: &str) -> Result<u64, EvidenceError> {
+    pub(crate) fn number(&mut self, key: &str) -> Result<u64, EvidenceError> {
         let value = self.take(key)?;
         let want = "a non-negative integer";
         value
@@ -269,7 +269,7 @@ impl ObjectReader {
             .ok_or_else(|| wrong_kind(&self.path(key), want, &value))
     }
 
-    pub(super) fn list<T>(
+    pub(crate) fn list<T>(
         &mut self,
         key: &str,
         len_max: usize,
@@ -287,7 +287,7 @@ impl ObjectReader {
             .collect()
     }
 
-    pub(super) fn end(self) -> Result<(), EvidenceError> {
+    pub(crate) fn end(self) -> Result<(), EvidenceError> {
         match self.members.iter().next() {
             None => Ok(()),
             Some((key, _)) => Err(field(&self.at, &format!("the key `{key}` is unknown"))),

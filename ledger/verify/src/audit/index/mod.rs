@@ -5,12 +5,20 @@
 //! name's leaves between their neighbours.
 //!
 //! The operator makes the runs, so they count only once somebody else has recomputed them from all
-//! entries: a checker in the policy, or the auditor's own replay.
+//! entries: a checker in the policy, or the auditor's own replay. Start with
+//! [`verify_index_evidence`].
 
+mod file;
 mod leaf;
+mod listing;
 mod name;
 mod run;
+mod verdict;
 
+pub use file::{
+    INDEX_FORMAT, IndexEntry, IndexEvidence, MATCHES_MAX, NAMES_MAX, is_index_evidence,
+};
 pub use leaf::{Group, LEAF_LEN, Leaf};
 pub use name::{By, Name, is_indexed, names};
 pub use run::{MalformedRun, RUN_SCHEMA, Run, RunProof, Slice, SliceError};
+pub use verdict::{ExpectedIndex, IndexReport, verify_index_evidence};

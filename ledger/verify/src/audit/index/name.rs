@@ -10,6 +10,9 @@ use crate::format::fingerprint::{Fingerprint, FingerprintFields, name_problem};
 /// The tag of a pseudonym that was made with a tenant key.
 const KEYED_TAG: &str = "hmac-sha3-256:";
 
+/// The tenant of the records in which nodes log access to the cluster.
+const TRAIL_TENANT: &str = "_cluster";
+
 /// Stands for all keyed pseudonyms. It lacks [`KEYED_TAG`], so no entry has it.
 const ANY: &str = "*";
 
@@ -156,10 +159,10 @@ impl fmt::Display for Name {
     }
 }
 
-/// Returns whether a tenant's entries are indexed. Leaving out those of the log and of the anchor
-/// lets an idle ledger stay idle.
+/// Returns whether a tenant's entries are indexed. Indexing itself adds entries of the log, the
+/// anchor and the access trail, so leaving those out lets an idle ledger stay idle.
 pub fn is_indexed(tenant: &str) -> bool {
-    !tenant.is_empty() && tenant != reserved::TENANT
+    !["", reserved::TENANT, TRAIL_TENANT].contains(&tenant)
 }
 
 /// Returns the names of an entry, in ascending order and each once.

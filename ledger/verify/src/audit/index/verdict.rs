@@ -1,0 +1,355 @@
+//! The verdict on index evidence.
+
+use super::file::IndexEvidence;
+use super::listing::Listing;
+use super::name::{By, Name};
+use crate::audit::outside::{AuditOptions, OutsideReport};
+use crate::audit::verify::outside::for_outcome;
+use crate::audit::verify::{
+    Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Report, Tests, Verdict,
+    mismatches, quoted, verify_checkpoint,
+};
+use crate::format::escape::escaped;
+use crate::format::ids::{Seq, TreeSize};
+use crate::format::time::Micros;
+use crate::tree::NodeHash;
+use crate::trust::checkpoint::Checkpoint;
+use crate::trust::note::Note;
+use crate::trust::policy::Policy;
+
+const OPERATORS_WORD: &str = "completeness is the operator's word: no checker in the policy has \
+     cosigned this index, and you have not replayed the ledger";
+
+/// The question that the auditor asked. A file that answers another one is rejected.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExpectedIndex {
+    /// The log's name.
+    pub origin: Option<String>,
+    /// The tenant.
+    pub tenant: Option<String>,
+    /// Names that the file must account for. Unless this is empty, the verdict is about these only.
+    pub names: Vec<Name>,
+    /// Whether to accept a file about a part of the indexed entries.
+    pub allow_partial: bool,
+    /// A time up to which the file must account for all entries.
+    pub until: Option<Micros>,
+    /// The size and root of a ledger that the auditor has replayed, recomputing every run. They
+    /// count if they are those of the file's checkpoint.
+    pub replayed: Option<(TreeSize, NodeHash)>,
+    /// The findings of that replay, which count against the file.
+    pub replay_findings: Vec<Finding>,
+}
+
+/// The result of verifying index evidence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IndexReport {
+    /// The outcome, tests, findings and caveats. It has no claims.
+    pub report: Report,
+    /// The outside evidence for the checkpoint.
+    pub outside: OutsideReport,
+    /// What the file says, in words. `report.tests.complete` judges it.
+    pub statement: String,
+    /// Who recomputed the index; empty if only the operator vouches for it.
+    pub recomputed_by: Vec<String>,
+    /// The names that the verdict is about.
+    pub names: Vec<Name>,
+    /// The entries under these names; `None` if the file's proofs do not hold.
+    pub matches: Option<Vec<Seq>>,
+    /// Erasures of their contents that the file shows. There may be others.
+    pub erasures: Vec<Seq>,
+    /// The first entry accounted for.
+    pub from: Seq,
+    /// The last entry accounted for.
+    pub to: Seq,
+    /// The time of that entry, if a run ends there.
+    pub until: Option<Micros>,
+}
+
+impl IndexReport {
+    /// Returns the first lines of the verdict: the statement, and who vouches for it.
+    pub fn summary(&self) -> Vec<String> {
+        let complete = &self.report.tests.complete;
+        let first = format!("{}: {}", complete.verdict.in_words(), self.statement);
+        std::iter::once(first)
+            .chain(complete.reasons.clone())
+            .collect()
+    }
+}
+
+/// Verifies that a file shows all entries under its names.
+///
+/// INV-10: completeness is proved only if there is no finding, and an index that nobody outside the
+/// operator has recomputed is one.
+pub fn verify_index_evidence(
+    file: &IndexEvidence,
+    policy: &Policy,
+    expected: &ExpectedIndex,
+    options: &AuditOptions,
+) -> IndexReport {
+    let last = file
+        .entries
+        .last()
+        .and_then(|last| last.index.size_including());
+    let needed = last.unwrap_or(TreeSize(1));
+    let (note, changes) = (file.note.as_bytes(), &file.changes);
+    let signed = verify_checkpoint(note, changes, &file.outside, needed, policy, options);
+    let mut findings = signed.findings;
+    let listing = list(file).map_err(|finding| findings.push(*finding)).ok();
+    findings.extend_from_slice(&expected.replay_findings);
+    let until = listing.as_ref().and_then(|listing| listing.until);
+    findings.extend(unmet_expectations(file, expected, listing.as_ref()));
+    let recomputed_by = signed.checkpoint.map_or_else(Vec::new, |checkpoint| {
+        recomputers(
+            file,
+            &signed.outside,
+            expected.replayed == Some((checkpoint.size, checkpoint.root)),
+        )
+    });
+    if findings.is_empty() && recomputed_by.is_empty() {
+        let code = "index-not-recomputed";
+        findings.push(Finding::new(
+            Fault::PolicyNotMet,
+            code,
+            "the index",
+            OPERATORS_WORD,
+        ));
+    }
+
+    let is_asked = |name: &&Name| expected.names.contains(name);
+    let has_all = file.names.iter().filter(is_asked).count() > 0
+        && expected.names.iter().all(|name| file.names.contains(name));
+    let names: Vec<Name> = file
+        .names
+        .iter()
+        .filter(|name| !has_all || is_asked(name))
+        .cloned()
+        .collect();
+    let matches = listing.as_ref().map(|listing| listing.matches(&names));
+    let erasures = listing
+        .zip(matches.as_ref())
+        .map(|(it, matches)| it.erasures(&file.tenant, matches));
+    let outcome = Outcome::of(&findings);
+    let report = Report {
+        outcome,
+        origin: file.origin.clone(),
+        tenant: file.tenant.clone(),
+        subject: describe(&names),
+        size: signed.note.size.unwrap_or(TreeSize(0)),
+        claims: Vec::new(),
+        tests: tests(&signed.note, &findings, &recomputed_by),
+        notes: vec![signed.note],
+        findings,
+        caveats: [
+            caveats(file, &names, expected),
+            signed.outside.caveats.clone(),
+        ]
+        .concat(),
+    };
+    IndexReport {
+        report,
+        outside: for_outcome(signed.outside, outcome),
+        statement: statement(file, &names, matches.as_deref(), until),
+        recomputed_by: recomputed_by
+            .into_iter()
+            .filter(|_| outcome != Outcome::Tampered)
+            .collect(),
+        names,
+        matches,
+        erasures: erasures.unwrap_or_default(),
+        from: file.from,
+        to: file.to,
+        until,
+    }
+}
+
+/// Checks the proofs even under a checkpoint that the policy rejects, so that tampering is named.
+fn list(file: &IndexEvidence) -> Result<Listing, Box<Finding>> {
+    let unreadable = |code, problem: String| {
+        Finding::new(
+            Fault::NotUnderstood,
+            code,
+            "the file",
+            escaped(&problem).to_string(),
+        )
+    };
+    file.check_form()
+        .map_err(|error| unreadable("not-readable", error.to_string()))?;
+    let note = Note::parse(file.note.as_bytes()).ok();
+    let checkpoint = note
+        .and_then(|note| Checkpoint::parse(&note.text).ok())
+        .ok_or_else(|| {
+            unreadable(
+                "checkpoint-not-readable",
+                "no proof can be checked without a checkpoint".into(),
+            )
+        })?;
+    if checkpoint.origin != file.origin {
+        let problem = "the checkpoint belongs to a different log than the file states";
+        let finding = Finding::new(Fault::Tampered, "note-foreign", "checkpoint", problem);
+        return Err(Box::new(
+            finding.diff(quoted(&file.origin), quoted(&checkpoint.origin)),
+        ));
+    }
+    Listing::check(file, &checkpoint)
+}
+
+fn unmet_expectations(
+    file: &IndexEvidence,
+    expected: &ExpectedIndex,
+    listing: Option<&Listing>,
+) -> Vec<Finding> {
+    let origin = ("origin", "other-origin", &expected.origin, &file.origin);
+    let tenant = ("tenant", "other-tenant", &expected.tenant, &file.tenant);
+    let mut findings = mismatches("evidence about", [origin, tenant]);
+    let other =
+        |code, place, problem: &str| Finding::new(Fault::OtherQuestion, code, place, problem);
+    let mut missing = expected
+        .names
+        .iter()
+        .filter(|name| !file.names.contains(name));
+    if let Some(name) = missing.clone().find(|name| !name.is_wildcard()) {
+        let problem = "this is evidence about a different name than requested";
+        findings.push(other("other-name", "names", problem).diff(name, describe(&file.names)));
+    } else if missing.next().is_some() {
+        let problem = "the person may also have a keyed pseudonym, and nothing shows which it is: \
+             supply the tenant key, or that pseudonym from a source that you trust";
+        findings.push(other("keyed-pseudonym-unknown", "names", problem));
+    }
+    let Some(listing) = listing else {
+        return findings;
+    };
+    if !expected.allow_partial && (file.from > Seq(0) || listing.until.is_none()) {
+        let problem = format!(
+            "the file accounts only for entries {} to {}",
+            file.from, file.to
+        );
+        findings.push(other("range-not-covered", "range", &problem));
+    }
+    // Later entries can have the same time as the last one covered.
+    if let Some(required) = expected.until.filter(|time| listing.until <= Some(*time)) {
+        let found = listing
+            .until
+            .map_or("no time".to_owned(), |time| time.to_string());
+        let finding = other("range-not-covered", "range", "the index ends too early");
+        findings.push(finding.diff(format_args!("a time after {required}"), found));
+    }
+    findings
+}
+
+/// A checker vouches for the index records below the size of its head.
+fn recomputers(file: &IndexEvidence, outside: &OutsideReport, is_replayed: bool) -> Vec<String> {
+    let covers_runs = |size: TreeSize| file.runs.iter().all(|run| size.covers(run.record));
+    let checkers = outside
+        .checkers
+        .iter()
+        .filter(|checker| covers_runs(checker.size));
+    let checkers = checkers.map(|checker| format!("the checker {}", escaped(&checker.name)));
+    checkers
+        .chain(is_replayed.then(|| "your own replay of the ledger".to_owned()))
+        .collect()
+}
+
+fn tests(note: &NoteReport, findings: &[Finding], recomputed_by: &[String]) -> Tests {
+    let severe = Judgement::of_most_severe(findings);
+    let tamper_evident = severe
+        .clone()
+        .unwrap_or_else(|| match note.judgement.verdict {
+            Verdict::Proved => Judgement::new(
+                Verdict::Proved,
+                "every entry shown is unchanged and at its committed position",
+            ),
+            _ => Judgement::new(
+                Verdict::NotProved,
+                "the policy does not accept the checkpoint",
+            ),
+        });
+    let complete = severe.unwrap_or_else(|| {
+        let recomputed = match recomputed_by {
+            [] => OPERATORS_WORD.to_owned(),
+            names => format!("the index was recomputed by {}", names.join(" and ")),
+        };
+        let verdict = if findings.is_empty() {
+            Verdict::Proved
+        } else {
+            Verdict::NotProved
+        };
+        let others = findings
+            .iter()
+            .filter(|finding| finding.problem != OPERATORS_WORD);
+        let reasons = others
+            .map(ToString::to_string)
+            .chain([recomputed])
+            .collect();
+        Judgement { verdict, reasons }
+    });
+    Tests {
+        tamper_evident,
+        independently_verifiable: note.judgement.clone(),
+        complete,
+    }
+}
+
+fn describe(names: &[Name]) -> String {
+    let names = names.iter().filter(|name| !name.is_wildcard());
+    names
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(" or ")
+}
+
+fn statement(
+    file: &IndexEvidence,
+    names: &[Name],
+    matches: Option<&[Seq]>,
+    until: Option<Micros>,
+) -> String {
+    let count = match matches.map(<[Seq]>::len) {
+        None => "only the entries shown".to_owned(),
+        Some(0) => "no entry".to_owned(),
+        Some(1) => "exactly 1 entry".to_owned(),
+        Some(count) => format!("exactly {count} entries"),
+    };
+    let (tenant, names, from, to) = (quoted(&file.tenant), describe(names), file.from, file.to);
+    let time = until.map_or(String::new(), |time| format!(", up to {time}"));
+    format!("tenant {tenant} has {count} under {names} among entries {from} to {to}{time}")
+}
+
+fn caveats(file: &IndexEvidence, names: &[Name], expected: &ExpectedIndex) -> Vec<String> {
+    let has = |by| {
+        names
+            .iter()
+            .any(|name| name.by() == by && !name.is_wildcard())
+    };
+    let is_keyless = file.names.iter().any(Name::is_wildcard);
+    let caveats = [
+        (
+            true,
+            "`all` means all that was recorded under this name in this range: not what went unrecorded, was recorded under another name or tenant, or came later",
+        ),
+        (
+            expected.names.is_empty(),
+            "the file chose the name, and nothing compared it with the one that you meant",
+        ),
+        (
+            expected.tenant.is_none(),
+            "the file chose the tenant, and nothing compared it with the one that you meant",
+        ),
+        (
+            has(By::KeyedPerson),
+            "a keyed pseudonym stands for a person only under one tenant key; entries made with another key are not covered",
+        ),
+        (
+            has(By::KeyedPerson) && !has(By::Person),
+            "entries made without the tenant key are not covered",
+        ),
+        (
+            has(By::Person) && !has(By::KeyedPerson) && !is_keyless,
+            "entries made with a tenant key are not covered",
+        ),
+        (true, NOT_AUDITED),
+    ];
+    let applying = caveats.into_iter().filter(|(applies, _)| *applies);
+    applying.map(|(_, caveat)| caveat.to_owned()).collect()
+}
