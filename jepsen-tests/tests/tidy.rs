@@ -81,6 +81,7 @@ const DIRECTION: [(&str, &[&str]); 19] = [
     (
         "candor-audit",
         &[
+            "candor-index",
             "candor-ledger",
             "candor-client",
             "candor-records",

@@ -7,6 +7,8 @@ use candor_ledger::export::check::Bound;
 use candor_ledger::signature::Algorithm;
 use clap::{Subcommand, ValueEnum};
 
+use crate::index::args::IndexArgs;
+
 /// The format of a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
@@ -68,6 +70,9 @@ pub struct VerifyArgs {
     /// Require a property in addition to the file's own claims.
     #[arg(long, value_enum)]
     pub(crate) require: Option<Requirement>,
+
+    #[command(flatten)]
+    pub(crate) index: Box<IndexArgs>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -179,6 +184,11 @@ pub struct LedgerArgs {
     /// The verdict is the same. The audit is slower and needs more memory, but relies on less code.
     #[arg(long)]
     pub(crate) no_fast_path: bool,
+
+    /// Do not recompute the index behind proofs of completeness. That check takes time, and for a
+    /// large ledger up to 100 bytes of temporary files for each name of each entry.
+    #[arg(long)]
+    pub(crate) skip_index: bool,
 
     /// The CA certificate for an `https://` or `grpcs://` URL. Default: `$CANDOR_CA_FILE`.
     #[cfg(feature = "online")]

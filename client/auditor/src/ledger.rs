@@ -20,6 +20,7 @@ use crate::directory::{
     DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, tree_file,
 };
 use crate::entries::{Chunk, End, Entries, Next};
+use crate::index::recompute::Recomputation;
 use crate::outside;
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
@@ -58,15 +59,17 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
         replay.require_sealed_since(before_now(max_age));
         replay.require_sealed_until(before_now(Duration::ZERO).plus_millis(CLOCK_TOLERANCE_MS));
     }
+    let index = Recomputation::attach(&mut replay, args.skip_index);
     let mut records = Records::new(output);
     let ((report, outside), compared) = audit_source(args, replay, &mut records)?;
     read::print(&match output {
-        Output::Json => format!(
-            "{:#}\n",
-            report::ledger_json(&report, &outside, &trust, &records.to_json())
-        ),
+        Output::Json => {
+            let json = report::ledger_json(&report, &outside, &trust, &records.to_json());
+            format!("{:#}\n", index.add_to_json(json))
+        }
         Output::Text => {
-            report::ledger_text(&report, &outside, &trust, compared, &records.to_text())
+            let compared = index.add_to_text(compared);
+            report::ledger_text(&report, &outside, &trust, &compared, &records.to_text())
         }
     });
     Ok(report.outcome.exit_code())
@@ -82,7 +85,7 @@ fn before_now(age: Duration) -> Micros {
 }
 
 /// The reports on the ledger and on the outside evidence for it.
-type Reports = (LedgerReport, OutsideReport);
+pub(crate) type Reports = (LedgerReport, OutsideReport);
 
 /// The reports, and a description of what was verified.
 type AuditResult = Result<(Reports, &'static str), ReadError>;
@@ -91,7 +94,11 @@ type AuditResult = Result<(Reports, &'static str), ReadError>;
 const URL_SCHEMES: [&str; 4] = ["http://", "https://", "grpc://", "grpcs://"];
 
 #[cfg(not(feature = "online"))]
-fn audit_source(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> AuditResult {
+pub(crate) fn audit_source(
+    args: &LedgerArgs,
+    replay: Replay<'_>,
+    records: &mut Records,
+) -> AuditResult {
     let source = args.dir.to_string_lossy();
     if URL_SCHEMES.iter().any(|scheme| source.starts_with(scheme)) {
         let message = "cannot read from a URL: this program was built without the `online` feature";
@@ -101,7 +108,11 @@ fn audit_source(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) ->
 }
 
 #[cfg(feature = "online")]
-fn audit_source(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> AuditResult {
+pub(crate) fn audit_source(
+    args: &LedgerArgs,
+    replay: Replay<'_>,
+    records: &mut Records,
+) -> AuditResult {
     let source = args.dir.to_string_lossy();
     if !URL_SCHEMES.iter().any(|scheme| source.starts_with(scheme)) {
         return audit_directory(args, replay, records);

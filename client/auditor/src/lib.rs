@@ -6,11 +6,13 @@
 use std::process::ExitCode;
 
 mod args;
+mod complete;
 mod directory;
 mod entries;
 mod export;
 #[cfg(feature = "online")]
 mod grpc;
+mod index;
 mod ledger;
 mod outside;
 mod parallel;

@@ -3,10 +3,12 @@
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
 use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::index::is_index_evidence;
 use candor_ledger::verify::{ExpectedEvidence, verify_evidence_file};
 
 use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
+use crate::complete;
 use crate::outside;
 use crate::read::{self, ReadError};
 use crate::records::{Checked, Records};
@@ -16,6 +18,10 @@ use crate::trust::TrustSummary;
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let text = read::text(&args.evidence, EVIDENCE_LEN_MAX)?;
+    if is_index_evidence(text.as_bytes()) {
+        return complete::run(args, text.as_bytes(), (&policy, &trust), output);
+    }
+    args.index.require_unused(&args.evidence)?;
     let file = EvidenceFile::parse(text.as_bytes())
         .map_err(|error| ReadError::new(&args.evidence, error))?;
     let options = outside::options(&args.since)?;

@@ -1,0 +1,194 @@
+//! `candor-audit verify` on index evidence.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::entry::Entry;
+use candor_ledger::escape::escaped;
+use candor_ledger::index::{ExpectedIndex, IndexEvidence, IndexReport, verify_index_evidence};
+use candor_ledger::note::Note;
+use candor_ledger::policy::Policy;
+use candor_ledger::replay::Replay;
+use candor_ledger::verify::Outcome;
+use clap::{Args as _, FromArgMatches as _};
+use serde_json::{Value, json};
+
+use crate::args::{LedgerArgs, Output, VerifyArgs};
+use crate::index::recompute::Recomputation;
+use crate::read::{self, ReadError};
+use crate::records::{Checked, Records};
+use crate::report::{self, TextReport};
+use crate::trust::TrustSummary;
+use crate::{CommandResult, ledger, outside};
+
+/// The maximum number of entries in text output. JSON output is not limited.
+const LISTED_MAX: usize = 50;
+
+pub(crate) fn run(
+    args: &VerifyArgs,
+    bytes: &[u8],
+    (policy, trust): (&Policy, &TrustSummary),
+    output: Output,
+) -> CommandResult {
+    let file =
+        IndexEvidence::parse(bytes).map_err(|error| ReadError::new(&args.evidence, error))?;
+    let mut expected = args.index.expected(&file.tenant, args.subject.as_deref())?;
+    expected.origin.clone_from(&args.origin);
+    expected.tenant.clone_from(&args.tenant);
+    if let Some(source) = &args.index.replay {
+        replay(&ledger_args(args, source)?, &file, policy, &mut expected)?;
+    }
+    let report = verify_index_evidence(&file, policy, &expected, &outside::options(&args.since)?);
+
+    let (mut records, mut matches) = (Records::new(output), Vec::new());
+    let listed = report.matches.as_deref().unwrap_or_default();
+    for source in &file.entries {
+        let is_match = listed.binary_search(&source.index).is_ok();
+        if (is_match || report.erasures.binary_search(&source.index).is_ok())
+            && let Ok(entry) = Entry::parse(source.line.as_bytes())
+        {
+            if let Some(checked) = Checked::of(&entry) {
+                records.add(entry.seq, checked);
+            }
+            matches.extend(is_match.then_some(entry));
+        }
+    }
+    read::print(&match output {
+        Output::Json => format!("{:#}\n", to_json(&report, &matches, trust, &records)),
+        Output::Text => to_text(&report, &matches, trust, &records),
+    });
+    Ok(report.report.outcome.exit_code())
+}
+
+/// Returns the arguments of `candor-audit ledger SOURCE`, with its defaults.
+fn ledger_args(args: &VerifyArgs, source: &Path) -> Result<LedgerArgs, ReadError> {
+    let mut words: Vec<OsString> = vec!["ledger".into(), "--trust=-".into(), "--".into()];
+    words.push(source.into());
+    let matches =
+        LedgerArgs::augment_args(clap::Command::new("ledger")).try_get_matches_from(words);
+    let ledger = matches.and_then(|matches| LedgerArgs::from_arg_matches(&matches));
+    let mut ledger = ledger.map_err(|error| ReadError::new(source, error))?;
+    ledger.trust.policy.clone_from(&args.trust.policy);
+    #[cfg(feature = "online")]
+    {
+        ledger.ca.clone_from(&args.index.ca);
+        ledger.token_file.clone_from(&args.index.token_file);
+    }
+    Ok(ledger)
+}
+
+/// Replays a ledger that must contain the file's checkpoint, and notes the result in `expected`.
+fn replay(
+    source: &LedgerArgs,
+    file: &IndexEvidence,
+    policy: &Policy,
+    expected: &mut ExpectedIndex,
+) -> Result<(), ReadError> {
+    let note = Note::parse(file.note.as_bytes()).ok();
+    let Some(Checkpoint {
+        origin, size, root, ..
+    }) = note.and_then(|it| Checkpoint::parse(&it.text).ok())
+    else {
+        // The verdict on the file says why.
+        return Ok(());
+    };
+    // Witnesses are required for the file's checkpoint, not for whatever the ledger has after it.
+    let policy = policy.without_witnessed();
+    let is_pinned = policy
+        .pins()
+        .iter()
+        .any(|pin| (&pin.origin, pin.size, pin.root) == (&origin, size, root));
+    let policy = if is_pinned {
+        policy
+    } else {
+        let pinned = policy.with_lines(&format!("pin {origin} {size} {root}"));
+        pinned.map_err(|error| ReadError::new(&source.trust.policy, error))?
+    };
+    let mut replay = Replay::new(&policy);
+    Recomputation::attach(&mut replay, false);
+    let ((report, _), _) = ledger::audit_source(source, replay, &mut Records::new(Output::Text))?;
+    if report.outcome == Outcome::Proved && report.origin == Some(origin) && report.size >= size {
+        expected.replayed = Some((size, root));
+    }
+    expected.replay_findings = report.findings;
+    Ok(())
+}
+
+fn to_text(
+    index: &IndexReport,
+    matches: &[Entry],
+    trust: &TrustSummary,
+    records: &Records,
+) -> String {
+    let (mut page, report) = (TextReport::default(), &index.report);
+    page.judgement("answer", &index.statement, &report.tests.complete);
+    page.outside(&index.outside);
+    page.line("log", escaped(&report.origin));
+    page.trust(trust);
+    for note in &report.notes {
+        page.note(note);
+    }
+    if !matches.is_empty() {
+        page.gap();
+    }
+    for entry in matches.iter().take(LISTED_MAX) {
+        let subject = entry.subject.to_string();
+        let line = format!("{} {} {}", entry.time, entry.op(), escaped(&subject));
+        page.line(&format!("entry {}", entry.seq), line);
+    }
+    if matches.len() > LISTED_MAX {
+        let more = matches.len() - LISTED_MAX;
+        page.line(
+            "",
+            format_args!("and {more} more (use --output json to list all)"),
+        );
+    }
+    page.tests(&report.tests);
+    page.findings(&report.findings);
+    page.text.push_str(&records.to_text());
+    page.caveats(&report.caveats);
+    page.outcome(report.outcome);
+    page.text
+}
+
+fn to_json(
+    index: &IndexReport,
+    matches: &[Entry],
+    trust: &TrustSummary,
+    records: &Records,
+) -> Value {
+    let report = &index.report;
+    let names = index.names.iter();
+    let names = names.map(|name| json!({ "by": name.by().as_str(), "name": name.text() }));
+    let entry = |entry: &Entry| {
+        json!({
+            "seq": entry.seq.0,
+            "time": entry.time.to_string(),
+            "op": entry.op().as_str(),
+            "subject": entry.subject.to_string(),
+        })
+    };
+    json!({
+        "report": "candor.audit.index.v1",
+        "outcome": report.outcome.as_str(),
+        "exit_code": report.outcome.exit_code(),
+        "origin": report.origin,
+        "tenant": report.tenant,
+        "names": names.collect::<Vec<_>>(),
+        "statement": index.statement,
+        "recomputed_by": index.recomputed_by,
+        "from": index.from.0,
+        "to": index.to.0,
+        "until": index.until.map(|time| time.to_string()),
+        "size": report.size.0,
+        "matches": index.matches.as_ref().map(|_| matches.iter().map(entry).collect::<Vec<_>>()),
+        "trust": trust.to_json(),
+        "outside": report::outside_json(&index.outside),
+        "checkpoints": report.notes.iter().map(report::note_json).collect::<Vec<_>>(),
+        "tests": report::tests_json(&report.tests),
+        "records": records.to_json(),
+        "findings": report.findings.iter().map(report::finding_json).collect::<Vec<_>>(),
+        "caveats": report.caveats,
+    })
+}

@@ -1,0 +1,172 @@
+//! The flags with which an auditor says what index evidence must be about.
+
+use std::path::{Path, PathBuf};
+
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::Subject;
+use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::index::{By, ExpectedIndex, Name};
+use candor_ledger::time::Micros;
+use candor_records::privacy::{encode_name, pseudonym};
+
+use crate::read::ReadError;
+
+/// Options for a file from `candor record find --evidence`.
+#[derive(Debug, Default, PartialEq, Eq, clap::Args)]
+#[command(next_help_heading = "Complete answers (files from `candor record find --evidence`)")]
+pub(crate) struct IndexArgs {
+    /// Reject a file about any other person. If the tenant has used a tenant key, also pass
+    /// --pseudonym or that key.
+    #[arg(long, value_name = "ID")]
+    person: Option<String>,
+
+    /// Reject a file that does not cover this pseudonym, such as one from a receipt that you hold.
+    #[arg(long, value_name = "DIGEST", value_parser = parse_pseudonym)]
+    pseudonym: Option<TaggedDigest>,
+
+    /// The tenant key, to compute the keyed pseudonym of --person.
+    #[cfg(feature = "online")]
+    #[arg(long, value_name = "FILE", requires = "person")]
+    tenant_key: Option<PathBuf>,
+
+    /// Reject a file about any other decision.
+    #[arg(long, value_name = "ID")]
+    decision: Option<String>,
+
+    /// Reject a file about any other fingerprint.
+    #[arg(long, value_name = "DIGEST", value_parser = Fingerprint::parse)]
+    fingerprint: Option<Fingerprint>,
+
+    /// Reject a file about any other model.
+    #[arg(long, value_name = "NAME")]
+    model: Option<String>,
+
+    /// Reject a file about any other version of --model.
+    #[arg(long, value_name = "VERSION", requires = "model")]
+    model_version: Option<String>,
+
+    /// Reject a file about any other trace.
+    #[arg(long, value_name = "ID")]
+    trace: Option<String>,
+
+    /// Reject a file whose index does not reach past this UTC time. A date includes the whole day.
+    #[arg(long, value_name = "TIME", value_parser = Micros::parse_typed_end)]
+    until: Option<Micros>,
+
+    /// Accept a file that accounts for only a part of the ledger.
+    #[arg(long, conflicts_with = "until")]
+    partial: bool,
+
+    /// Recompute the index yourself instead of relying on a checker, by replaying this ledger as
+    /// `candor-audit ledger` does.
+    #[arg(long, value_name = "DIR|URL")]
+    pub(crate) replay: Option<PathBuf>,
+
+    /// For a URL in --replay: a file containing a token with the `audit-all` right.
+    #[cfg(feature = "online")]
+    #[arg(long, value_name = "FILE", requires = "replay")]
+    pub(crate) token_file: Option<PathBuf>,
+
+    /// For a URL in --replay: the CA certificate. Default: `$CANDOR_CA_FILE`.
+    #[cfg(feature = "online")]
+    #[arg(long, value_name = "FILE", requires = "replay")]
+    pub(crate) ca: Option<PathBuf>,
+}
+
+impl IndexArgs {
+    /// Fails if any of these flags is set. Ignoring one would let ordinary evidence pass for a
+    /// complete answer.
+    pub(crate) fn require_unused(&self, file: &Path) -> Result<(), ReadError> {
+        if *self == Self::default() {
+            return Ok(());
+        }
+        let problem = "your flags ask for a complete answer, but this file is not from `candor \
+             record find --evidence`; to check the subject of other evidence, pass --subject";
+        Err(ReadError::new(file, problem))
+    }
+
+    /// Returns the auditor's question, without origin and tenant. `subject` is that of --subject.
+    pub(crate) fn expected(
+        &self,
+        tenant: &str,
+        subject: Option<&str>,
+    ) -> Result<ExpectedIndex, ReadError> {
+        let mut expected = ExpectedIndex::default();
+        (expected.until, expected.allow_partial) = (self.until, self.partial);
+        let names = &mut expected.names;
+        names.extend(
+            self.pseudonym
+                .map(|digest| Name::person(&digest.to_string())),
+        );
+        if let Some(person) = &self.person {
+            names.push(Name::person(&pseudonym(person, |digest| digest)));
+            names.extend(self.keyed_pseudonym(person, tenant)?);
+            if names.iter().all(|name| name.by() != By::KeyedPerson) {
+                names.push(Name::any_keyed_person());
+            }
+        }
+        names.extend(self.decision.as_deref().map(|id| match Subject::parse(id) {
+            Ok(Subject::Decision(id)) => Name::decision(&id),
+            _ => Name::decision(&encode_name(id)),
+        }));
+        names.extend(self.fingerprint.as_ref().map(Name::fingerprint));
+        let version = self.model_version.as_deref().map(encode_name);
+        let model = self.model.as_deref().map(encode_name);
+        names.extend(model.map(|model| Name::model(&model, version.as_deref())));
+        names.extend(
+            self.trace
+                .as_deref()
+                .map(|id| Name::trace(&encode_name(id))),
+        );
+        names.extend(subject.map(name_of_subject).transpose()?);
+        Ok(expected)
+    }
+
+    #[cfg(feature = "online")]
+    fn keyed_pseudonym(&self, person: &str, tenant: &str) -> Result<Option<Name>, ReadError> {
+        const KEY_LEN_MAX: usize = 4_096;
+        let Some(path) = &self.tenant_key else {
+            return Ok(None);
+        };
+        let key =
+            candor_client::TenantKey::parse_secret_text(&crate::read::text(path, KEY_LEN_MAX)?);
+        let key = key.map_err(|error| ReadError::new(path, error))?;
+        if key.tenant() != tenant {
+            let problem = format!(
+                "this is the key of tenant `{}`, not of `{tenant}`",
+                key.tenant()
+            );
+            return Err(ReadError::new(path, problem));
+        }
+        let keyed = pseudonym(person, |digest| key.pseudonym("person", digest));
+        Ok(Some(Name::person(&keyed)))
+    }
+
+    #[cfg(not(feature = "online"))]
+    #[expect(
+        clippy::unnecessary_wraps,
+        clippy::unused_self,
+        reason = "mirrors the online build"
+    )]
+    fn keyed_pseudonym(&self, _: &str, _: &str) -> Result<Option<Name>, ReadError> {
+        Ok(None)
+    }
+}
+
+fn name_of_subject(subject: &str) -> Result<Name, ReadError> {
+    match (Subject::parse(subject), Fingerprint::parse(subject)) {
+        (_, Ok(fingerprint)) => Ok(Name::fingerprint(&fingerprint)),
+        (Ok(Subject::Decision(id)), _) => Ok(Name::decision(&id)),
+        (Ok(Subject::Model(model)), _) => Ok(Name::model(&model.name, Some(&model.version))),
+        _ => {
+            let problem =
+                format!("`{subject}` is not a decision, a model version or a fingerprint");
+            Err(ReadError::new("--subject".as_ref(), problem))
+        }
+    }
+}
+
+fn parse_pseudonym(text: &str) -> Result<TaggedDigest, String> {
+    let expected = || "expected `hmac-sha3-256:` or `sha3-256:` and 64 hex digits".to_owned();
+    TaggedDigest::parse_tagged(text).ok_or_else(expected)
+}

@@ -1,0 +1,99 @@
+//! Recomputes every index run during a full replay.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use candor_index::Temporary;
+use candor_ledger::entry::reserved;
+use candor_ledger::escape::escaped;
+use candor_ledger::index::{Checker, IndexError, Run, Summary};
+use candor_ledger::replay::{ReadEntry, Replay};
+use candor_ledger::verify::{Fault, Finding};
+use serde_json::{Value, json};
+
+use crate::report::count;
+
+/// The index check of one replay.
+pub(crate) struct Recomputation(Rc<RefCell<State>>);
+
+enum State {
+    Checking(Box<Checker>),
+    /// Temporary storage has failed. That matters only if the ledger has an index.
+    Failed(String),
+    /// The auditor has opted out, or a finding has ended the check.
+    Stopped,
+}
+
+impl Recomputation {
+    /// Has the replay report false runs, unless `skip` is set.
+    pub(crate) fn attach(replay: &mut Replay<'_>, skip: bool) -> Self {
+        if skip {
+            replay.remark("the index was not recomputed (--skip-index)".to_owned());
+            return Self(Rc::new(RefCell::new(State::Stopped)));
+        }
+        let state = Rc::new(RefCell::new(match Checker::open(Temporary::new()) {
+            Ok(checker) => State::Checking(Box::new(checker)),
+            Err(error) => State::Failed(error.to_string()),
+        }));
+        let shared = Rc::clone(&state);
+        replay.check_each(move |read| shared.borrow_mut().push(read));
+        Self(state)
+    }
+
+    /// Adds the runs, if there were any, to the list of what was checked.
+    pub(crate) fn add_to_text(&self, checked: &str) -> String {
+        match self.summary().filter(|summary| summary.runs > 0) {
+            Some(summary) => format!("{checked}, {}", count(summary.runs, "index run")),
+            None => checked.to_owned(),
+        }
+    }
+
+    /// Adds the key `index` to a report. It is null unless every run was recomputed.
+    pub(crate) fn add_to_json(&self, mut report: Value) -> Value {
+        let index = self
+            .summary()
+            .map(|it| json!({ "runs": it.runs, "covered": it.covered.0 }));
+        if let Some(report) = report.as_object_mut() {
+            report.insert("index".to_owned(), index.into());
+        }
+        report
+    }
+
+    fn summary(&self) -> Option<Summary> {
+        match &*self.0.borrow() {
+            State::Checking(checker) => Some(checker.summary()),
+            _ => None,
+        }
+    }
+}
+
+impl State {
+    fn push(&mut self, read: &ReadEntry) -> Option<Finding> {
+        if let Self::Checking(checker) = self {
+            match checker.push_read(read).err()? {
+                IndexError::FalseRun(finding) => {
+                    *self = Self::Stopped;
+                    return Some(*finding);
+                }
+                error => *self = Self::Failed(error.to_string()),
+            }
+        }
+        let Self::Failed(error) = self else {
+            return None;
+        };
+        read.record()
+            .filter(|record| record.kind == reserved::INDEX)?;
+        let entry = read.entry().filter(|entry| Run::of(entry).is_some())?;
+        let problem = format!(
+            "{}; set TMPDIR to a directory with free space, or pass --skip-index",
+            escaped(error)
+        );
+        *self = Self::Stopped;
+        Some(Finding::at(
+            Fault::NotUnderstood,
+            "index-not-checked",
+            entry.seq,
+            problem,
+        ))
+    }
+}
