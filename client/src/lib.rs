@@ -68,6 +68,7 @@
 #![warn(missing_docs)]
 
 mod aliases;
+mod anchor;
 mod atomic_file;
 mod audit;
 mod cache;
@@ -89,6 +90,7 @@ mod verify;
 
 #[doc(hidden)]
 pub use aliases::*;
+pub use anchor::{AnchorOptions, Anchors, StoredHead, StoredTimestamp};
 pub use audit::AttestSigner;
 pub use client::{ATTEMPT_TIMEOUT, Client, ClientBuilder, MAX_AGE, TIMEOUT};
 pub use config::{

@@ -1,0 +1,332 @@
+//! Attaches witnessed heads and time stamps to evidence, so that it holds against the operator.
+//!
+//! `candor anchor` stores both in the ledger. The client proves that they belong to the history of
+//! the file's checkpoint; whose signatures count is for the recipient's trust policy to decide.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::entry::{Entry, Op, Subject};
+use candor_ledger::evidence::{Evidence, EvidenceEntry, EvidenceFile};
+use candor_ledger::fingerprint::FieldError;
+use candor_ledger::head::Head;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::note::Note;
+use candor_ledger::outside::{
+    HEADS_MAX, Link, LinkedHead, LinkedTimestamp, Observations, OutsideProofs,
+};
+use candor_ledger::policy::Policy;
+use candor_ledger::receipt::Receipt;
+use tokio::time::Instant;
+
+use crate::client::Client;
+use crate::error::Error;
+
+mod activity;
+mod consistency;
+mod records;
+
+pub use records::{StoredHead, StoredTimestamp};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The head records that are read: first a few, and more if those lack a witness.
+const HEAD_PAGES: [usize; 2] = [16, 1_000];
+/// The rounds of time stamps that are searched for an authority that failed in the first.
+const TIMESTAMP_ROUNDS_MAX: u64 = 8;
+
+/// Options for [`Client::anchor_evidence`] and [`Client::anchors`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct AnchorOptions {
+    /// How long to wait for witnesses to cover the entries. By default the client attaches what
+    /// exists.
+    pub wait: Option<Duration>,
+    /// Whether waiting also needs a checker, if the client's trust policy has one.
+    pub checker: bool,
+    /// The trees of checkpoints that the recipient saved. The file proves that it extends them.
+    pub since: Vec<Head>,
+}
+
+/// Proofs about one checkpoint.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Anchors {
+    /// The heads, time stamps and links, each with its path to the checkpoint.
+    pub proofs: OutsideProofs,
+    /// The number of entries that the heads cover, under the client's trust policy if that lists
+    /// witnesses.
+    pub witnessed: TreeSize,
+}
+
+impl AnchorOptions {
+    /// Waits this long for witnesses, and then fails with [`Error::Unavailable`].
+    #[must_use]
+    pub fn wait(mut self, timeout: Duration) -> Self {
+        self.wait = Some(timeout);
+        self
+    }
+
+    /// Also waits for a checker, if the client's trust policy has one.
+    #[must_use]
+    pub fn for_checker(mut self) -> Self {
+        self.checker = true;
+        self
+    }
+
+    /// Adds the consistency path from a checkpoint that the recipient saved.
+    #[must_use]
+    pub fn since(mut self, saved: Head) -> Self {
+        self.since.push(saved);
+        self
+    }
+}
+
+impl Client {
+    /// Adds the newest witnessed heads to evidence, and the earliest time stamps that cover its
+    /// first and its last event. If the ledger has neither, the file stays of version 1.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if [`AnchorOptions::wait`] runs out, and [`Error::Unproven`] if the
+    /// ledger does not extend the evidence's or a saved checkpoint. See [`Error`] for the rest.
+    pub async fn anchor_evidence(
+        &self,
+        evidence: Evidence,
+        options: &AnchorOptions,
+    ) -> Result<EvidenceFile, Error> {
+        let trees: Vec<_> = evidence.notes.iter().map(|note| tree_of(note)).collect();
+        let mut readable = trees.iter().flatten();
+        let newest = readable.find(|tree| tree.size == evidence.size);
+        let newest = newest.ok_or_else(|| FieldError {
+            field: "evidence",
+            problem: format!("has no checkpoint of its size, {}", evidence.size),
+        })?;
+        // A verifier follows a key rotation only if its checkpoint is witnessed too.
+        let rotations = evidence.entries.iter().filter(|entry| is_rotation(entry));
+        let rotated = rotations.filter_map(|entry| {
+            let tree = trees.get(usize::try_from(entry.note).ok()?)?.as_ref()?;
+            tree.size.last()
+        });
+        let events = events_of(&evidence);
+        let last = rotated.chain([*events.end()]).max().unwrap_or_default();
+        let mut proofs = self.witnessed_heads(newest, last, options).await?.proofs;
+        proofs.timestamps = self.timestamps(newest, &events).await?;
+        let mut others = options.since.clone();
+        let genesis = self.policy().genesis(&newest.origin);
+        if let (Some(leaf), None) = (genesis, evidence.entry(Seq(0))) {
+            others.push(Head::new(&newest.origin, TreeSize(1), leaf));
+        }
+        if !proofs.is_empty() || !others.is_empty() {
+            others.extend(trees.iter().flatten().filter(|it| *it != newest).cloned());
+        }
+        proofs.links = self.links(newest, &others).await?;
+        Ok(EvidenceFile::new(evidence, proofs))
+    }
+
+    /// Like [`Client::anchor_evidence`], for any file that rests on the checkpoint with this tree
+    /// and is about these entries.
+    ///
+    /// # Errors
+    /// See [`Client::anchor_evidence`].
+    pub async fn anchors(
+        &self,
+        checkpoint: &Head,
+        entries: RangeInclusive<Seq>,
+        options: &AnchorOptions,
+    ) -> Result<Anchors, Error> {
+        let last = *entries.end();
+        let mut anchors = self.witnessed_heads(checkpoint, last, options).await?;
+        anchors.proofs.timestamps = self.timestamps(checkpoint, &entries).await?;
+        anchors.proofs.links = self.links(checkpoint, &options.since).await?;
+        Ok(anchors)
+    }
+
+    /// Returns the newest head of each witness, and nothing else. With [`AnchorOptions::wait`], it
+    /// waits until they cover the entry `last`.
+    ///
+    /// # Errors
+    /// See [`Client::anchor_evidence`].
+    pub async fn witnessed_heads(
+        &self,
+        checkpoint: &Head,
+        last: Seq,
+        options: &AnchorOptions,
+    ) -> Result<Anchors, Error> {
+        let started = Instant::now();
+        let (heads, witnessed) = loop {
+            let (heads, witnessed) = self.newest_heads(last, options.checker).await?;
+            match options.wait {
+                Some(wait) if !witnessed.covers(last) && started.elapsed() >= wait => {
+                    let last = format!(
+                        "after {wait:?}, witnesses cover {witnessed} entries, but not entry \
+                         {last}: check that `candor anchor` runs and reaches them"
+                    );
+                    return Err(Error::Unavailable { last });
+                }
+                Some(_) if !witnessed.covers(last) => tokio::time::sleep(POLL_INTERVAL).await,
+                _ => break (heads, witnessed),
+            }
+        };
+        let mut proofs = OutsideProofs::default();
+        for stored in heads {
+            let path = self.link_trees(checkpoint, &stored.head).await?;
+            proofs
+                .heads
+                .push(LinkedHead::new(stored.note.encode(), path));
+        }
+        let witnessed = witnessed.min(checkpoint.size);
+        Ok(Anchors { proofs, witnessed })
+    }
+
+    /// Returns the newest head of each witness, and the number of entries that they cover.
+    async fn newest_heads(
+        &self,
+        last: Seq,
+        needs_checker: bool,
+    ) -> Result<(Vec<StoredHead>, TreeSize), Error> {
+        let mut found = (Vec::new(), TreeSize(0));
+        for limit in HEAD_PAGES {
+            let mut heads = self.stored_heads(limit).await?;
+            // Older records cannot help once the heads have become too small.
+            let is_final =
+                heads.len() < limit || heads.last().is_some_and(|it| !it.head.size.covers(last));
+            let mut signers = BTreeSet::new();
+            heads.retain(|stored| {
+                let before = signers.len();
+                let lines = stored.note.signatures.iter();
+                signers.extend(lines.map(|line| (line.name.clone(), line.key_id)));
+                signers.len() > before
+            });
+            heads.truncate(HEADS_MAX);
+            let witnessed = witnessed_size(&heads, self.policy(), needs_checker);
+            found = (heads, witnessed);
+            if is_final || witnessed.covers(last) {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the earliest time stamps that cover the first and the last of these entries.
+    async fn timestamps(
+        &self,
+        checkpoint: &Head,
+        entries: &RangeInclusive<Seq>,
+    ) -> Result<Vec<LinkedTimestamp>, Error> {
+        let (first, earliest) = self.find_timestamp(*entries.start(), 1).await?;
+        let mut rounds = BTreeSet::from([first]);
+        if earliest.is_some_and(|stamp| !stamp.size.covers(*entries.end())) {
+            let (round, stamp) = self.find_timestamp(*entries.end(), first).await?;
+            // If the last entry is too new, the newest stamp covers the most.
+            rounds.insert(if stamp.is_some() { round } else { round - 1 });
+        }
+        let mut linked = Vec::new();
+        for round in rounds {
+            linked.extend(self.tokens_from(round, checkpoint).await?);
+        }
+        linked.truncate(HEADS_MAX);
+        Ok(linked)
+    }
+
+    /// Returns each authority's first token in or after a round.
+    async fn tokens_from(
+        &self,
+        first: u64,
+        checkpoint: &Head,
+    ) -> Result<Vec<LinkedTimestamp>, Error> {
+        let (mut linked, mut seen) = (Vec::new(), BTreeSet::new());
+        for round in first..first + TIMESTAMP_ROUNDS_MAX {
+            let Some(stamp) = self.stored_timestamp(round).await? else {
+                break;
+            };
+            for authority in stamp
+                .authorities()
+                .filter(|it| seen.insert((*it).to_owned()))
+            {
+                let (note, token) = self.read_timestamp(&stamp, authority).await?;
+                if let Some(tree) = tree_of(&note) {
+                    let path = self.link_trees(checkpoint, &tree).await?;
+                    linked.push(LinkedTimestamp::new(note, token, path));
+                }
+            }
+            if stamp.is_complete {
+                break;
+            }
+        }
+        Ok(linked)
+    }
+
+    /// Links the checkpoints of these receipts to a file's checkpoint.
+    ///
+    /// # Errors
+    /// See [`Client::link_trees`].
+    pub async fn links_of(
+        &self,
+        checkpoint: &Head,
+        receipts: &[Receipt],
+    ) -> Result<Vec<Link>, Error> {
+        let trees = receipts
+            .iter()
+            .filter_map(|it| Head::parse_prefix(&it.note().text).ok());
+        self.links(checkpoint, &trees.collect::<Vec<_>>()).await
+    }
+
+    async fn links(&self, checkpoint: &Head, others: &[Head]) -> Result<Vec<Link>, Error> {
+        let (mut links, mut distinct) = (Vec::new(), BTreeSet::new());
+        for other in others
+            .iter()
+            .filter(|it| distinct.insert((it.size, it.root.0)))
+        {
+            let path = self.link_trees(checkpoint, other).await?;
+            links.push(Link::new(other.size, other.root, path));
+        }
+        Ok(links)
+    }
+}
+
+/// Returns the number of entries that the policy's witnesses cover. If it lists none, any head
+/// counts: the recipient's policy may know them.
+fn witnessed_size(heads: &[StoredHead], policy: &Policy, needs_checker: bool) -> TreeSize {
+    let listed = policy.witnesses();
+    if listed.is_empty() {
+        let sizes = heads.iter().map(|stored| stored.head.size);
+        return sizes.max().unwrap_or_default();
+    }
+    let mut seen = Observations::default();
+    for verified in heads
+        .iter()
+        .filter_map(|it| policy.check_head(&it.note).ok())
+    {
+        seen.add_head(verified.head.size, &verified.cosignatures);
+    }
+    let report = seen.report(policy, TreeSize(0));
+    let witnessed = report.witnessed.unwrap_or_default();
+    if needs_checker && listed.iter().any(|witness| witness.is_checker) {
+        let checked = report.checked().map(|checker| checker.size);
+        return witnessed.min(checked.unwrap_or_default());
+    }
+    witnessed
+}
+
+/// Returns the first and the last entry that the evidence is about.
+fn events_of(evidence: &Evidence) -> RangeInclusive<Seq> {
+    let is_about_the_log = evidence.subject == Subject::Ledger.to_string();
+    let is_event = |source: &&EvidenceEntry| {
+        let entry = Entry::parse(source.line.as_bytes());
+        is_about_the_log || entry.is_ok_and(|entry| entry.subject != Subject::Ledger)
+    };
+    let mut events = evidence.entries.iter().filter(is_event).map(|it| it.index);
+    let first = events.next().or(evidence.size.last()).unwrap_or_default();
+    first..=events.next_back().unwrap_or(first)
+}
+
+fn is_rotation(source: &EvidenceEntry) -> bool {
+    source.line.contains(Op::LedgerKeys.as_str())
+        && Entry::parse(source.line.as_bytes()).is_ok_and(|entry| entry.op() == Op::LedgerKeys)
+}
+
+fn tree_of(note: &str) -> Option<Head> {
+    let note = Note::parse(note.as_bytes()).ok()?;
+    Some(Head::of(&Checkpoint::parse(&note.text).ok()?))
+}
