@@ -207,6 +207,9 @@ pub struct LedgerArgs {
     #[cfg(feature = "online")]
     #[arg(long, conflicts_with = "token_file")]
     pub(crate) hashes_only: bool,
+
+    #[command(flatten)]
+    pub(crate) anchors: crate::anchors::AnchorArgs,
 }
 
 /// Options that select the trusted keys.

@@ -61,7 +61,11 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
     }
     let index = Recomputation::attach(&mut replay, args.skip_index);
     let mut records = Records::new(output);
-    let ((report, outside), compared) = audit_source(args, replay, &mut records)?;
+    let anchors = args.anchors.load(&mut replay, before_now(Duration::ZERO))?;
+    let ((mut report, outside), compared) = audit_source(args, replay, &mut records)?;
+    if let Some(anchors) = anchors {
+        anchors.finish(&mut report, outside.founded);
+    }
     read::print(&match output {
         Output::Json => {
             let json = report::ledger_json(&report, &outside, &trust, &records.to_json());

@@ -5,6 +5,7 @@
 
 use std::process::ExitCode;
 
+pub mod anchors;
 mod args;
 mod complete;
 mod directory;
@@ -23,6 +24,8 @@ mod records;
 mod report;
 #[cfg(feature = "online")]
 mod tiles;
+#[cfg(feature = "timestamps")]
+pub mod timestamp;
 mod trust;
 mod verify;
 

@@ -6,15 +6,21 @@ use std::path::{Path, PathBuf};
 
 use candor_ledger::escape::escaped;
 use candor_ledger::note::NOTE_LEN_MAX;
-use candor_ledger::outside::AuditOptions;
+use candor_ledger::outside::{AuditOptions, TimestampVerifier};
 use candor_ledger::replay::Replay;
 
 use crate::read::{self, ReadError};
 
+/// The verifier for RFC 3161 tokens, if this build has one.
+#[cfg(feature = "timestamps")]
+pub(crate) const TIMESTAMP_VERIFIER: Option<TimestampVerifier> = Some(crate::timestamp::verify);
+#[cfg(not(feature = "timestamps"))]
+pub(crate) const TIMESTAMP_VERIFIER: Option<TimestampVerifier> = None;
+
 /// Returns the options for checking evidence or an export.
 pub(crate) fn options(since: &[PathBuf]) -> Result<AuditOptions, ReadError> {
     let mut options = AuditOptions::default();
-    options.timestamps = None;
+    options.timestamps = TIMESTAMP_VERIFIER;
     for path in since {
         options.since.push(note(path)?);
     }

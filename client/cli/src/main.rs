@@ -6,6 +6,8 @@ mod cli;
 mod common;
 
 // One module for each command group.
+#[cfg(feature = "server")]
+mod anchor;
 mod audit;
 mod backup;
 mod cache;

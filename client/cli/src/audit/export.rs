@@ -17,12 +17,15 @@ use candor_ledger::escape::escaped;
 use candor_ledger::export::check::{Bound, ExpectedExport, ExportCheck, ExportReport};
 use candor_ledger::export::{
     CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, MEMBERS_FILE,
-    POLICY_FILE, README_FILE, hidden_line,
+    OUTSIDE_FILE, POLICY_FILE, README_FILE, hidden_line,
 };
+use candor_ledger::head::Head;
 use candor_ledger::ids::Seq;
+use candor_ledger::outside::OutsideProofs;
 use clap::Args;
 use serde_json::json;
 
+use crate::common::anchors::AnchorArgs;
 use crate::common::error::Usage;
 use crate::common::output::{self, Output};
 use crate::common::session::{self, Connection};
@@ -38,6 +41,9 @@ use crate::common::session::{self, Connection};
 /// A time range includes one extra entry at each end, which proves that nothing in between is
 /// missing. Each page is verified on arrival and the complete export is verified at the end. Until
 /// then the directory is named DIR.partial.
+///
+/// Witnessed heads and time stamps from `candor anchor` are included. If your trust policy requires
+/// witnesses, or with --wait-for-witness, the range ends by default at the last witnessed entry.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -56,6 +62,8 @@ pub(crate) struct Arguments {
     #[arg(long, short = 'o', value_name = "DIR")]
     out: PathBuf,
     #[command(flatten)]
+    anchors: AnchorArgs,
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -68,6 +76,10 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         let checkpoint = client.checkpoint(None).await?;
         let genesis = client.receipt_under(Seq(0), &checkpoint).await?;
         let (from, to) = resolve_range(&client, &checkpoint, args).await?;
+        let (to, outside) = anchor_range(&client, &checkpoint, (from, to), args).await?;
+        if !outside.is_empty() {
+            draft.write_undigested(OUTSIDE_FILE, outside.render().as_bytes())?;
+        }
         let export = fetch(&client, &checkpoint, (from, to), &draft).await?;
         let genesis = genesis
             .receipt()
@@ -93,7 +105,8 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         let texts: Vec<String> = texts.collect::<Result<_, _>>()?;
         draft.write(MEMBERS_FILE, &serde_json::to_vec(&texts)?)?;
     }
-    let report = verify(&draft.folder, export, &policy)?;
+    // Missing witnesses were warned of; the recipient's policy decides whether they matter.
+    let report = verify(&draft.folder, export, &policy.without_witnessed())?;
     draft.finish()?;
     let id = hex::encode(sha3_256(description.as_bytes()));
     // Evidence that the log misbehaved is kept, but the command still fails.
@@ -140,15 +153,18 @@ impl Draft {
     }
 
     fn write(&mut self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
+        self.digests.insert(name.to_owned(), sha3_256(bytes));
+        self.write_undigested(name, bytes)
+    }
+
+    fn write_undigested(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
         let path = self.folder.join(name);
         let write = || {
             let mut file = File::create_new(&path)?;
             file.write_all(bytes)?;
             file.sync_all()
         };
-        write().with_context(|| format!("cannot write `{}`", path.display()))?;
-        self.digests.insert(name.to_owned(), sha3_256(bytes));
-        Ok(())
+        write().with_context(|| format!("cannot write `{}`", path.display()))
     }
 
     /// Syncs the directory to disk, then renames it to its final name.
@@ -219,6 +235,54 @@ async fn resolve_range(
         return Err(Usage(error).into());
     }
     Ok((from, to))
+}
+
+/// Fetches the proofs from outside the operator, and returns them with the range's last entry.
+///
+/// A ledger's newest entries are never witnessed, if only because a head is stored in an entry. An
+/// open range that needs witnesses therefore ends where they do.
+async fn anchor_range(
+    client: &Client,
+    checkpoint: &Arc<VerifiedCheckpoint>,
+    (from, mut to): (Seq, Seq),
+    args: &Arguments,
+) -> anyhow::Result<(Seq, OutsideProofs)> {
+    if args.anchors.no_anchors {
+        return Ok((to, OutsideProofs::default()));
+    }
+    let (tree, options) = (Head::of(checkpoint.checkpoint()), args.anchors.options()?);
+    let needs_witnesses = options.wait.is_some() || client.policy().witnessed().is_some();
+    if needs_witnesses && args.to.is_none() {
+        let last = client
+            .last_activity(from, checkpoint)
+            .await?
+            .unwrap_or(from);
+        let witnessed = client
+            .witnessed_heads(&tree, last, &options)
+            .await?
+            .witnessed;
+        to = witnessed.last().filter(|end| *end >= from).unwrap_or(to);
+        if to < last {
+            eprintln!(
+                "warning: the entries after {to} are not witnessed yet and were left out: pass \
+                 `--wait-for-witness` to include them"
+            );
+        }
+    }
+    let mut anchors = client.anchors(&tree, from..=to, &options).await?;
+    if needs_witnesses && !anchors.witnessed.covers(to) {
+        eprintln!(
+            "warning: entry {to} is not witnessed yet, so an audit will refuse this export: pass \
+             `--wait-for-witness`"
+        );
+    }
+    // A verifier follows a key rotation only if a head covers its checkpoint.
+    if !anchors.proofs.is_empty() {
+        let changes = client.membership_changes(checkpoint).await?;
+        let links = client.links_of(&tree, &changes).await?;
+        anchors.proofs.links.extend(links);
+    }
+    Ok((to, anchors.proofs))
 }
 
 /// Downloads the range into the entries file.
@@ -373,6 +437,7 @@ fn readme(export: &Export, checkpoint: &VerifiedCheckpoint) -> String {
          {EXPORT_FILE}      the list of files, and the proof that links the entries to the checkpoint\n\
          {GENESIS_FILE}  the ledger's first entry, with its initial keys and members\n\
          {MEMBERS_FILE}     receipts of membership changes, if any, for verifying with an older policy\n\
+         {OUTSIDE_FILE}     witnesses' cosignatures and time stamps, if any\n\
          {POLICY_FILE}       the sender's trust policy\n\
          \n\
          This export proves what was recorded, in which order, and that none of it has changed since.\n\

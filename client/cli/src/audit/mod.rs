@@ -20,6 +20,7 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use self::timeline::{Format, Timeline};
+use crate::common::anchors::AnchorArgs;
 use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output, write_data, write_file};
@@ -84,6 +85,8 @@ pub(crate) struct EvidenceArgs {
     /// evidence proves the plaintext only to someone who has the key.
     #[arg(long, value_name = "FILE", requires = "value")]
     plain_text: Option<PathBuf>,
+    #[command(flatten)]
+    anchors: AnchorArgs,
     #[command(flatten)]
     connection: Connection,
 }
@@ -209,7 +212,11 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
     let disclosed = value
         .map(|value| DisclosedValue::new(&value, key.as_deref(), args.plain_text.as_deref()))
         .transpose()?;
-    let text = evidence.render();
+    let file = session::block_on(async {
+        let client = args.connection.client()?;
+        args.anchors.attach(&client, evidence).await
+    })?;
+    let (text, evidence) = (file.render(), file.evidence);
     let Some(path) = &args.out else {
         write_data(text.as_bytes(), false)?;
         if let Some(disclosed) = disclosed {

@@ -98,7 +98,7 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
 
 async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
     let storage = Storage::open(&args.location, true)?;
-    let created = create::create(&args.connection, &storage).await?;
+    let created = Box::pin(create::create(&args.connection, &storage)).await?;
     let missing = created.manifest.missing.len();
     let fields = json!({
         "entries": created.manifest.size,

@@ -11,9 +11,9 @@ use clap_complete::Shell;
 
 use crate::common::output::{Output, write_data};
 use crate::model;
-use crate::{audit, backup, cache, certs, cluster, keys, record, replay};
 #[cfg(feature = "server")]
-use crate::{config, dev, gateway, node};
+use crate::{anchor, config, dev, gateway, node};
+use crate::{audit, backup, cache, certs, cluster, keys, record, replay};
 
 /// A replicated, tamper-evident audit ledger with a verified result cache for AI inference.
 ///
@@ -35,6 +35,8 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    #[cfg(feature = "server")]
+    Anchor(anchor::Arguments),
     Attest(audit::AttestArgs),
     /// Verify a ledger, an export or evidence using only public keys (same as `candor-audit`).
     #[command(subcommand, after_long_help = candor_audit::EXIT_STATUS)]
@@ -159,6 +161,8 @@ fn is_path(file: &str) -> bool {
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let output = arguments.output;
     match arguments.command {
+        #[cfg(feature = "server")]
+        Command::Anchor(args) => anchor::run(&args, output),
         Command::Attest(args) => audit::attest(&args, output),
         Command::Audit(command) => Ok(candor_audit::run(&command, output.into())),
         Command::Auditlog(args) => audit::auditlog(&args, output),

@@ -38,9 +38,11 @@ fn the_reference_page_is_up_to_date() {
     // Drop the decorative arrows and the headings that skip four levels.
     let body = body.replace('↴', "").replace("###### ", "");
     // Keep only the first usage line of a command that also has subcommands.
-    let body = ["gateway", "node"].iter().fold(body, |body, name| {
-        body.replace(&format!("\n       {name} <COMMAND>"), "")
-    });
+    let body = ["anchor", "gateway", "node"]
+        .iter()
+        .fold(body, |body, name| {
+            body.replace(&format!("\n       {name} <COMMAND>"), "")
+        });
     let lines: Vec<&str> = body.trim_end().lines().map(str::trim_end).collect();
     let page = format!("{HEADER}{}\n", lines.join("\n"));
     expect_test::expect_file!["../../../../docs/reference/cli.md"].assert_eq(&page);

@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
 use candor_ledger::policy::Policy;
+use candor_ledger::text::base64;
 use clap::Args;
 
-use crate::common::session;
+use crate::common::anchors::read_certificate;
 
 /// The name of the group that `--witnessed` defines.
 const GROUP: &str = "witnesses";
@@ -85,23 +86,11 @@ impl OutsideArgs {
     }
 }
 
-/// Returns the `tsa` line for a PEM file, whose body is already the base64 of the certificate.
+/// Returns the `tsa` line for a PEM file, named after the file.
 fn authority_line(path: &Path) -> anyhow::Result<String> {
-    let text = session::read_text(path)?;
-    let bodies = text.split("-----BEGIN CERTIFICATE-----").skip(1);
-    let bodies: Vec<_> = bodies
-        .filter_map(|rest| rest.split_once("-----END CERT"))
-        .collect();
-    let [(body, _)] = bodies.as_slice() else {
-        let (path, count) = (path.display(), bodies.len());
-        bail!("`{path}` has {count} PEM certificates: expected exactly one");
-    };
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let name = name.replace(char::is_whitespace, "-");
-    Ok(format!(
-        "tsa {name} {}",
-        body.split_whitespace().collect::<String>()
-    ))
+    Ok(format!("tsa {name} {}", base64(&read_certificate(path)?)))
 }
 
 fn one_line(text: &str) -> Result<String, &'static str> {

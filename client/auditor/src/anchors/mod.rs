@@ -1,0 +1,279 @@
+//! Checks a ledger against daily anchors: the checkpoints that `candor anchor` copies to a
+//! directory or bucket outside the operator's control.
+//!
+//! ```text
+//! 2026-05-14.checkpoint   a checkpoint sealed on that day, in UTC
+//! 2026-05-14.NAME.tst     an RFC 3161 token over that file, by the authority NAME
+//! ```
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::escape::escaped;
+use candor_ledger::note::Note;
+use candor_ledger::outside::TimestampError;
+use candor_ledger::replay::{LedgerReport, Replay};
+use candor_ledger::time::Micros;
+use candor_ledger::verify::{Fault, Finding, Outcome};
+
+use self::source::AnchorFile;
+use crate::outside::TIMESTAMP_VERIFIER;
+use crate::read::ReadError;
+
+mod day;
+mod source;
+
+pub use day::Day;
+pub use source::{CHECKPOINT_EXTENSION, TOKEN_EXTENSION};
+
+/// How long after the end of its day an anchor may reach the bucket, or the first one may be due.
+const GRACE_MS: u64 = 3_600_000;
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Daily anchors")]
+pub(crate) struct AnchorArgs {
+    /// A directory or `s3://bucket/prefix` to which `candor anchor` writes a checkpoint each day.
+    /// The ledger must be consistent with all of them, and no day may be missing.
+    #[arg(long = "anchors", value_name = "DIR|BUCKET")]
+    location: Option<PathBuf>,
+
+    /// The first day that must have an anchor. Earlier anchors are still checked. Default: the day
+    /// of the genesis entry.
+    #[arg(long = "anchors-from", id = "anchors_from", value_name = "DATE", value_parser = Day::parse, requires = "location")]
+    from: Option<Day>,
+
+    /// The last day whose anchor is checked, for a backup or a closed ledger. Default: all are
+    /// checked, and those up to yesterday are required.
+    #[arg(long = "anchors-to", id = "anchors_to", value_name = "DATE", value_parser = Day::parse, requires = "location")]
+    to: Option<Day>,
+}
+
+/// The days that have an anchor, and the days that must have one.
+pub(crate) struct Coverage {
+    place: String,
+    anchored: BTreeSet<Day>,
+    from: Option<Day>,
+    to: Day,
+}
+
+impl AnchorArgs {
+    /// Reads the anchors and hands them to a replay that has not begun.
+    pub(crate) fn load(
+        &self,
+        replay: &mut Replay<'_>,
+        now: Micros,
+    ) -> Result<Option<Coverage>, ReadError> {
+        let Some(location) = &self.location else {
+            return Ok(None);
+        };
+        let wanted = |day| self.to.is_none_or(|to| day <= to);
+        let listing = source::read(location, wanted)?;
+        let place = escaped(location.to_string_lossy().trim_end_matches('/')).to_string();
+        let mut check = Check {
+            place: &place,
+            replay,
+            from: self.from,
+            anchored: BTreeSet::new(),
+            ignored: BTreeSet::new(),
+        };
+        for day in listing.files.chunk_by(|a, b| a.day == b.day) {
+            check.day(day);
+        }
+        let anchored = check.anchored;
+        if let (Some(first), Some(last)) = (anchored.first(), anchored.last()) {
+            let (count, protection) = (anchored.len(), listing.protection);
+            replay.remark(format!(
+                "daily anchors in {place}: {count}, from {first} to {last}; {protection}"
+            ));
+        }
+        Ok(Some(Coverage {
+            place,
+            anchored,
+            from: self.from,
+            to: self.to.unwrap_or(Day::of(now).previous()),
+        }))
+    }
+}
+
+impl Coverage {
+    /// Adds a finding for each run of days without an anchor. `founded` is the time of the genesis.
+    pub(crate) fn finish(&self, report: &mut LedgerReport, founded: Option<Micros>) {
+        let founded = founded.map(|time| Day::of(time.plus_millis(GRACE_MS)));
+        let problems = match self.anchored.first() {
+            None => vec!["there is no anchor, so nothing was checked".to_owned()],
+            Some(first) => {
+                let from = self.from.unwrap_or(founded.unwrap_or(*first).min(*first));
+                let gaps = gaps(&self.anchored, from, self.to).into_iter();
+                gaps.map(describe_gap).collect()
+            }
+        };
+        let finding =
+            |problem| Finding::new(Fault::PolicyNotMet, "anchor-missing", &self.place, problem);
+        report.findings.extend(problems.into_iter().map(finding));
+        report.outcome = Outcome::of(&report.findings);
+    }
+}
+
+/// Returns the first and last day of each run of days in `from..=to` that is not anchored.
+fn gaps(anchored: &BTreeSet<Day>, from: Day, to: Day) -> Vec<(Day, Day)> {
+    let (mut gaps, mut expected) = (Vec::new(), from);
+    let within = anchored
+        .iter()
+        .copied()
+        .filter(|day| (from..=to).contains(day));
+    for day in within.chain([to.next()]) {
+        if expected < day {
+            gaps.push((expected, day.previous()));
+        }
+        expected = day.next();
+    }
+    gaps
+}
+
+fn describe_gap((first, last): (Day, Day)) -> String {
+    let days = if first == last {
+        first.to_string()
+    } else {
+        format!("the {} days from {first} to {last}", last.0 - first.0 + 1)
+    };
+    format!("no anchor for {days}: until the next one, the operator could rewrite new entries")
+}
+
+struct Check<'a, 'p> {
+    place: &'a str,
+    replay: &'a mut Replay<'p>,
+    from: Option<Day>,
+    anchored: BTreeSet<Day>,
+    /// The reasons for which tokens were ignored; each is stated once.
+    ignored: BTreeSet<String>,
+}
+
+impl Check<'_, '_> {
+    /// Checks all versions of one day's files.
+    fn day(&mut self, files: &[AnchorFile]) {
+        let (mut notes, mut tokens) = (Vec::new(), Vec::new());
+        for versions in files.chunk_by(|a, b| a.name == b.name) {
+            for (file, bytes) in self.distinct(versions) {
+                if file.is_token {
+                    tokens.push((file, bytes));
+                } else if self.checkpoint(file, bytes) {
+                    notes.push(bytes);
+                }
+            }
+        }
+        for (file, token) in tokens {
+            self.token(file, token, notes.first().copied());
+        }
+    }
+
+    /// Returns the different contents that a name has had, and reports any change.
+    fn distinct<'f>(&mut self, versions: &'f [AnchorFile]) -> Vec<(&'f AnchorFile, &'f [u8])> {
+        let mut distinct: Vec<(_, &[u8])> = Vec::new();
+        for file in versions {
+            let at = file
+                .uploaded
+                .map_or_else(String::new, |time| format!(" at {time}"));
+            let Some(bytes) = &file.bytes else {
+                let problem = format!("the anchor was hidden by a delete marker{at}");
+                self.report(Fault::Tampered, "anchor-hidden", file, problem);
+                continue;
+            };
+            // A retried upload stores the same bytes again.
+            if distinct.iter().any(|(_, earlier)| earlier == bytes) {
+                continue;
+            }
+            if !distinct.is_empty() {
+                let problem = format!("the anchor was overwritten with other bytes{at}");
+                self.report(Fault::Tampered, "anchor-overwritten", file, problem);
+            }
+            distinct.push((file, bytes));
+        }
+        distinct
+    }
+
+    /// Makes a checkpoint a known root of the replay. Returns `false` if the file is not one.
+    fn checkpoint(&mut self, file: &AnchorFile, bytes: &[u8]) -> bool {
+        let note = Note::parse(bytes).ok();
+        let Some(checkpoint) = note.and_then(|note| Checkpoint::parse(&note.text).ok()) else {
+            let problem = "the file is not a checkpoint".to_owned();
+            self.report(Fault::NotUnderstood, "anchor-malformed", file, problem);
+            return false;
+        };
+        self.replay.push_anchor(&self.place_of(file), &checkpoint);
+        // Without these checks, missing days could be filled in later, or with an old checkpoint.
+        let is_on_time = |uploaded: Micros| {
+            file.day.start() <= uploaded.plus_millis(GRACE_MS)
+                && uploaded < file.day.next().start().plus_millis(GRACE_MS)
+        };
+        let problem = match file.uploaded {
+            _ if Day::of(checkpoint.sealed) != file.day => {
+                format!(
+                    "its checkpoint was sealed on another day, at {}",
+                    checkpoint.sealed
+                )
+            }
+            Some(uploaded) if !is_on_time(uploaded) => {
+                format!("the bucket received it on another day, at {uploaded}")
+            }
+            _ => {
+                self.anchored.insert(file.day);
+                return true;
+            }
+        };
+        if self.from.is_none_or(|from| from <= file.day) {
+            self.report(Fault::PolicyNotMet, "anchor-misdated", file, problem);
+        }
+        true
+    }
+
+    fn token(&mut self, file: &AnchorFile, token: &[u8], note: Option<&[u8]>) {
+        let Some(note) = note else {
+            let problem = "the checkpoint that this token stamps is missing".to_owned();
+            return self.report(Fault::PolicyNotMet, "anchor-missing", file, problem);
+        };
+        let place = self.place_of(file);
+        let authorities = self.replay.policy().timestamp_authorities();
+        let verdict = TIMESTAMP_VERIFIER.map(|verify| verify(token, note, authorities));
+        let reason = match verdict {
+            Some(Ok(stamp)) => return self.replay.push_timestamp(&place, note, stamp),
+            Some(Err(TimestampError::Invalid(problem))) => {
+                return self.report(Fault::Tampered, "timestamp-invalid", file, problem);
+            }
+            Some(Err(other)) => other.to_string(),
+            None => "this program was built without the `timestamps` feature".to_owned(),
+        };
+        if self.ignored.insert(reason.clone()) {
+            self.replay
+                .remark(format!("ignored time stamps such as {place}: {reason}"));
+        }
+    }
+
+    fn report(&mut self, fault: Fault, code: &'static str, file: &AnchorFile, problem: String) {
+        let finding = Finding::new(fault, code, self.place_of(file), problem);
+        self.replay.report(finding);
+    }
+
+    fn place_of(&self, file: &AnchorFile) -> String {
+        format!("{}/{}", self.place, escaped(&file.name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_run_of_missing_days_is_found() {
+        let anchored = BTreeSet::from([1, 4, 5, 8, 20].map(Day));
+        let found = |from, to| {
+            let gaps = gaps(&anchored, Day(from), Day(to)).into_iter();
+            gaps.map(|(first, last)| (first.0, last.0))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(found(0, 9), [(0, 0), (2, 3), (6, 7), (9, 9)]);
+        assert_eq!(found(3, 8), [(3, 3), (6, 7)]);
+        assert_eq!(found(4, 5), []);
+        assert_eq!(found(30, 29), []);
+    }
+}

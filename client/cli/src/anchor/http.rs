@@ -1,0 +1,76 @@
+//! Bounded HTTP requests to witnesses and time-stamp authorities, which are not trusted.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use candor_ledger::escape::escaped;
+use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
+use reqwest::{StatusCode, Url};
+
+/// Enough for a token with its chain, or for many post-quantum cosignatures.
+const RESPONSE_LEN_MAX: usize = 64 << 10;
+const EXCERPT_LEN: usize = 200;
+
+#[derive(Clone, Debug)]
+pub(super) struct Http(reqwest::Client);
+
+pub(super) struct Response {
+    pub(super) status: StatusCode,
+    pub(super) retry_after: Option<Duration>,
+    pub(super) body: Vec<u8>,
+}
+
+impl Http {
+    pub(super) fn new(timeout: Duration) -> anyhow::Result<Self> {
+        let client = reqwest::Client::builder()
+            .timeout(timeout)
+            // A redirect would let the other party aim requests at the operator's own network.
+            .redirect(reqwest::redirect::Policy::none())
+            // Requests are minutes apart, and servers close idle connections much sooner.
+            .pool_max_idle_per_host(0)
+            .user_agent(concat!("candor-anchor/", env!("CARGO_PKG_VERSION")));
+        Ok(Self(
+            client.build().context("cannot create an HTTP client")?,
+        ))
+    }
+
+    pub(super) async fn post(
+        &self,
+        url: &Url,
+        media_type: &str,
+        body: Vec<u8>,
+    ) -> anyhow::Result<Response> {
+        let request = self.0.post(url.clone()).header(CONTENT_TYPE, media_type);
+        // The URL may contain a password.
+        let sent = request.body(body).send().await;
+        let mut response = sent.map_err(reqwest::Error::without_url)?;
+        let retry_after = response.headers().get(RETRY_AFTER);
+        let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok());
+        let (status, mut body) = (response.status(), Vec::new());
+        while let Some(chunk) = response
+            .chunk()
+            .await
+            .map_err(reqwest::Error::without_url)?
+        {
+            ensure!(
+                body.len() + chunk.len() <= RESPONSE_LEN_MAX,
+                "the response has more than {RESPONSE_LEN_MAX} bytes"
+            );
+            body.extend_from_slice(&chunk);
+        }
+        Ok(Response {
+            status,
+            retry_after: retry_after.map(Duration::from_secs),
+            body,
+        })
+    }
+}
+
+impl Response {
+    /// Returns the status and the start of the body, safe to print.
+    pub(super) fn describe(&self) -> String {
+        let body = String::from_utf8_lossy(&self.body);
+        let excerpt: String = body.trim().chars().take(EXCERPT_LEN).collect();
+        format!("HTTP {} `{}`", self.status.as_u16(), escaped(&excerpt))
+    }
+}

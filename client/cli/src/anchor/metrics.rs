@@ -1,0 +1,97 @@
+//! The Prometheus metrics of `candor anchor`. Label values come from the configuration.
+
+use std::sync::atomic::AtomicU64;
+
+use candor_ledger::ids::TreeSize;
+use candor_ledger::time::Micros;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+
+type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
+type By<const N: usize, M> = Family<[(&'static str, String); N], M>;
+
+#[derive(Clone, Default)]
+pub(super) struct Metrics {
+    failures: By<1, Counter>,
+    last_success: By<1, Gauge>,
+    sealed: Gauge,
+    witnessed: By<1, Gauge>,
+    submissions: By<2, Counter>,
+    tokens: By<2, Counter>,
+    anchored_day: Gauge,
+}
+
+impl Metrics {
+    pub(super) fn register(registry: &mut Registry) -> Self {
+        let (all, registry) = (
+            Self::default(),
+            registry.sub_registry_with_prefix("candor_anchor"),
+        );
+        let help =
+            "Steps that failed at least in part, by `task` (heads, timestamps, daily, index)";
+        registry.register("failures", help, all.failures.clone());
+        let help = "Unix time of the last step without a failure, by `task`";
+        registry.register("last_success_seconds", help, all.last_success.clone());
+        let help = "Entries under the newest checkpoint, as of the last round of heads";
+        registry.register("sealed_entries", help, all.sealed.clone());
+        let help = "Entries under the newest stored cosignature, by `witness`";
+        registry.register("witnessed_entries", help, all.witnessed.clone());
+        let help = "Heads submitted, by `witness` and `outcome`";
+        registry.register("submissions", help, all.submissions.clone());
+        let help = "Time stamps requested, by `authority` and `outcome` (ok, failed)";
+        registry.register("tokens", help, all.tokens.clone());
+        let help = "Unix time at which the last anchored day began";
+        registry.register("anchored_day_seconds", help, all.anchored_day.clone());
+        all
+    }
+
+    /// Creates a task's series, so that one which never succeeds is seen.
+    pub(super) fn register_task(&self, task: &str) {
+        let label = [("task", task.to_owned())];
+        drop(self.failures.get_or_create(&label));
+        drop(self.last_success.get_or_create(&label));
+    }
+
+    /// Records a step, with its time if it succeeded.
+    pub(super) fn step(&self, task: &str, succeeded: Option<Micros>) {
+        let label = [("task", task.to_owned())];
+        match succeeded {
+            Some(time) => self
+                .last_success
+                .get_or_create(&label)
+                .set(time.as_seconds()),
+            None => self.failures.get_or_create(&label).inc(),
+        };
+    }
+
+    pub(super) fn sealed(&self, size: TreeSize) {
+        self.sealed.set(size.0);
+    }
+
+    pub(super) fn witnessed(&self, witness: &str, size: TreeSize) {
+        let label = [("witness", witness.to_owned())];
+        self.witnessed.get_or_create(&label).set(size.0);
+    }
+
+    pub(super) fn submission(&self, witness: &str, outcome: &str) {
+        let labels = [
+            ("witness", witness.to_owned()),
+            ("outcome", outcome.to_owned()),
+        ];
+        self.submissions.get_or_create(&labels).inc();
+    }
+
+    pub(super) fn token(&self, authority: &str, is_ok: bool) {
+        let outcome = if is_ok { "ok" } else { "failed" };
+        let labels = [
+            ("authority", authority.to_owned()),
+            ("outcome", outcome.to_owned()),
+        ];
+        self.tokens.get_or_create(&labels).inc();
+    }
+
+    pub(super) fn anchored(&self, day: Micros) {
+        self.anchored_day.set(day.as_seconds());
+    }
+}

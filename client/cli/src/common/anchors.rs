@@ -1,0 +1,95 @@
+//! The flags with which a command attaches witnessed heads and time stamps to its file.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use candor_client::{AnchorOptions, Client};
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::evidence::{Evidence, EvidenceFile};
+use candor_ledger::head::Head;
+use candor_ledger::note::Note;
+use candor_ledger::outside::AuditOptions;
+use candor_ledger::text::parse_base64;
+use candor_ledger::verify::{ExpectedEvidence, verify_evidence_file};
+use clap::Args;
+
+use super::duration;
+use super::session::read_text;
+
+#[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "Witnesses and time stamps")]
+pub(crate) struct AnchorArgs {
+    /// Wait until witnesses have cosigned the entries, and fail if that takes longer than
+    /// DURATION (default 3m).
+    #[arg(
+        long,
+        value_name = "DURATION",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "3m",
+        value_parser = duration::parse_positive
+    )]
+    pub(crate) wait_for_witness: Option<Duration>,
+    /// Prove consistency with this checkpoint, which the recipient saved earlier (repeatable).
+    #[arg(long = "since", id = "since_checkpoint", value_name = "CHECKPOINT")]
+    since: Vec<PathBuf>,
+    /// Attach no heads or time stamps, so that earlier releases can verify the file.
+    #[arg(long, conflicts_with_all = ["wait_for_witness", "since_checkpoint"])]
+    pub(crate) no_anchors: bool,
+}
+
+impl AnchorArgs {
+    /// Returns the options for the SDK.
+    pub(crate) fn options(&self) -> anyhow::Result<AnchorOptions> {
+        let mut options = AnchorOptions::default();
+        options.wait = self.wait_for_witness;
+        for path in &self.since {
+            let invalid = || format!("`{}` is not a checkpoint", path.display());
+            let note = Note::parse(read_text(path)?.as_bytes()).with_context(invalid)?;
+            let saved = Checkpoint::parse(&note.text).with_context(invalid)?;
+            options = options.since(Head::of(&saved));
+        }
+        Ok(options)
+    }
+
+    /// Attaches what the flags ask for, and warns if the client's own policy finds too few
+    /// witnesses.
+    pub(crate) async fn attach(
+        &self,
+        client: &Client,
+        evidence: Evidence,
+    ) -> anyhow::Result<EvidenceFile> {
+        if self.no_anchors {
+            return Ok(evidence.into());
+        }
+        let file = client.anchor_evidence(evidence, &self.options()?).await?;
+        let policy = client.policy();
+        if policy.witnessed().is_some() {
+            let (expected, options) = (ExpectedEvidence::default(), AuditOptions::default());
+            let (_, outside) = verify_evidence_file(&file, policy, &expected, &options);
+            if outside.witnessed < Some(outside.needed) {
+                eprintln!(
+                    "warning: the newest entries are not witnessed yet, so an audit will refuse \
+                     this file: pass `--wait-for-witness`"
+                );
+            }
+        }
+        Ok(file)
+    }
+}
+
+/// Reads a PEM file with the one certificate of a time-stamp authority, and returns it as DER.
+pub(crate) fn read_certificate(path: &Path) -> anyhow::Result<Vec<u8>> {
+    let name = path.display();
+    let text = read_text(path).context("expected a certificate in PEM")?;
+    let bodies = text.split("-----BEGIN CERTIFICATE-----").skip(1);
+    let bodies = bodies.filter_map(|rest| rest.split_once("-----END CERT"));
+    let bodies: Vec<_> = bodies.map(|(body, _)| body).collect();
+    let [body] = bodies.as_slice() else {
+        let count = bodies.len();
+        bail!("`{name}` has {count} PEM certificates: expected exactly one");
+    };
+    parse_base64(&body.split_whitespace().collect::<String>())
+        .with_context(|| format!("the certificate in `{name}` is not valid base64"))
+}
