@@ -9,6 +9,7 @@ use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::rules::{self, LogState, ViewError};
 
 use crate::cluster::identity::{Identity, IdentityError};
+use crate::cluster::keys::store::ConfiguredSecrets;
 use crate::cluster::keys::{Keys, KeysError};
 use crate::cluster::monitors::recovery::RemovedMembers;
 use crate::cluster::peers::address_text;
@@ -17,7 +18,7 @@ use crate::commit::consensus::{LogPos, Peer, force_single_member, last_on_disk};
 use crate::config::{Config, KeysInMemory};
 use crate::data::shared_state::SharedState;
 use crate::data::state::{self, StateError};
-use crate::data::store::{Ledger, StoreError};
+use crate::data::store::{Ledger, LedgerReader, StoreError};
 use crate::data::wal::{self, Recovered, Wal, WalError};
 use crate::env::{Disk, Env};
 
@@ -51,7 +52,7 @@ pub enum ForceNewClusterError {
     /// This node cannot sign for the log.
     #[error(
         "the log keys are missing or belong to another log: install them with `candor keys \
-             install`"
+             install`; after a rotation, use the keys that were in force at this ledger's last entry"
     )]
     NoLogKeys,
     /// The data directory belongs to another node.
@@ -80,6 +81,8 @@ pub struct Survivor<E: Env> {
     node: NodeId,
     peer: Peer,
     keys: Option<KeysInMemory>,
+    secrets: ConfiguredSecrets,
+    ledger: LedgerReader<E::Disk>,
     log: LogState,
     size: TreeSize,
     applied: Option<LogPos>,
@@ -114,6 +117,8 @@ impl<E: Env> Survivor<E> {
                 address: address_text(&peer, &client),
             },
             keys: config.keys.in_memory.clone(),
+            secrets: ConfiguredSecrets::default(),
+            ledger: reader,
             log,
             size: opened.marker.size,
             applied: opened.marker.last_applied,
@@ -123,6 +128,11 @@ impl<E: Env> Survivor<E> {
             env,
             _lock: lock,
         })
+    }
+
+    /// Adds the secrets with which the keys of a rotation are read.
+    pub(crate) fn with_secrets(self, secrets: ConfiguredSecrets) -> Self {
+        Self { secrets, ..self }
     }
 
     /// Returns the number of ledger entries. Later entries in the Raft log are applied at the next
@@ -161,9 +171,9 @@ impl<E: Env> Survivor<E> {
         // A restored directory has no identity or cosigner key yet. An existing member's key must
         // match the one in the ledger.
         Identity::start(&self.env, self.node.0)?;
-        let keys = Keys::load_with(&self.env, self.node, self.keys.as_ref())?;
-        let keyset_id = keys.log.as_ref().map(|keys| keys.key_set().id());
-        if keyset_id != Some(self.log.keyset.id) {
+        let in_memory = self.keys.as_ref();
+        let (keys, store) = Keys::load_all(&self.env, self.node, in_memory, &self.secrets)?;
+        if !store.can_seal(&self.ledger, &self.log) {
             return Err(ForceNewClusterError::NoLogKeys);
         }
         let own = keys.cosigner.as_ref().map(|key| key.public().key);

@@ -15,6 +15,7 @@ use crate::api::trail::Trail;
 use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::invitation::Invitation;
+use crate::cluster::keys::store::{ConfiguredSecrets, KeyStore};
 use crate::cluster::keys::{Keys, KeysError};
 use crate::cluster::members::{Cluster, OwnNode, RaftLog};
 use crate::cluster::monitors::clock::watch_clocks;
@@ -23,6 +24,7 @@ use crate::cluster::monitors::integrity::watch_integrity;
 use crate::cluster::monitors::recovery::finish_recovery;
 use crate::cluster::monitors::removal::watch_removal;
 use crate::cluster::monitors::retention::Retention;
+use crate::cluster::monitors::retired_keys::delete_retired_keys;
 use crate::cluster::monitors::transfer_leadership;
 use crate::cluster::peers::{HandshakeState, Peers, Route};
 use crate::cluster::redo::Redo;
@@ -139,6 +141,18 @@ pub async fn run_with_inspector<E: Env>(
     stop: impl Future<Output = ()> + Send,
     inspect: impl Fn(Inspector) + Send + Sync,
 ) -> Result<(), NodeError> {
+    let secrets = ConfiguredSecrets::default();
+    run_with_secrets(env, (config, &secrets), tokens, stop, inspect).await
+}
+
+/// Like [`run_with_inspector`], with the secrets that the process read from the configured files.
+pub(crate) async fn run_with_secrets<E: Env>(
+    env: E,
+    (config, secrets): (Config, &ConfiguredSecrets),
+    tokens: Tokens,
+    stop: impl Future<Output = ()> + Send,
+    inspect: impl Fn(Inspector) + Send + Sync,
+) -> Result<(), NodeError> {
     // Only one process may use the data directory.
     let _lock = env.disk().lock("lock").map_err(NodeError::Folder)?;
     // Fail on a port that is in use before anything is changed. The ports are released during
@@ -146,7 +160,7 @@ pub async fn run_with_inspector<E: Env>(
     drop(listen(&env, &config).await?);
     let mut stop = std::pin::pin!(stop);
     loop {
-        let (env, config, tokens) = (env.clone(), config.clone(), tokens.clone());
+        let (env, config, tokens) = (env.clone(), (config.clone(), secrets), tokens.clone());
         // Boxed, because the caller would otherwise hold this large future inline.
         match Box::pin(run_once(env, config, tokens, stop.as_mut(), &inspect)).await? {
             ExitReason::Stopped => return Ok(()),
@@ -172,7 +186,7 @@ enum ExitReason {
 /// order that the crash tests cover.
 async fn run_once<E: Env>(
     env: E,
-    config: Config,
+    (config, secrets): (Config, &ConfiguredSecrets),
     tokens: Tokens,
     stop: impl Future<Output = ()> + Send,
     inspect: &(impl Fn(Inspector) + Send + Sync),
@@ -181,7 +195,7 @@ async fn run_once<E: Env>(
         tls: load_tls(&config)?,
         moved: config.moved_peers(),
     };
-    let data = recover(&env, &config).await?;
+    let data = recover(&env, &config, secrets).await?;
     let redo = data.redo.clone();
     let (clock, clock_rx) = watch::channel(ClockView::unsure());
     let (storage, storage_rx) = watch::channel(Storage::default());
@@ -220,7 +234,7 @@ pub(crate) fn load_tls(config: &Config) -> Result<Option<Arc<Tls>>, TlsError> {
 
 /// Everything that a start loads from the data directory.
 struct RecoveredData<E: Env> {
-    identity: Identity,
+    introductions: Arc<HandshakeState<E>>,
     keys: Keys,
     genesis: Option<StoredGenesis>,
     /// The ledger, truncated to its marker or extended to a received snapshot.
@@ -239,12 +253,17 @@ struct RecoveredData<E: Env> {
 
 /// Loads the data directory. Afterwards the node's identity is durable, and ledger, state and Raft
 /// log are consistent with each other.
-async fn recover<E: Env>(env: &E, config: &Config) -> Result<RecoveredData<E>, NodeError> {
+async fn recover<E: Env>(
+    env: &E,
+    config: &Config,
+    secrets: &ConfiguredSecrets,
+) -> Result<RecoveredData<E>, NodeError> {
     if let Some(restored) = UnfinishedRestore::find(env.disk()).map_err(NodeError::Folder)? {
         return Err(NodeError::NotBegun(restored));
     }
     Identity::check(env, config.node.id)?;
-    let keys = Keys::load_with(env, NodeId(config.node.id), config.keys.in_memory.as_ref())?;
+    let (node, in_memory) = (NodeId(config.node.id), config.keys.in_memory.as_ref());
+    let (keys, key_store) = Keys::load_all(env, node, in_memory, secrets)?;
 
     let opened = Ledger::open(env.disk().clone())?;
     let (opened, received) = snapshot::install::apply_staged(env.disk(), opened)?;
@@ -258,7 +277,7 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<RecoveredData<E>, N
     let genesis = StoredGenesis::load(env, recorded(&ledger.reader()).as_ref())?;
     let (engine, limits) = state::engine_in(env.disk(), &config.state);
     let (state, origin) = state::open(engine.as_ref(), limits, &ledger.reader(), &marker)?;
-    let (node, claim) = (NodeId(config.node.id), state.claim());
+    let claim = state.claim();
     tracing::info!(%node, sealed = %marker.sealed, state = %claim, ?origin, "ledger opened");
 
     let (wal, mut recovered) = Wal::open(env, "raft", wal::Limits::default())?;
@@ -270,12 +289,16 @@ async fn recover<E: Env>(env: &E, config: &Config) -> Result<RecoveredData<E>, N
         settled.await.map_err(NodeError::Folder)?;
     }
     let shelf = SnapshotRegistry::load(env.disk(), marker.last_applied, marker.size);
+    let shelf = shelf.map_err(NodeError::Folder)?;
+    let invitation = Invitation::load(env.disk()).map_err(NodeError::Folder)?;
+    let redo = Redo::load(env.disk()).map_err(NodeError::Folder)?;
+    // This comes last, so that a start that fails above is not counted.
+    let identity = Identity::start(env, config.node.id)?;
     Ok(RecoveredData {
-        shelf: shelf.map_err(NodeError::Folder)?,
-        invitation: Invitation::load(env.disk()).map_err(NodeError::Folder)?,
-        redo: Redo::load(env.disk()).map_err(NodeError::Folder)?,
-        // This comes last, so that a start that fails above is not counted.
-        identity: Identity::start(env, config.node.id)?,
+        introductions: load_handshake_state(env, identity, key_store, genesis.as_ref(), &wal)?,
+        shelf,
+        invitation,
+        redo,
         keys,
         genesis,
         ledger,
@@ -309,9 +332,8 @@ async fn join<E: Env>(
     inspect: &(impl Fn(Inspector) + Send + Sync),
 ) -> Result<Running<E>, NodeError> {
     let (wal, recovered) = data.log;
-    let introductions = load_handshake_state(&env, data.identity, data.genesis.as_ref(), &wal)?;
     let tls = route.tls.clone();
-    let peers = Peers::with_route(env.clone(), Arc::clone(&introductions), route);
+    let peers = Peers::with_route(env.clone(), Arc::clone(&data.introductions), route);
     let (genesis, _) = watch::channel(data.genesis.map(|stored| stored.body));
     let (reader, repairer) = (data.ledger.reader(), data.ledger.repairer());
     let (applied, applying) = watch::channel(Applying::default());
@@ -324,7 +346,8 @@ async fn join<E: Env>(
         applied,
         offers.clone(),
         data.shelf.clone(),
-    )?;
+    )?
+    .with_keyring(data.introductions.key_store.ring.clone());
     let consensus = Consensus::start(
         &env,
         &raft_settings(&config),
@@ -344,7 +367,6 @@ async fn join<E: Env>(
         genesis: genesis.subscribe(),
     };
     let (proposer, proposing) = start_proposer(&env, &consensus, inputs, &config);
-    let mut tasks = vec![proposing];
     let (markers, requests) = mpsc::channel(16);
     let cluster = Arc::new(Cluster {
         own: OwnNode {
@@ -353,7 +375,7 @@ async fn join<E: Env>(
             tls,
             keys: data.keys,
             genesis,
-            introductions,
+            introductions: data.introductions,
             invitation: data.invitation,
         },
         peers,
@@ -378,7 +400,7 @@ async fn join<E: Env>(
     // down.
     cluster.refresh_peer_addresses();
     let (diverged, diverged_rx) = watch::channel(false);
-    tasks.extend(start_sealer(&cluster, &readiness, diverged));
+    let sealer = start_sealer(&cluster, &readiness, diverged);
     let marker_lane = start_markers(&cluster, &readiness, offers, requests, data.marker_writer);
     Ok(Running {
         config,
@@ -386,7 +408,7 @@ async fn join<E: Env>(
         readiness,
         repairer,
         diverged: diverged_rx,
-        tasks,
+        tasks: [proposing].into_iter().chain(sealer).collect(),
         marker_lane,
     })
 }
@@ -394,11 +416,13 @@ async fn join<E: Env>(
 fn load_handshake_state<E: Env>(
     env: &E,
     identity: Identity,
+    key_store: KeyStore,
     genesis: Option<&StoredGenesis>,
     wal: &Wal<E::Disk>,
 ) -> Result<Arc<HandshakeState<E>>, IdentityError> {
     let digest = genesis.map(|stored| stored.digest);
-    let introductions = HandshakeState::new(env.clone(), identity, digest, wal.clone())?;
+    let mut introductions = HandshakeState::new(env.clone(), identity, digest, wal.clone())?;
+    introductions.key_store = Arc::new(key_store);
     if let Some(StoredGenesis { body, digest }) = genesis {
         introductions.bind(&body.cluster_id.to_string(), &body.origin, *digest)?;
     }
@@ -437,10 +461,7 @@ fn start_sealer<E: Env>(
     readiness: &Readiness,
     diverged: watch::Sender<bool>,
 ) -> Option<Task> {
-    let (log, cosigner) = (
-        cluster.own.keys.log.as_ref()?,
-        cluster.own.keys.cosigner.as_ref()?,
-    );
+    let cosigner = cluster.own.keys.cosigner.as_ref()?;
     let sealer = Sealer {
         env: cluster.env.clone(),
         consensus: cluster.consensus.clone(),
@@ -448,7 +469,7 @@ fn start_sealer<E: Env>(
         node: cluster.own.node,
         ledger: cluster.ledger.clone(),
         cosigner: Arc::clone(cosigner),
-        signer: Signer::start(&cluster.env, Arc::clone(log)),
+        signer: Signer::with_keyring(&cluster.env, cluster.own.key_store().ring.clone()),
         leadership: cluster.consensus.leadership(),
         diverged,
     };
@@ -525,6 +546,7 @@ impl<E: Env> Running<E> {
             config: config.values,
         };
         let disk = watch_storage(cluster(), config.limits, storage, stopping());
+        let retired_keys = delete_retired_keys(cluster());
         self.tasks.extend([
             env.lane("purge", move || purger.run()),
             env.spawn("fetcher", run_until_stopped(stopping(), fetcher.run())),
@@ -536,6 +558,7 @@ impl<E: Env> Running<E> {
             env.spawn("verifier", run_until_stopped(stopping(), verifier.run())),
             env.spawn("retention", run_until_stopped(stopping(), retention.run())),
             env.spawn("storage", disk),
+            env.spawn("keys", run_until_stopped(stopping(), retired_keys)),
         ]);
     }
 

@@ -11,8 +11,10 @@ use candor_proto::tls::{Tls, TlsFiles};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, reload};
+use zeroize::Zeroizing;
 
 use crate::api::tokens::{Tokens, TokensError};
+use crate::cluster::keys::store::ConfiguredSecrets;
 use crate::cluster::keys::{self, KeysError, encrypted};
 use crate::config::{Config, ConfigError, KeysInMemory, KeysSection, LogFormat};
 use crate::env::probe::{get, local_address};
@@ -106,8 +108,7 @@ pub struct Settings {
     pub tokens: Tokens,
     /// The data directory, resolved against the configuration file's directory.
     pub folder: PathBuf,
-    /// The contents of `keys.log`, if they are to be copied into the data directory.
-    log_keys: Option<String>,
+    secrets: ConfiguredSecrets,
     filter: EnvFilter,
     tokens_file: PathBuf,
 }
@@ -121,9 +122,9 @@ impl Settings {
     pub fn read(config_file: &Path) -> Result<Self, ProcessError> {
         let mut config = read_config(config_file)?;
         let base_dir = config_file.parent().unwrap_or(Path::new("."));
-        let log_keys = read_log_keys(&mut config.keys, base_dir)?;
+        let secrets = read_log_keys(&mut config.keys, base_dir)?;
         Ok(Self {
-            log_keys,
+            secrets,
             ..Self::without_log_keys(config, base_dir)?
         })
     }
@@ -144,7 +145,7 @@ impl Settings {
             })?;
         Ok(Self {
             folder: base_dir.join(&config.node.folder),
-            log_keys: None,
+            secrets: ConfiguredSecrets::default(),
             filter: EnvFilter::try_new(&config.log.filter)?,
             config,
             tokens,
@@ -177,7 +178,7 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
         config,
         tokens,
         folder,
-        log_keys,
+        secrets,
         filter,
         tokens_file,
     } = Settings::read(config_file)?;
@@ -219,10 +220,9 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
             path: folder,
             source,
         })?;
-        if let Some(keys) = log_keys {
-            keys::install(&env, &keys).map_err(NodeError::from)?;
-        }
-        let running = crate::node::run(env, config, tokens, stopped(exit_with_stdin));
+        copy_log_keys(&env, &config, &secrets)?;
+        let stop = stopped(exit_with_stdin);
+        let running = crate::node::run_with_secrets(env, (config, &secrets), tokens, stop, |_| {});
         tokio::select! {
             ended = running => Ok(ended?),
             never = reload => match never {},
@@ -241,10 +241,8 @@ pub fn open_survivor(config_file: &Path) -> Result<Survivor<RealEnv>, ProcessErr
         path: settings.folder,
         source,
     })?;
-    if let Some(keys) = settings.log_keys {
-        keys::install(&env, &keys).map_err(NodeError::from)?;
-    }
-    Ok(Survivor::open(env, &settings.config)?)
+    copy_log_keys(&env, &settings.config, &settings.secrets)?;
+    Ok(Survivor::open(env, &settings.config)?.with_secrets(settings.secrets))
 }
 
 /// Requests `/readyz` from the local node that a configuration file describes. Returns `None` if
@@ -275,10 +273,26 @@ pub async fn check_ready(config_file: &Path) -> Result<Option<String>, ProcessEr
     }
 }
 
-/// Returns the key text to copy into the data directory, or stores the keys in `keys.in_memory`.
-fn read_log_keys(keys: &mut KeysSection, base_dir: &Path) -> Result<Option<String>, ProcessError> {
+/// Copies the keys in `keys.log` into the data directory, unless they must stay in memory.
+fn copy_log_keys(
+    env: &RealEnv,
+    config: &Config,
+    secrets: &ConfiguredSecrets,
+) -> Result<(), NodeError> {
+    match (&secrets.keys, &config.keys.in_memory) {
+        (Some(keys), None) => Ok(keys::install_configured(env, keys)?),
+        _ => Ok(()),
+    }
+}
+
+/// Reads `keys.log` and its passphrase. Sets `keys.in_memory` if the keys are not to be copied.
+fn read_log_keys(
+    keys: &mut KeysSection,
+    base_dir: &Path,
+) -> Result<ConfiguredSecrets, ProcessError> {
+    let mut secrets = ConfiguredSecrets::default();
     let Some(path) = keys.log.as_deref().map(|file| base_dir.join(file)) else {
-        return Ok(None);
+        return Ok(secrets);
     };
     let unreadable = |path: &Path| {
         let path = path.to_owned();
@@ -297,17 +311,18 @@ fn read_log_keys(keys: &mut KeysSection, base_dir: &Path) -> Result<Option<Strin
             let file = base_dir.join(file);
             let text = read_secret_text(&file).map_err(unreadable(&file))?;
             let passphrase = encrypted::passphrase_in(&text).map_err(unreadable(&file))?;
+            secrets.passphrase = Some(Zeroizing::new(passphrase.to_owned()));
             encrypted::decrypt(&bytes, passphrase)
         }
     };
-    let text = text.map_err(unreadable(&path))?;
-    if keys.copy && keys.passphrase_file.is_none() {
-        return Ok(Some(text));
-    }
+    let text = Zeroizing::new(text.map_err(unreadable(&path))?);
     let parsed = SigningKeys::parse_secret_text(&text);
     let parsed = parsed.map_err(|error| NodeError::from(KeysError::Given { problem: error }))?;
-    keys.in_memory = Some(KeysInMemory(Arc::new(parsed)));
-    Ok(None)
+    let parsed = secrets.keys.insert(Arc::new(parsed));
+    if !keys.copy || keys.passphrase_file.is_some() {
+        keys.in_memory = Some(KeysInMemory(Arc::clone(parsed)));
+    }
+    Ok(secrets)
 }
 
 fn read_config(file: &Path) -> Result<Config, ProcessError> {

@@ -120,10 +120,13 @@ error_codes! {
     /// A request field is malformed.
     InvalidField = "INVALID_FIELD", InvalidArgument, false, None,
         "Correct the field named in the error.";
+    /// These log keys cannot be installed or put in force.
+    KeysRefused = "KEYS_REFUSED", FailedPrecondition, false, None,
+        "Fix the cause given in the message. See [key rotation](../guides/key-rotation.md).";
     /// The value to erase belongs to a subject under a legal hold, which the error names.
     LegalHold = "LEGAL_HOLD", FailedPrecondition, false, None,
         "[Lift the hold](../guides/retention.md#legal-holds) first.";
-    /// Another membership change is in progress.
+    /// Another membership change or key rotation is in progress, or a member did not respond.
     MembershipBusy = "MEMBERSHIP_BUSY", FailedPrecondition, true, None,
         "Wait for it to finish.";
     /// This membership change is not possible in the cluster's current state.

@@ -94,6 +94,7 @@ mod tests {
                 "candor.audit.v1.AuditService",
                 "candor.cache.v1.CacheService",
                 "candor.cluster.v1.ClusterService",
+                "candor.cluster.v1.KeyService",
                 "candor.raft.v1.PeerService",
                 "candor.record.v1.RecordService",
             ]

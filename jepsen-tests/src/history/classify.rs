@@ -86,6 +86,7 @@ pub fn class_of_code(code: ErrorCode) -> Class {
         | ErrorCode::DeadlinePassed
         | ErrorCode::FingerprintMismatch
         | ErrorCode::InvalidField
+        | ErrorCode::KeysRefused
         | ErrorCode::LegalHold
         | ErrorCode::MembershipBusy
         | ErrorCode::MembershipRefused

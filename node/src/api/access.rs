@@ -6,7 +6,7 @@ use super::principal::Right::{
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
-pub const CALLS: [(&str, &[Right]); 44] = [
+pub const CALLS: [(&str, &[Right]); 48] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
     ("/candor.cache.v1.CacheService/get_as_of", &[Audit]),
@@ -98,6 +98,10 @@ pub const CALLS: [(&str, &[Right]); 44] = [
     ),
     ("/candor.cluster.v1.ClusterService/accept_clock", &[Operate]),
     ("/candor.cluster.v1.ClusterService/revoke_token", &[Operate]),
+    ("/candor.cluster.v1.KeyService/get_keys", &[Operate]),
+    ("/candor.cluster.v1.KeyService/install_keys", &[Operate]),
+    ("/candor.cluster.v1.KeyService/test_keys", &[Operate]),
+    ("/candor.cluster.v1.KeyService/rotate_keys", &[Operate]),
     (ENTRY_TILES, &[AuditAll]),
     (METRICS, &[Metrics, Operate]),
     ("GET /checkpoint", &[]),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
 use candor_proto::cache_v1::cache_service_server::CacheServiceServer;
 use candor_proto::cluster_v1::cluster_service_server::ClusterServiceServer;
+use candor_proto::cluster_v1::key_service_server::KeyServiceServer;
 use candor_proto::coalesce::CoalescingStream;
 use candor_proto::raft_v1::peer_service_server::PeerServiceServer;
 use candor_proto::record_v1::record_service_server::RecordServiceServer;
@@ -68,7 +69,8 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         .add_service(
             AuditServiceServer::new(Service(Arc::clone(api))).max_encoding_message_size(limit),
         )
-        .add_service(ClusterServiceServer::new(Service(Arc::clone(api))));
+        .add_service(ClusterServiceServer::new(Service(Arc::clone(api))))
+        .add_service(KeyServiceServer::new(Service(Arc::clone(api))));
     match reflection {
         Ok(reflection) => clients = clients.add_service(reflection),
         Err(error) => tracing::error!(problem = %error, "gRPC reflection is unavailable"),
@@ -188,6 +190,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
                 "candor.cache.v1.CacheService",
                 "candor.audit.v1.AuditService",
                 "candor.cluster.v1.ClusterService",
+                "candor.cluster.v1.KeyService",
                 "candor.record.v1.RecordService",
             ] {
                 reporter.set_service_status(service, status).await;

@@ -106,15 +106,20 @@ impl StoredGenesis {
         };
         let named = proposed.body.keys.key_set(&proposed.body.origin);
         let named = named.map_err(|error| GenesisRefused::Malformed(error.to_string()))?;
-        if log.key_set().id() != named.id() {
-            return Err(GenesisRefused::OtherLogKeys);
-        }
         // A node that joins later is not an initial member. Its own entry adds it.
         let own = proposed
             .body
             .members
             .iter()
             .find(|member| member.node == node);
+        // Such a node has the keys in force, which a rotation may have changed since the genesis.
+        let is_same_log = match own {
+            Some(_) => *log.key_set() == named,
+            None => log.key_set().origin() == named.origin(),
+        };
+        if !is_same_log {
+            return Err(GenesisRefused::OtherLogKeys);
+        }
         if own.is_some_and(|own| own.cosigner != cosigner.public().key) {
             return Err(GenesisRefused::NotNamed(node));
         }

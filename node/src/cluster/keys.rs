@@ -3,7 +3,9 @@
 //! Keys leave this module only as signer objects (INV-8). No type here can be printed, compared or
 //! serialized.
 
+pub mod authorization;
 pub mod encrypted;
+pub(crate) mod store;
 
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use candor_ledger::ids::NodeId;
 use candor_ledger::signature::{CosignerKey, KeyFileError, KeySetError, SigningKeys};
 use candor_ledger::text::{self, TextError};
 
+use self::store::{ConfiguredSecrets, KeyStore};
 use super::redundant_copy;
 use crate::config::KeysInMemory;
 use crate::env::{Disk, Env, MODE_SECRET};
@@ -25,7 +28,7 @@ pub const COSIGNER_KEY_PATH: &str = "keys/cosigner.key";
 /// genesis.
 #[derive(Clone, Default)]
 pub struct Keys {
-    /// The log's three signing keys.
+    /// The log's three signing keys, as loaded at startup. A rotation may have replaced them since.
     pub log: Option<Arc<SigningKeys>>,
     /// This node's cosigner key.
     pub cosigner: Option<Arc<CosignerKey>>,
@@ -75,7 +78,7 @@ pub enum KeysError {
     /// The data directory contains the keys of another log.
     #[error(
         "`keys.log` has the keys of `{given}`, but the data directory has different keys, \
-             of `{held}`: a ledger's keys cannot be replaced"
+             of `{held}`: correct `keys.log` or `node.folder`"
     )]
     OtherLog {
         /// The origin of the keys in `keys.log`.
@@ -151,6 +154,23 @@ impl Keys {
             cosigner: Some(Arc::new(cosigner)),
         })
     }
+
+    /// Like [`Keys::load_with`], but also loads the sets that rotations have installed.
+    pub(crate) fn load_all<E: Env>(
+        env: &E,
+        node: NodeId,
+        in_memory: Option<&KeysInMemory>,
+        configured: &ConfiguredSecrets,
+    ) -> Result<(Self, KeyStore), KeysError> {
+        let keys = Self::load_with(env, node, in_memory)?;
+        let Some(primary) = &keys.log else {
+            return Ok((keys, KeyStore::default()));
+        };
+        let store = KeyStore::open(env.disk(), primary, in_memory.is_none(), configured);
+        let path = "keys";
+        let store = store.map_err(|source| KeysError::Disk { path, source })?;
+        Ok((keys, store))
+    }
 }
 
 /// Writes the log keys into a data directory that has none, or only unreadable ones.
@@ -181,6 +201,18 @@ pub fn install<E: Env>(env: &E, text: &str) -> Result<(), KeysError> {
     }
     let [given, held] = [given, held].map(|keys| keys.key_set().origin().to_owned());
     Err(KeysError::OtherLog { given, held })
+}
+
+/// Like [`install`], but accepts other keys of the same log: a rotation has replaced either those
+/// in the directory or the given ones. The node then holds both, and the ledger decides.
+pub(crate) fn install_configured<E: Env>(env: &E, keys: &SigningKeys) -> Result<(), KeysError> {
+    match install(env, &keys.to_secret_text()) {
+        Err(KeysError::OtherLog { given, held }) if given == held => {
+            tracing::warn!("`keys.log` and `{LOG_KEY_PATH}` have different keys of this log");
+            Ok(())
+        }
+        installed => installed,
+    }
 }
 
 /// Creates the directory for the cosigner key, and warns about an unencrypted copy of the log keys.

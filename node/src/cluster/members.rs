@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use crate::cluster::genesis::StoredGenesis;
 use crate::cluster::invitation::Invitation;
+use crate::cluster::keys::store::KeyStore;
 use crate::cluster::keys::{COSIGNER_KEY_PATH, Keys, LOG_KEY_PATH};
 use crate::cluster::peers::{HandshakeState, Peers, Settled, address_text, addresses};
 use crate::commit::applied::Replica;
@@ -87,6 +88,13 @@ pub struct OwnNode<E: Env> {
     pub invitation: Invitation,
 }
 
+impl<E: Env> OwnNode<E> {
+    /// Returns the log keys that this node holds now.
+    pub(crate) fn key_store(&self) -> &Arc<KeyStore> {
+        &self.introductions.key_store
+    }
+}
+
 /// The Raft log on disk, and the snapshots that replace its purged part.
 pub struct RaftLog<D: Disk> {
     /// The write-ahead log.
@@ -124,8 +132,7 @@ impl<E: Env> Cluster<E> {
     /// sealing. Returns `None` if there is no ledger yet or its state cannot be read.
     pub fn mismatched_key(&self) -> Option<&'static str> {
         let log = rules::log(&*self.ledger.state.read()).ok()??;
-        let own_keys = self.own.keys.log.as_ref().map(|keys| keys.key_set().id());
-        if own_keys != Some(log.keyset.id) {
+        if !self.own.key_store().can_seal(&self.ledger.reader, &log) {
             return Some(LOG_KEY_PATH);
         }
         let mut members = log.members.iter();

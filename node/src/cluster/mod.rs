@@ -12,6 +12,7 @@ pub mod peers;
 pub mod redo;
 mod redundant_copy;
 pub mod restore;
+pub(crate) mod rotation;
 pub mod snapshot;
 pub mod verifier;
 

@@ -25,6 +25,7 @@ use crate::commit::applied::{
 };
 use crate::commit::command::{Batch, BatchItem, Command};
 use crate::commit::consensus::{Consensus, Machine, MachineError, Payload, ProposeError};
+use crate::commit::keyring::{KeySetId, Keyring};
 use crate::commit::manifest::Manifest;
 use crate::commit::marker_queue::MarkerQueue;
 use crate::commit::outcome;
@@ -106,6 +107,8 @@ pub struct LedgerMachine<E: Env> {
     pending_snapshot: Option<PendingSnapshot>,
     /// The cached key set of recent checkpoints: decoding one costs more than verifying with it.
     keys: Option<Arc<KeySet>>,
+    /// Used only as a second source of public keys.
+    keyring: Keyring,
     /// Commands applied since the last marker draft.
     since_draft: u64,
     appended: u64,
@@ -139,12 +142,18 @@ impl<E: Env> LedgerMachine<E> {
             snapshots,
             pending_snapshot: None,
             keys: None,
+            keyring: Keyring::default(),
             since_draft: 0,
             appended: 0,
             checkpoints: 0,
         };
         machine.publish()?;
         Ok(machine)
+    }
+
+    /// Lets the machine verify checkpoints although the entry with their keys is damaged.
+    pub(crate) fn with_keyring(self, keyring: Keyring) -> Self {
+        Self { keyring, ..self }
     }
 
     async fn step(&mut self, at: LogPos, payload: Payload) -> Result<Applied, ApplyError> {
@@ -422,31 +431,41 @@ impl<E: Env> LedgerMachine<E> {
         self.marker_queue.offer(draft, self.state.take_batch());
     }
 
-    /// Returns the key set that the note names, if it is the ledger's current or next key set.
+    /// Returns the key set that the note names, if this node knows it. Whether it is the right set
+    /// for that size follows from the comparison with the seal.
     fn keys_named_by(&mut self, note: &Note) -> Result<Option<Arc<KeySet>>, ApplyError> {
         let Ok(claimed) = Checkpoint::parse(&note.text) else {
             return Ok(None);
         };
-        if let Some(keys) = self
+        if self
             .keys
             .as_ref()
-            .filter(|keys| keys.id() == claimed.keyset)
+            .is_none_or(|keys| keys.id() != claimed.keyset)
         {
-            return Ok(Some(Arc::clone(keys)));
+            self.keys = self.find_keys(&claimed.keyset)?.map(Arc::new);
+        }
+        Ok(self.keys.clone())
+    }
+
+    /// Looks for a key set outside the ledger first, because its entry may be damaged on this node.
+    fn find_keys(&self, id: &KeySetId) -> Result<Option<KeySet>, ApplyError> {
+        let held = self.keyring.get(id).map(|keys| keys.key_set().clone());
+        if let Some(keys) = held.or_else(|| self.agreed_keys().filter(|keys| keys.id() == *id)) {
+            return Ok(Some(keys));
         }
         let Some(log) = rules::log(&*self.state.read())? else {
             return Ok(None);
         };
-        let mut named = [Some(log.keyset), log.keyset_next].into_iter().flatten();
-        let Some(name) = named.find(|name| name.id == claimed.keyset) else {
-            return Ok(None);
-        };
-        let keys = match self.agreed_keys().filter(|keys| keys.id() == name.id) {
-            Some(keys) => Arc::new(keys),
-            None => Arc::new(log_keys(&self.ledger.reader(), &log.origin, name.seq)?),
-        };
-        self.keys = Some(Arc::clone(&keys));
-        Ok(Some(keys))
+        let reader = self.ledger.reader();
+        if log.keyset.id == *id {
+            return log_keys(&reader, &log.origin, log.keyset.seq).map(Some);
+        }
+        // A handover checkpoint arrives when the state already names the next set.
+        let mut sets = reader
+            .key_history(&log)?
+            .into_iter()
+            .map(|named| named.keys);
+        Ok(sets.find(|keys| keys.id() == *id))
     }
 
     /// Returns the key set of the agreed genesis. The genesis entry may be damaged on this node,

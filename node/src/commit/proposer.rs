@@ -69,6 +69,11 @@ impl Proposer {
         self.enqueue(item, value, None)
     }
 
+    /// Asks for a checkpoint, even if no entry is waiting for one. Does not wait for it.
+    pub(crate) async fn request_seal(&self) -> Result<(), SubmitError> {
+        self.submit(Item::Tick, None).await.map(drop)
+    }
+
     /// Queues an operation that is proposed only if its precondition is met.
     pub(crate) fn queue_if(
         &self,
@@ -467,6 +472,10 @@ impl<E: Env, P: Propose> Task<E, P> {
             } else if waiting.precondition.is_none_or(Precondition::passes) {
                 bytes += waiting.item.cost();
                 self.group.add(awaits_seal(&waiting.item.item));
+                // Only `request_seal` queues a tick.
+                if matches!(waiting.item.item, Item::Tick) {
+                    self.group.request();
+                }
                 items.push(waiting.item);
                 replies.push(waiting.reply);
             }

@@ -18,6 +18,8 @@ pub(super) struct SealGroup {
     awaited_before: u64,
     /// Callers that have just received their checkpoint or are waiting for the next one.
     callers: u64,
+    /// Whether the group is to be sealed even if it has no entry.
+    is_requested: bool,
     closed_at: Instant,
     sealed_at: Instant,
 }
@@ -30,6 +32,7 @@ impl SealGroup {
             awaited: 0,
             awaited_before: 0,
             callers: 0,
+            is_requested: false,
             closed_at: now,
             sealed_at: now,
         }
@@ -46,6 +49,11 @@ impl SealGroup {
         self.awaited += u64::from(awaited);
     }
 
+    /// Makes the group due without delay, even if it is empty.
+    pub(super) fn request(&mut self) {
+        self.is_requested = true;
+    }
+
     /// Returns how many more operations fit in the group.
     pub(super) fn remaining(&self) -> u64 {
         self.settings.group_limit.saturating_sub(self.operations)
@@ -53,7 +61,7 @@ impl SealGroup {
 
     /// Returns when to close the group, provided that no other seal is pending by then.
     pub(super) fn due_at(&self, applying: &ApplyStatus) -> Instant {
-        if self.remaining() == 0 {
+        if self.remaining() == 0 || self.is_requested {
             return self.closed_at;
         }
         let silent = self.closed_at + self.max_silence(applying);
@@ -68,6 +76,7 @@ impl SealGroup {
     pub(super) fn close(&mut self, now: Instant) {
         self.closed_at = now;
         self.operations = 0;
+        self.is_requested = false;
         self.awaited_before = std::mem::take(&mut self.awaited);
     }
 

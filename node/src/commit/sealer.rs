@@ -11,6 +11,7 @@ use candor_ledger::checkpoint::{Checkpoint, CosignerPublic, assemble_note, major
 use candor_ledger::entry::MemberChange;
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::note::NoteSignature;
+use candor_ledger::rules::{self, LogState};
 use candor_ledger::signature::{CosignerKey, SignError, SigningKeys};
 use candor_ledger::tree::NodeHash;
 use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
@@ -19,6 +20,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::commit::applied::{Replica, checkpoint_at, cosigners};
 use crate::commit::command::Command;
 use crate::commit::consensus::Leadership;
+use crate::commit::keyring::Keyring;
 use crate::commit::proposer::Propose;
 use crate::data::store::{Damage, LedgerReader, StoreError, ledger_damage};
 use crate::env::Env;
@@ -168,6 +170,10 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
     /// Signs the checkpoint for `size` and commits it. The future is dropped when leadership is
     /// lost, and the next leader starts over from its own files.
     async fn seal(&self, term: u64, size: TreeSize) -> Result<(), SealError> {
+        // A later checkpoint can stand in for any seal except a handover, which is the only link
+        // from the old keys to the new.
+        let handover = self.ledger.reader.pending_handover(&self.log()?)?;
+        let size = handover.map_or(size, |handover| handover.size);
         // 1. Compute the checkpoint text from this node's files.
         let Some(checkpoint) = checkpoint_at(&self.ledger.reader, size)? else {
             return Err(SealError::NoSeal(size));
@@ -175,10 +181,10 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
         let text = checkpoint.text();
         // 2. Make the three log signatures on their own thread, while the members recompute and
         //    cosign.
-        let signing = self.signer.sign(text.clone());
+        let signing = self.signer.sign(checkpoint.clone());
         let (signatures, nodes) =
             tokio::join!(signing, self.collect_cosignatures(&checkpoint, &text));
-        let signatures = signatures.ok_or(SealError::SignerGone)?;
+        let signatures = signatures.ok_or(SealError::NotSigned)?;
         let Some(nodes) = nodes? else {
             self.diverged.send_replace(true);
             return Err(SealError::MajorityDiffers(size));
@@ -282,8 +288,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
     /// can cosign, so this omits a membership with too few remaining, such as two members of which
     /// one left.
     fn former_members(&self) -> Result<Vec<BTreeSet<NodeId>>, SealError> {
-        let log =
-            candor_ledger::rules::log(&*self.ledger.state.read())?.ok_or(SealError::NoGenesis)?;
+        let log = self.log()?;
         let sealed = Seq(self.ledger.applying.borrow().sealed.0);
         let present: BTreeSet<_> = log.members.iter().map(|member| member.node).collect();
         let (mut members, mut former) = (present.clone(), Vec::new());
@@ -342,9 +347,11 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
     }
 
     fn members(&self) -> Result<Vec<CosignerPublic>, SealError> {
-        let log =
-            candor_ledger::rules::log(&*self.ledger.state.read())?.ok_or(SealError::NoGenesis)?;
-        Ok(cosigners(&log))
+        Ok(cosigners(&self.log()?))
+    }
+
+    fn log(&self) -> Result<LogState, SealError> {
+        rules::log(&*self.ledger.state.read())?.ok_or(SealError::NoGenesis)
     }
 }
 
@@ -361,17 +368,17 @@ enum SealError {
     NotCommitted(String),
     #[error("cosigning failed: {0}")]
     Sign(#[from] SignError),
-    #[error("the signing thread has stopped")]
-    SignerGone,
+    #[error("the log keys did not sign")]
+    NotSigned,
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("only {have} of {need} cosignatures after every other member responded")]
     TooFew { have: usize, need: usize },
     #[error(transparent)]
-    View(#[from] candor_ledger::rules::ViewError),
+    View(#[from] rules::ViewError),
 }
 
-type SignRequest = (String, oneshot::Sender<[NoteSignature; 3]>);
+type SignRequest = (Checkpoint, oneshot::Sender<[NoteSignature; 3]>);
 
 /// A handle to the thread that makes the three log signatures, which takes about 12 ms.
 #[derive(Clone, Debug)]
@@ -380,12 +387,23 @@ pub struct Signer(mpsc::Sender<SignRequest>);
 impl Signer {
     /// Starts the thread, which ends when the last handle is dropped.
     pub fn start<E: Env>(env: &E, keys: Arc<SigningKeys>) -> Self {
+        let keyring = Keyring::default();
+        keyring.insert(keys);
+        Self::with_keyring(env, keyring)
+    }
+
+    /// Like [`Signer::start`], but signs each checkpoint with the set that it names.
+    pub(crate) fn with_keyring<E: Env>(env: &E, keyring: Keyring) -> Self {
         let (sender, mut receiver) = mpsc::channel::<SignRequest>(2);
         let thread_env = env.clone();
         let _ = env.lane("sealer", move || async move {
-            while let Some((text, reply)) = receiver.recv().await {
+            while let Some((checkpoint, reply)) = receiver.recv().await {
+                let Some(keys) = keyring.get(&checkpoint.keyset) else {
+                    tracing::error!("this node lacks the log keys that the seal names");
+                    continue;
+                };
                 let mut fill = |bytes: &mut [u8]| thread_env.fill_random(bytes);
-                match keys.sign(text.as_bytes(), &mut fill) {
+                match keys.sign(checkpoint.text().as_bytes(), &mut fill) {
                     Ok(signatures) => drop(reply.send(signatures)),
                     Err(error) => tracing::error!(problem = %error, "signing failed"),
                 }
@@ -394,9 +412,9 @@ impl Signer {
         Self(sender)
     }
 
-    async fn sign(&self, text: String) -> Option<[NoteSignature; 3]> {
+    async fn sign(&self, checkpoint: Checkpoint) -> Option<[NoteSignature; 3]> {
         let (reply, response) = oneshot::channel();
-        self.0.send((text, reply)).await.ok()?;
+        self.0.send((checkpoint, reply)).await.ok()?;
         response.await.ok()
     }
 }

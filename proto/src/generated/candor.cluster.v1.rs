@@ -197,7 +197,8 @@ pub struct GetIdentityResponse {
     /// True if the node has a complete set of log keys.
     #[prost(bool, tag = "6")]
     pub has_log_keys: bool,
-    /// `sha3-256:<64 hex>` ID of that key set; empty when it holds none.
+    /// `sha3-256:<64 hex>` ID of that key set, the one in force if it holds several; empty when it
+    /// holds none.
     #[prost(string, tag = "7")]
     pub keyset_id: ::prost::alloc::string::String,
     /// The key set's public keys as C2SP verifier keys, in suite order; empty when it holds none.
@@ -214,19 +215,21 @@ pub struct GetIdentityResponse {
 /// Requests the trust policy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetPolicyRequest {
-    /// Also return the membership changes from this entry on, so that a client can update a policy
-    /// that it already trusts. If absent, none are returned.
+    /// Also return the changes of members and keys from this entry on, so that a client can update a
+    /// policy that it already trusts. If absent, none are returned.
     #[prost(uint64, optional, tag = "1")]
     pub changes_from: ::core::option::Option<u64>,
 }
 /// The trust policy.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetPolicyResponse {
-    /// Policy text starting with `candor-policy v1`: the key set, the node keys and a majority quorum.
+    /// Policy text with the key sets, the node keys, a majority quorum and the genesis. It starts with
+    /// `candor-policy v1` until the first key rotation, then with `candor-policy v2`.
     #[prost(string, tag = "1")]
     pub policy: ::prost::alloc::string::String,
-    /// Receipts of `ledger.member` entries in ascending order, each under the first checkpoint that
-    /// covers it; as many as fit in one response.
+    /// Receipts of `ledger.member` and `ledger.keys` entries in ascending order, each under the first
+    /// checkpoint that covers it; as many as fit in one response. The seal that ends a rotation's
+    /// checkpoint is included too.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub changes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// True if there are more changes: repeat the request from the entry after the last one returned.
@@ -1855,6 +1858,628 @@ pub mod cluster_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "candor.cluster.v1.ClusterService";
     impl<T> tonic::server::NamedService for ClusterServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// A key set that the ledger has named.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LedgerKeySet {
+    /// Its ID.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub keyset_id: ::prost::bytes::Bytes,
+    /// Sequence number of its `ledger.genesis` or `ledger.keys` entry.
+    #[prost(uint64, tag = "2")]
+    pub seq: u64,
+    /// Size of the last checkpoint that it signed; absent until it is retired.
+    #[prost(uint64, optional, tag = "3")]
+    pub last_size: ::core::option::Option<u64>,
+}
+/// Requests a node's view of the log keys.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetKeysRequest {}
+/// A node's view of the log keys.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetKeysResponse {
+    /// The responding node's ID.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// Name of the ledger.
+    #[prost(string, tag = "2")]
+    pub origin: ::prost::alloc::string::String,
+    /// The ledger's key sets, oldest first.
+    #[prost(message, repeated, tag = "3")]
+    pub keysets: ::prost::alloc::vec::Vec<LedgerKeySet>,
+    /// IDs of the sets whose secret keys this node holds.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub held: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// True if `keys.log` in this node's configuration names a file with retired keys. The node does
+    /// not own that file, so the operator must replace it.
+    #[prost(bool, tag = "5")]
+    pub configured_keys_retired: bool,
+}
+/// Installs secret log keys.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InstallKeysRequest {
+    /// The contents of an unencrypted log key file.
+    #[prost(string, tag = "1")]
+    pub secret_keys: ::prost::alloc::string::String,
+    /// Proof that the caller has the keys in force: HMAC-SHA3-256, keyed with their key file, of
+    /// `candor.rotate.v1`, LF and the new set's ID. Not needed for a set that the ledger already names.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub authorization: ::prost::bytes::Bytes,
+}
+/// The keys are stored durably.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InstallKeysResponse {}
+/// Tests a key set.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TestKeysRequest {
+    /// The set's ID.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub keyset_id: ::prost::bytes::Bytes,
+}
+/// This node can sign with the set.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TestKeysResponse {}
+/// Replaces the log keys.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateKeysRequest {
+    /// ID of the new set, which must be installed.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub keyset_id: ::prost::bytes::Bytes,
+    /// As in InstallKeysRequest.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub authorization: ::prost::bytes::Bytes,
+    /// The reason, which is recorded permanently.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// Members that need not have the new set. A majority of the voters must have it.
+    #[prost(uint64, repeated, tag = "4")]
+    pub skipped_nodes: ::prost::alloc::vec::Vec<u64>,
+}
+/// The new set has signed a checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateKeysResponse {
+    /// Sequence number of the `ledger.keys` entry.
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+    /// Size of the last checkpoint that the previous set signed.
+    #[prost(uint64, tag = "2")]
+    pub handover_size: u64,
+}
+/// Generated client implementations.
+pub mod key_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The key management API of a node.
+    #[derive(Debug, Clone)]
+    pub struct KeyServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl KeyServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> KeyServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> KeyServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            KeyServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the ledger's key sets, and the secret keys that this node holds.
+        pub async fn get_keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetKeysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cluster.v1.KeyService/GetKeys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.cluster.v1.KeyService", "GetKeys"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stores secret log keys durably on this node. They are not replicated.
+        pub async fn install_keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::InstallKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InstallKeysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cluster.v1.KeyService/InstallKeys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.cluster.v1.KeyService", "InstallKeys"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes this node sign with each key of a set and verify the signatures, which it then discards.
+        pub async fn test_keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TestKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TestKeysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cluster.v1.KeyService/TestKeys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.cluster.v1.KeyService", "TestKeys"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tests a key set on every member, appends `ledger.keys`, and returns once the new set has signed
+        /// a checkpoint.
+        pub async fn rotate_keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RotateKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RotateKeysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/candor.cluster.v1.KeyService/RotateKeys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("candor.cluster.v1.KeyService", "RotateKeys"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod key_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with KeyServiceServer.
+    #[async_trait]
+    pub trait KeyService: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the ledger's key sets, and the secret keys that this node holds.
+        async fn get_keys(
+            &self,
+            request: tonic::Request<super::GetKeysRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetKeysResponse>, tonic::Status>;
+        /// Stores secret log keys durably on this node. They are not replicated.
+        async fn install_keys(
+            &self,
+            request: tonic::Request<super::InstallKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InstallKeysResponse>,
+            tonic::Status,
+        >;
+        /// Makes this node sign with each key of a set and verify the signatures, which it then discards.
+        async fn test_keys(
+            &self,
+            request: tonic::Request<super::TestKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TestKeysResponse>,
+            tonic::Status,
+        >;
+        /// Tests a key set on every member, appends `ledger.keys`, and returns once the new set has signed
+        /// a checkpoint.
+        async fn rotate_keys(
+            &self,
+            request: tonic::Request<super::RotateKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RotateKeysResponse>,
+            tonic::Status,
+        >;
+    }
+    /// The key management API of a node.
+    #[derive(Debug)]
+    pub struct KeyServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> KeyServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for KeyServiceServer<T>
+    where
+        T: KeyService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/candor.cluster.v1.KeyService/GetKeys" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetKeysSvc<T: KeyService>(pub Arc<T>);
+                    impl<
+                        T: KeyService,
+                    > tonic::server::UnaryService<super::GetKeysRequest>
+                    for GetKeysSvc<T> {
+                        type Response = super::GetKeysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetKeysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::get_keys(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetKeysSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.cluster.v1.KeyService/InstallKeys" => {
+                    #[allow(non_camel_case_types)]
+                    struct InstallKeysSvc<T: KeyService>(pub Arc<T>);
+                    impl<
+                        T: KeyService,
+                    > tonic::server::UnaryService<super::InstallKeysRequest>
+                    for InstallKeysSvc<T> {
+                        type Response = super::InstallKeysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::InstallKeysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::install_keys(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = InstallKeysSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.cluster.v1.KeyService/TestKeys" => {
+                    #[allow(non_camel_case_types)]
+                    struct TestKeysSvc<T: KeyService>(pub Arc<T>);
+                    impl<
+                        T: KeyService,
+                    > tonic::server::UnaryService<super::TestKeysRequest>
+                    for TestKeysSvc<T> {
+                        type Response = super::TestKeysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TestKeysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::test_keys(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TestKeysSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/candor.cluster.v1.KeyService/RotateKeys" => {
+                    #[allow(non_camel_case_types)]
+                    struct RotateKeysSvc<T: KeyService>(pub Arc<T>);
+                    impl<
+                        T: KeyService,
+                    > tonic::server::UnaryService<super::RotateKeysRequest>
+                    for RotateKeysSvc<T> {
+                        type Response = super::RotateKeysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RotateKeysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::rotate_keys(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RotateKeysSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for KeyServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "candor.cluster.v1.KeyService";
+    impl<T> tonic::server::NamedService for KeyServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -7,10 +7,6 @@ use bytes::Bytes;
 use candor_ledger::checkpoint::majority;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::ids::{NodeId, Seq};
-use candor_ledger::note::Note;
-use candor_ledger::policy::Policy;
-use candor_ledger::proof::TlogProof;
-use candor_ledger::receipt::Receipt;
 use candor_ledger::rules;
 use candor_proto::cluster_v1::cluster_service_server::ClusterService;
 use candor_proto::cluster_v1::{
@@ -30,16 +26,12 @@ use super::{Api, convert};
 use crate::cluster::members::NewMember;
 use crate::cluster::peers::addresses;
 use crate::commit::applied::cosigners;
-use crate::commit::apply::log_keys;
 use crate::commit::consensus::Role;
 use crate::commit::snapshots::Stage;
 use crate::data::store::DamageKind;
 use crate::env::{Disk as _, Env};
 use crate::error::{ApiError, ErrorCode};
 
-/// Maximum number of membership changes in one response. Each has a note of 31 KiB, so they total 1
-/// MiB.
-const CHANGES_MAX: usize = 32;
 /// How often a wait for a seal checks that sealing is still possible.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long adding a node waits for the seal of its entry.
@@ -162,7 +154,10 @@ impl<E: Env> Api<E> {
         let keys = &self.cluster.own.keys;
         let (peer_address, client_address) = self.cluster.own.addresses.clone();
         let cosigner = keys.cosigner.as_ref().map(|key| key.public().key);
-        let log = keys.log.as_ref().map(|log| log.key_set());
+        let in_force = self.log().ok();
+        let in_force = in_force.and_then(|log| self.cluster.held_keys(&log.keyset.id).ok());
+        let log = in_force.as_ref().or(keys.log.as_ref());
+        let log = log.map(|log| log.key_set());
         let digest = self.cluster.own.introductions.genesis_digest();
         Ok(GetIdentityResponse {
             node: Some(Node {
@@ -195,12 +190,7 @@ impl<E: Env> Api<E> {
         _call: &Call,
         request: GetPolicyRequest,
     ) -> Result<GetPolicyResponse, ApiError> {
-        let log = self.log()?;
-        let keys = log_keys(&self.ledger.reader, &log.origin, log.keyset.seq)
-            .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
-        // The ledger's rules accept only keys that are valid in a trust policy.
-        let policy = Policy::text_for_cluster(&keys, &cosigners(&log))
-            .map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+        let policy = self.policy_text()?;
         let (changes, more_changes) = match request.changes_from {
             Some(from) => self.signed_changes(Seq(from))?,
             None => (Vec::new(), false),
@@ -210,38 +200,6 @@ impl<E: Env> Api<E> {
             changes,
             more_changes,
         })
-    }
-
-    /// Returns the receipts of the membership changes starting at `from`, and whether more follow.
-    fn signed_changes(&self, from: Seq) -> Result<(Vec<Bytes>, bool), ApiError> {
-        let reader = &self.ledger.reader;
-        let mut receipts = Vec::new();
-        let sizes = reader.permanent_checkpoints().into_iter();
-        for size in sizes.filter(|size| size.covers(from)) {
-            let changes = reader.changes_sealed_at(size)?;
-            if changes.is_empty() {
-                continue;
-            }
-            let note = reader.checkpoint(size)?;
-            let Some(note) = note.and_then(|note| Note::parse(note.as_bytes()).ok()) else {
-                continue;
-            };
-            for (seq, _) in changes.into_iter().filter(|(seq, _)| *seq >= from) {
-                if receipts.len() >= CHANGES_MAX {
-                    return Ok((receipts, true));
-                }
-                let receipt = Receipt {
-                    entry: reader.entry(seq)?,
-                    proof: TlogProof {
-                        index: seq,
-                        path: reader.inclusion(seq, size)?,
-                        note: note.clone(),
-                    },
-                };
-                receipts.push(receipt.encode().into());
-            }
-        }
-        Ok((receipts, false))
     }
 
     async fn prepare_genesis(

@@ -68,7 +68,8 @@ impl<E: Env> Api<E> {
         } else if let Some(file) = self.cluster.mismatched_key() {
             let alarm = match file {
                 LOG_KEY_PATH => {
-                    "the log keys on this node do not match the ledger: install the correct keys"
+                    "the log keys on this node do not match the ledger: install the correct keys, \
+                     or repeat `candor keys rotate` if this node missed a rotation"
                 }
                 _ => "the cosigner key on this node does not match the ledger: replace this node",
             };
@@ -129,6 +130,11 @@ impl<E: Env> Api<E> {
             alarms.push(self.describe_absence(&clock.silent));
         }
         alarms.extend(self.certificate_alarm());
+        if self.cluster.own.key_store().is_configured_retired() {
+            let alarm = "`keys.log` has retired keys: replace that file with the keys in force, then \
+                 restart this node";
+            alarms.push(alarm.to_owned());
+        }
         let differing = self.token_files.differing();
         alarms.extend(differing.iter().map(|node| {
             format!("the token file of node {node} grants different access than this node's")

@@ -15,8 +15,10 @@ pub mod call;
 mod cluster;
 mod convert;
 mod health;
+mod keys;
 mod lag;
 mod pages;
+mod policy;
 mod proofs;
 mod records;
 mod reserved;
@@ -218,10 +220,14 @@ impl<E: Env> Api<E> {
                 Some(result) => result,
                 None => match self.forwarded_record(method, &call, message.clone()).await {
                     Some(result) => result,
-                    None => self
-                        .forwarded_audit(method, &call, message)
-                        .await
-                        .unwrap_or_else(|| Err(ApiError::field("method", "cannot be forwarded"))),
+                    None => match self.forwarded_audit(method, &call, message.clone()).await {
+                        Some(result) => result,
+                        None => Box::pin(self.forwarded_keys(method, &call, message))
+                            .await
+                            .unwrap_or_else(|| {
+                                Err(ApiError::field("method", "cannot be forwarded"))
+                            }),
+                    },
                 },
             };
             result.map_err(|error| {

@@ -4,6 +4,8 @@ use age::scrypt::{Identity, Recipient};
 
 /// scrypt with 2^18 blocks, as in `age -p`. It takes 256 MiB and about a second.
 const WORK_FACTOR: u8 = 18;
+/// A key cannot be guessed, so it needs no stretching.
+const WORK_FACTOR_FOR_KEY: u8 = 10;
 /// Files that would need more than 4 GiB to decrypt are rejected.
 const WORK_FACTOR_MAX: u8 = 22;
 
@@ -29,8 +31,17 @@ pub fn passphrase_in(text: &str) -> std::io::Result<&str> {
 /// # Errors
 /// Any error from `age`.
 pub fn encrypt(text: &str, passphrase: &str) -> std::io::Result<String> {
+    encrypt_with_work_factor(text, passphrase, WORK_FACTOR)
+}
+
+/// Like [`encrypt`], with the text of another key file as the passphrase.
+pub(super) fn encrypt_with_key(text: &str, key: &str) -> std::io::Result<String> {
+    encrypt_with_work_factor(text, key, WORK_FACTOR_FOR_KEY)
+}
+
+fn encrypt_with_work_factor(text: &str, passphrase: &str, factor: u8) -> std::io::Result<String> {
     let mut recipient = Recipient::new(passphrase.into());
-    recipient.set_work_factor(WORK_FACTOR);
+    recipient.set_work_factor(factor);
     age::encrypt_and_armor(&recipient, text.as_bytes()).map_err(std::io::Error::other)
 }
 

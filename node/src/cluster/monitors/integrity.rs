@@ -11,7 +11,7 @@
 //! every node has lost some value must still serve all the others.
 //!
 //! If the keys are missing or wrong, the node does not lead, because it could not seal. It still
-//! replicates, votes and responds. Installing the keys and restarting makes it a full member.
+//! replicates, votes and responds, and may lead again as soon as it has the keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::{has_others, leads, transfer_leadership};
 use crate::cluster::members::Cluster;
+use crate::commit::applied::ApplyStatus;
 use crate::commit::consensus::Abstention;
 use crate::data::store::{Damage, DamageKind, ledger_damage};
 use crate::env::Env;
@@ -41,10 +42,15 @@ pub async fn watch_integrity<E: Env>(
     let mut leadership = cluster.consensus.leadership();
     let mut reported: Vec<Damage> = Vec::new();
     let mut could_sign = true;
+    let mut applying = cluster.ledger.applying.clone();
+    let mut installed = cluster.own.key_store().ring.changes();
+    // The keys that sealing needs change only with a seal or a checkpoint.
+    let seals = |status: &ApplyStatus| (status.last_seal, status.sealed);
     loop {
         // An election that was already running when this node became unfit may still be won. Any
         // change after this line triggers another iteration.
         leadership.borrow_and_update();
+        let seen = seals(&applying.borrow());
         let current = damages.borrow_and_update().clone();
         let is_new = |damage: &&Damage| !reported.contains(damage);
         for damage in current.iter().filter(is_new) {
@@ -67,6 +73,7 @@ pub async fn watch_integrity<E: Env>(
         let mismatched = cluster.mismatched_key();
         let can_sign = mismatched.is_none();
         if can_sign && !could_sign {
+            tracing::info!("this node has the keys of the ledger again");
             cluster.consensus.resume(Abstention::Keys);
         } else if let Some(file) = mismatched.filter(|_| could_sign) {
             tracing::error!(
@@ -84,7 +91,10 @@ pub async fn watch_integrity<E: Env>(
             transfer_leadership(&cluster).await;
         }
         let must_retry = is_unfit && leads(&cluster) && has_others(&cluster);
+        let sealed = async { applying.wait_for(|now| seals(now) != seen).await.is_ok() };
         tokio::select! {
+            is_running = sealed => if !is_running { return },
+            _ = installed.changed() => {}
             changed = damages.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
             _ = stopping.wait_for(|stopping| *stopping) => return,

@@ -1,7 +1,7 @@
 //! Background monitors. They keep a node from leading if its files or keys ([`integrity`]), its
 //! disk ([`disk`]) or its clock ([`clock`]) are unhealthy, or if it has been removed ([`removal`]).
 //! They also complete single-node recovery ([`recovery`]) and delete expired outputs
-//! ([`retention`]).
+//! ([`retention`]) and retired keys.
 
 pub mod clock;
 pub mod disk;
@@ -9,6 +9,7 @@ pub mod integrity;
 pub mod recovery;
 pub mod removal;
 pub mod retention;
+pub(crate) mod retired_keys;
 
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ pub use reports::Reports;
 pub use service::PeerApi;
 pub use sessions::{PeerHandler, Settled};
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use candor_proto::raft_v1::{Hello, LogPosition};
@@ -30,6 +30,7 @@ use tokio::sync::watch;
 use crate::cluster::identity::{
     Identity, IdentityError, KnownPeers, LogMark, PeerRefused, SeenBoots,
 };
+use crate::cluster::keys::store::KeyStore;
 use crate::commit::consensus::{Status, last_on_disk};
 use crate::data::position::LogPos;
 use crate::data::wal::Wal;
@@ -46,7 +47,8 @@ pub const MESSAGE_LEN_MAX: usize = 18 << 20;
 /// The HTTP/2 flow control window of one call. A connection's window is twice as large.
 pub const WINDOW: u32 = 4 << 20;
 
-/// The state used in handshakes: this node's identity and its record of its peers.
+/// What this node is to others: its identity, its log keys, and its record of its peers, which
+/// handshakes use.
 pub struct HandshakeState<E: Env> {
     env: E,
     wal: Wal<E::Disk>,
@@ -54,6 +56,7 @@ pub struct HandshakeState<E: Env> {
     inner: Mutex<Inner>,
     /// Becomes true, permanently, when this node learns that it was removed.
     removed: watch::Sender<bool>,
+    pub(crate) key_store: Arc<KeyStore>,
 }
 
 struct Inner {
@@ -114,6 +117,7 @@ impl<E: Env> HandshakeState<E> {
             wal,
             inner: Mutex::new(inner),
             removed: watch::Sender::new(false),
+            key_store: Arc::default(),
         })
     }
 

@@ -120,7 +120,10 @@ pub fn roster_provider<D: Disk>(
             let keys = log_keys(&ledger.reader, &log.origin, name.seq);
             keys.ok().map(Arc::new)
         });
-        Some(roster.with_state(&log.members, keys.collect()))
+        // The notes that this node lacks may be older than a rotation that it has applied.
+        let earlier = ledger.reader.key_history(&log).unwrap_or_default();
+        let earlier = earlier.into_iter().map(|named| Arc::new(named.keys));
+        Some(roster.with_state(&log.members, keys.chain(earlier).collect()))
     })
 }
 
