@@ -96,9 +96,9 @@ impl Client {
         })
     }
 
-    /// Returns the receipts of the membership changes that a checkpoint covers, oldest first. An
-    /// auditor uses them to get from an older trust policy to the members that signed the
-    /// checkpoint.
+    /// Returns the receipts of the membership changes and key rotations that a checkpoint covers,
+    /// oldest first. An auditor uses them to get from an older trust policy to the members and keys
+    /// that signed the checkpoint.
     ///
     /// # Errors
     /// See [`Error`].
@@ -119,7 +119,7 @@ impl Client {
         let verify = |channel: NodeChannel, _, _: wire::GetCheckpointResponse| async move {
             trust
                 .changes
-                .refresh(&channel, checkpoint, &trust.configured)
+                .refresh(&channel, checkpoint, &trust.current())
                 .await;
             Ok(trust.changes.checkpoint(checkpoint))
         };
@@ -334,6 +334,11 @@ impl Client {
         old_note: &str,
     ) -> Result<(VerifiedCheckpoint, Arc<VerifiedCheckpoint>), Error> {
         let inner = &*self.inner;
+        // This comes first, because the old note may be signed by keys that the policy has yet to
+        // follow to.
+        if inner.trust.names_unknown_keys(old_note.as_bytes()) {
+            self.checkpoint(None).await?;
+        }
         let accepted = inner.trust.accept_saved(old_note.as_bytes());
         let old = accepted.map_err(|problem| Error::Unproven {
             endpoint: "the old checkpoint".to_owned(),
@@ -441,7 +446,7 @@ impl Client {
                 let trust = &inner.trust;
                 trust
                     .changes
-                    .refresh(&channel, checkpoint, &trust.configured)
+                    .refresh(&channel, checkpoint, &trust.current())
                     .await;
             }
             let reader = reader.clone().page(&response, checkpoint)?;

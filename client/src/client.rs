@@ -100,7 +100,7 @@ impl Client {
     }
 
     /// The trust policy currently used to verify responses: the configured policy, updated by the
-    /// membership changes that this client has seen.
+    /// membership changes and key rotations that this client has seen.
     pub fn current_policy(&self) -> Policy {
         self.inner.trust.current()
     }

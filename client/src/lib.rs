@@ -82,6 +82,7 @@ mod point_in_time;
 mod proof;
 mod range;
 mod record;
+mod renew;
 mod request;
 mod response;
 mod source;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use candor_ledger::policy::Policy;
-use candor_ledger::succession::Succession;
+use candor_ledger::succession::PolicyFollower;
 use candor_proto::audit_v1::{ListEntriesRequest, ListEntriesResponse};
 use candor_proto::cluster_v1 as wire;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
@@ -17,6 +17,8 @@ use crate::environment::Environment;
 use crate::error::Error;
 use crate::transport::endpoint::Endpoints;
 use crate::transport::trust::follow;
+
+mod keys;
 
 /// The protobuf messages of `candor.cluster.v1`.
 pub use candor_proto::cluster_v1 as messages;
@@ -85,8 +87,9 @@ impl Operator {
             .policy)
     }
 
-    /// Derives the current trust policy from an already trusted one, through membership changes
-    /// that the preceding members signed. Returns `None` if no such chain exists.
+    /// Derives the current trust policy from an already trusted one, through changes that the
+    /// preceding members and keys signed. Returns `None` if no such chain exists. A policy that
+    /// requires witnesses does not follow a key rotation here, because no witness is asked.
     ///
     /// # Errors
     /// See [`Operator::status`].
@@ -101,25 +104,30 @@ impl Operator {
     /// # Errors
     /// See [`Operator::status`].
     pub async fn policy_with_former(&self, trusted: &Policy) -> Result<Option<Policy>, Error> {
-        self.follow(trusted, Succession::policy_with_former).await
+        self.follow(trusted, PolicyFollower::policy_with_former)
+            .await
     }
 
     async fn follow(
         &self,
         trusted: &Policy,
-        policy_of: impl Fn(&Succession) -> Policy,
+        policy_of: impl Fn(&PolicyFollower) -> Policy,
     ) -> Result<Option<Policy>, Error> {
         let current = Policy::parse(&self.policy().await?).ok();
-        let Some(members) = current.and_then(|current| current.members()) else {
+        let Some(current) = current.filter(|current| current.members().is_some()) else {
             return Ok(None);
         };
-        let followed = if trusted.members().as_ref() == Some(&members) {
-            Some(trusted.clone())
-        } else {
-            let channel = self.endpoints.channel(0, self.timeout);
-            follow(&channel, trusted).await.as_ref().map(policy_of)
+        let is_current = |policy: &Policy| {
+            let in_force = current.keysets().last();
+            policy.members() == current.members()
+                && in_force.is_some_and(|keys| policy.keysets().contains(keys))
         };
-        Ok(followed.filter(|policy| policy.members() == Some(members)))
+        if is_current(trusted) {
+            return Ok(Some(trusted.clone()));
+        }
+        let channel = self.endpoints.channel(0, self.timeout);
+        let followed = follow(&channel, trusted).await.as_ref().map(policy_of);
+        Ok(followed.filter(is_current))
     }
 
     /// Like [`Operator::prepare_to_join`], but without members: until the node has been added, it

@@ -17,6 +17,8 @@ use common::{KillOnDrop, candor, free_ports, log, output_text, shell};
     reason = "each test program uses only some helpers"
 )]
 mod common;
+#[path = "node/rotation.rs"]
+mod rotation;
 
 /// Turns a hang into a failure.
 const TIMEOUT: Duration = Duration::from_mins(1);

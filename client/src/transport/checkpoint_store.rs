@@ -32,7 +32,7 @@ const WRITE_INTERVAL_US: u64 = 1_000_000;
 /// The checkpoints that a client has verified.
 pub(crate) struct CheckpointStore {
     file: Option<PathBuf>,
-    /// Size and root of the checkpoint in the file, if its signers are not the members in the trust
+    /// Size and root of the checkpoint in the file, if its signers are not those in the trust
     /// policy. It no longer proves anything, but the log must still extend it.
     former: Option<(TreeSize, NodeHash)>,
     /// Locked only briefly, never across an await.
@@ -67,6 +67,10 @@ impl CheckpointStore {
                     state.written = Some((size, Micros(0)));
                 }
                 Err(Unproven::Quorum(_)) => former = head_of(note.as_bytes()),
+                // The policy that was followed to these keys is gone, and is fetched again.
+                Err(_) if trust.names_unknown_keys(note.as_bytes()) => {
+                    former = head_of(note.as_bytes());
+                }
                 Err(problem) => return Err(unusable(path, problem)),
             }
         }

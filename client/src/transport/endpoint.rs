@@ -8,6 +8,7 @@ use bytes::Bytes;
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
 use candor_proto::cache_v1::cache_service_client::CacheServiceClient;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
+use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
 use candor_proto::tls::host_of;
 use candor_proto::unary::UnaryChannel;
@@ -197,6 +198,10 @@ impl NodeChannel {
 
     pub(crate) fn cluster(&self) -> ClusterServiceClient<UnaryChannel> {
         ClusterServiceClient::new(UnaryChannel(self.channel.clone()))
+    }
+
+    pub(crate) fn keys(&self) -> KeyServiceClient<UnaryChannel> {
+        KeyServiceClient::new(UnaryChannel(self.channel.clone()))
     }
 
     /// Announces this checkpoint to the node instead, if one is given.

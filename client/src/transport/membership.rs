@@ -1,12 +1,12 @@
-//! The receipts of membership changes. They link an older trust policy to the current members, so
-//! evidence and exports include them.
+//! The receipts of membership changes and key rotations. They link an older trust policy to the
+//! current members and keys, so evidence and exports include them.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::NodeId;
-use candor_ledger::policy::Policy;
+use candor_ledger::policy::{Policy, Refusal};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::tree::{leaf_hash, verify_inclusion};
 use candor_proto::cluster_v1::GetPolicyRequest;
@@ -19,7 +19,7 @@ use crate::transport::endpoint::NodeChannel;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum pages of 32 changes to read: 64 MiB, more than any cluster has had.
 const PAGES_MAX: usize = 64;
-/// Time for which the cached changes are reused, as long as the same nodes sign.
+/// Time for which the cached changes are reused, as long as the same nodes and keys sign.
 const FRESH_FOR: Duration = Duration::from_secs(10);
 
 /// Fetches the unverified receipts from entry `from` onwards. Returns `None` if the request fails.
@@ -53,24 +53,32 @@ pub(crate) struct MembershipChanges(Mutex<Cached>);
 #[derive(Default)]
 struct Cached {
     receipts: Vec<Receipt>,
-    /// The time of the last fetch, and the nodes that had signed the checkpoint then.
-    last_fetch: Option<(Instant, Vec<NodeId>)>,
+    /// The time of the last fetch, and who had signed the checkpoint then.
+    last_fetch: Option<(Instant, Signers)>,
 }
+
+/// The nodes and the key set that signed a checkpoint.
+type Signers = (Vec<NodeId>, [u8; 32]);
 
 impl MembershipChanges {
     /// Fetches new changes if there may be some up to this checkpoint. Failures are ignored,
     /// because evidence without the changes still verifies against the current policy.
+    ///
+    /// `policy` must be the one that accepted the checkpoint, which lists the key sets up to it.
     pub(crate) async fn refresh(
         &self,
         channel: &NodeChannel,
         checkpoint: &VerifiedCheckpoint,
         policy: &Policy,
     ) {
+        let signers = (
+            checkpoint.vouched().to_vec(),
+            checkpoint.checkpoint().keyset,
+        );
         let from = {
             let cached = self.lock();
-            let is_fresh = |(at, signers): &(Instant, Vec<NodeId>)| {
-                at.elapsed() < FRESH_FOR && signers == checkpoint.vouched()
-            };
+            let is_fresh =
+                |(at, then): &(Instant, Signers)| at.elapsed() < FRESH_FOR && *then == signers;
             if cached.last_fetch.as_ref().is_some_and(is_fresh) {
                 return;
             }
@@ -79,9 +87,12 @@ impl MembershipChanges {
                 .last()
                 .map_or(0, |last| last.proof.index.0 + 1)
         };
-        let fetched = fetch(channel, from).await.unwrap_or_default();
+        let Some(fetched) = fetch(channel, from).await else {
+            return;
+        };
         let signed = fetched
             .into_iter()
+            .skip_while(|it| from == 0 && predates(it, policy))
             .take_while(|it| is_signed_change(it, policy));
         let signed: Vec<Receipt> = signed.collect();
         let mut cached = self.lock();
@@ -94,7 +105,7 @@ impl MembershipChanges {
                 cached.receipts.push(receipt);
             }
         }
-        cached.last_fetch = Some((Instant::now(), checkpoint.vouched().to_vec()));
+        cached.last_fetch = Some((Instant::now(), signers));
     }
 
     /// Returns the changes that a checkpoint covers, oldest first.
@@ -112,6 +123,12 @@ impl MembershipChanges {
     }
 }
 
+/// Whether the change was signed by keys from before those in the policy.
+fn predates(receipt: &Receipt, policy: &Policy) -> bool {
+    let refusals = policy.check(receipt.note()).refusals;
+    matches!(refusals[..], [Refusal::UnknownKeySet { .. }])
+}
+
 /// Whether the log's keys signed this change. Whether its cosigners count depends on the
 /// recipient's trust policy.
 fn is_signed_change(receipt: &Receipt, policy: &Policy) -> bool {
@@ -119,7 +136,8 @@ fn is_signed_change(receipt: &Receipt, policy: &Policy) -> bool {
         return false;
     };
     let (leaf, proof) = (leaf_hash(&receipt.entry), &receipt.proof);
-    let is_change = |entry: Entry| matches!(entry.body, Body::Member(_));
+    let is_change =
+        |entry: Entry| matches!(entry.body, Body::Member(_) | Body::Keys(_) | Body::Seal(_));
     verify_inclusion(
         &leaf,
         proof.index,

@@ -30,6 +30,7 @@ use crate::common::session::{self, Connection};
 
 pub(crate) mod export;
 mod lifecycle;
+mod renew;
 mod timeline;
 
 /// Print and verify the lifecycle of a cached result or other subject.
@@ -65,15 +66,23 @@ pub(crate) struct AuditlogArgs {
 }
 
 /// Write an evidence file that proves a subject's lifecycle offline.
+///
+/// `candor evidence renew FILE` proves the entries of an existing file under the latest checkpoint,
+/// and so with the log keys in force.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
   candor evidence decision:loan-17 --out evidence.json
-  candor audit verify evidence.json --trust policy")]
+  candor audit verify evidence.json --trust policy
+  candor evidence renew evidence.json --out renewed.json")]
 pub(crate) struct EvidenceArgs {
     /// Subject of the evidence: a fingerprint or a prefix of at least 8 hex digits,
     /// `model:<name>/<version>`, `decision:<id>` or `ledger`.
     subject: String,
+    // Not a subcommand, because `renew` alone is a valid decision ID.
+    /// After the word `renew`: the evidence file to renew.
+    #[arg(value_name = "FILE", conflicts_with = "value")]
+    file: Option<PathBuf>,
     /// Write the evidence to this file instead of standard output.
     #[arg(long, short = 'o', value_name = "FILE")]
     out: Option<PathBuf>,
@@ -184,6 +193,18 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
     )
 }
 
+impl EvidenceArgs {
+    fn file_to_renew(&self) -> Result<Option<&Path>, Usage> {
+        match &self.file {
+            Some(file) if self.subject != "renew" => Err(Usage(format!(
+                "unexpected argument `{}`: use `--out` to write to a file, or `renew` to renew one",
+                file.display()
+            ))),
+            file => Ok(file.as_deref()),
+        }
+    }
+}
+
 /// Runs `candor evidence`.
 pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<ExitCode> {
     let mut settings = args.connection.settings()?;
@@ -195,8 +216,15 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
              `tenant_key_file`: use `--value` alone to include the stored value";
         return Err(Usage(error.to_owned()).into());
     }
+    let old = args.file_to_renew()?;
+    let old = old
+        .map(|file| renew::read(file, args.out.as_deref()))
+        .transpose()?;
     let (evidence, value) = session::block_on(async {
         let client = args.connection.builder(settings)?.build()?;
+        if let Some(old) = &old {
+            return Ok((renew::renew(&client, old).await?, None));
+        }
         match client.subject(&args.subject).await? {
             Subject::Fingerprint(fingerprint) => {
                 fingerprint_evidence(&client, fingerprint, args.value).await
@@ -237,6 +265,7 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         let (path, suffix) = (path.display(), if entries == 1 { "y" } else { "ies" });
         let wrote = format!("wrote {path}: {entries} entr{suffix} as of size {size}");
         match disclosed {
+            None if old.is_some() => format!("{wrote}; keep the old file too"),
             None => format!("{wrote}; the value is not included"),
             Some(disclosed) => format!("{wrote}\n{disclosed}"),
         }

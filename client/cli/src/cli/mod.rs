@@ -184,7 +184,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Get(args) => cache::get(&args, output),
         #[cfg(feature = "server")]
         Command::Health(args) => node::health::run(&args),
-        Command::Keys(command) => keys::run(command),
+        Command::Keys(command) => keys::run(command, output),
         Command::ManPages(args) => man_pages(&args),
         Command::Model(command) => model::run(&command, output),
         #[cfg(feature = "server")]

@@ -36,6 +36,15 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
     if !identity.has_log_keys {
         bail!("the new node has no log keys: run `candor keys install`, then restart it");
     }
+    let in_force = leader.identity().await?.keyset_id;
+    if identity.keyset_id != in_force {
+        bail!(
+            "the new node has key set {}, but {} is in force: give it those log keys, then \
+             restart it",
+            escaped(&identity.keyset_id),
+            escaped(&in_force)
+        );
+    }
     let (genesis, agreed) = agreed_genesis(cluster, &leader).await?;
     let members = leader.status().await?.members.into_iter();
     let members = members.filter_map(|member| member.node).collect();

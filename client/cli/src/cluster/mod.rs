@@ -32,6 +32,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Args)]
 pub(crate) struct Arguments {
+    #[command(flatten)]
+    cluster: ClusterFlags,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Args, Clone)]
+pub(crate) struct ClusterFlags {
     /// Client address of a node. Repeatable; for `init`, list every node. Default: the endpoints in
     /// the client configuration.
     #[arg(long = "node", global = true, value_name = "HOST:PORT", value_parser = address)]
@@ -50,8 +58,6 @@ pub(crate) struct Arguments {
     timeout: Duration,
     #[command(flatten)]
     tls: TlsFlags,
-    #[command(subcommand)]
-    command: Command,
 }
 
 #[derive(Subcommand)]
@@ -141,7 +147,7 @@ Example:
 
 /// Runs `candor cluster`.
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let (cluster, command) = arguments.resolve()?;
+    let (cluster, command) = (arguments.cluster.resolve()?, arguments.command);
     session::block_on(async {
         match command {
             Command::AcceptClock => clock::accept(&cluster, output).await,
@@ -277,8 +283,9 @@ async fn policy(
     Ok(verified.to_text())
 }
 
-impl Arguments {
-    fn resolve(self) -> anyhow::Result<(Cluster, Command)> {
+impl ClusterFlags {
+    /// Reads the files that the flags name, and fills in the defaults.
+    pub(crate) fn resolve(self) -> anyhow::Result<Cluster> {
         let connection = Connection {
             config: self.config,
             timeout: None,
@@ -305,15 +312,12 @@ impl Arguments {
         };
         let token = token.trim().to_owned();
         let config = connection.file().ok();
-        Ok((
-            Cluster {
-                nodes,
-                token,
-                tls: connection.tls.files(config.as_deref())?,
-                timeout: self.timeout,
-            },
-            self.command,
-        ))
+        Ok(Cluster {
+            nodes,
+            token,
+            tls: connection.tls.files(config.as_deref())?,
+            timeout: self.timeout,
+        })
     }
 }
 

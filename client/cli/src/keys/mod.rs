@@ -10,11 +10,13 @@ use candor_ledger::signature::{AttestKey, SigningKeys};
 use clap::{Subcommand, ValueEnum};
 
 use crate::common::error::Usage;
-use crate::common::output::write_data;
+use crate::common::output::{Output, write_data};
 use crate::common::secrets::{fill_random, read_secret, write_secret};
 
 #[cfg(feature = "server")]
 mod install;
+#[cfg(feature = "server")]
+mod rotate;
 #[cfg(feature = "server")]
 mod tokens;
 
@@ -80,6 +82,8 @@ Examples:
     #[cfg(feature = "server")]
     Revoke(tokens::RevokeArgs),
     #[cfg(feature = "server")]
+    Rotate(rotate::RotateArgs),
+    #[cfg(feature = "server")]
     Token(tokens::TokenArgs),
 }
 
@@ -94,7 +98,8 @@ pub(crate) enum Purpose {
 }
 
 /// Runs `candor keys`.
-pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
+#[cfg_attr(not(feature = "server"), expect(unused_variables))]
+pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Generate {
             purpose,
@@ -116,6 +121,8 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::ExportPublic { file } => export_public(&file)?,
         #[cfg(feature = "server")]
         Command::Revoke(args) => tokens::revoke(&args)?,
+        #[cfg(feature = "server")]
+        Command::Rotate(args) => return rotate::run(&args, output),
         #[cfg(feature = "server")]
         Command::Token(args) => tokens::create(&args)?,
     }

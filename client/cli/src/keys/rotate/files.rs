@@ -1,0 +1,61 @@
+//! Reads and creates the operator's copies of the log keys.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::Path;
+
+use anyhow::Context as _;
+use candor_ledger::signature::SigningKeys;
+use candor_node::cluster::keys::encrypted;
+use zeroize::Zeroizing;
+
+use crate::common::secrets::{fill_random, read_secret};
+
+/// Reads the passphrase in a passphrase file.
+pub(super) fn read_passphrase(path: &Path) -> anyhow::Result<Zeroizing<String>> {
+    let text = read_secret(path)?;
+    let passphrase = encrypted::passphrase_in(&text);
+    let passphrase = passphrase.with_context(|| format!("`{}`", path.display()))?;
+    Ok(Zeroizing::new(passphrase.to_owned()))
+}
+
+/// Reads a log key file, which may be encrypted.
+pub(super) fn read(path: &Path, passphrase: Option<&str>) -> anyhow::Result<SigningKeys> {
+    let name = path.display();
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read `{name}`"))?;
+    let bytes = Zeroizing::new(bytes);
+    let text = if encrypted::is_encrypted(&bytes) {
+        let passphrase = passphrase
+            .with_context(|| format!("`{name}` is encrypted: pass `--passphrase-file`"))?;
+        Zeroizing::new(encrypted::decrypt(&bytes, passphrase).with_context(|| format!("`{name}`"))?)
+    } else {
+        read_secret(path)?
+    };
+    SigningKeys::parse_secret_text(&text).with_context(|| format!("`{name}`"))
+}
+
+/// Generates keys and stores them in a new file with mode 0600. After a crash the file is either
+/// absent or complete, and it is durable before any node learns the keys.
+pub(super) fn create(
+    path: &Path,
+    origin: &str,
+    passphrase: Option<&str>,
+) -> anyhow::Result<SigningKeys> {
+    let keys = SigningKeys::generate(origin, &mut fill_random)?;
+    let text = match passphrase {
+        Some(passphrase) => encrypted::encrypt(&keys.to_secret_text(), passphrase)?.into(),
+        None => keys.to_secret_text(),
+    };
+    let write = || -> std::io::Result<()> {
+        let path = std::path::absolute(path)?;
+        let directory = path.parent().unwrap_or(Path::new("/"));
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist_noclobber(&path)?;
+        File::open(directory)?.sync_all()
+    };
+    write().with_context(|| format!("cannot create `{}`", path.display()))?;
+    eprintln!("wrote {}; keep it secret and back it up", path.display());
+    Ok(keys)
+}

@@ -1,0 +1,189 @@
+//! `candor keys rotate`: replaces the log keys of a running cluster.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, ensure};
+use candor_client::operator::messages::{GetKeysResponse, RotateKeysResponse};
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::REASON_LEN_MAX;
+use candor_ledger::signature::SigningKeys;
+use clap::Args;
+use serde_json::json;
+use tokio::time::Instant;
+
+use self::steps::{Member, Rotation, holds_retired_keys, is_named, newest_view, retry, survey};
+use crate::cluster::{Cluster, ClusterFlags};
+use crate::common::error::Usage;
+use crate::common::output::{Lines, Output};
+use crate::common::session;
+
+mod files;
+mod steps;
+
+/// Replace the log keys of a running cluster.
+///
+/// Installs the next keys on every node, records the change in the ledger, and waits until the nodes
+/// have deleted the old keys. Writes continue, and existing trust policies stay valid. After an
+/// interruption, or for a node that was down, run the same command again.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor keys rotate --current log.key --next log-2027.key
+  candor keys rotate --current log.key --next log-2027.key --reason 'key stolen' --skip-node 3")]
+pub(crate) struct RotateArgs {
+    /// File with the log keys in force. Having them authorizes the rotation; an operator token alone
+    /// does not. Optional if --next is already in force.
+    #[arg(long, value_name = "FILE")]
+    current: Option<PathBuf>,
+    /// File with the new log keys. They are generated if it does not exist.
+    #[arg(long, value_name = "FILE")]
+    next: PathBuf,
+    /// File with the passphrase of encrypted key files. A generated file is encrypted with it.
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// Reason to record. It is permanent, and appears in all later evidence.
+    #[arg(long, value_name = "TEXT", default_value = "scheduled rotation")]
+    reason: String,
+    /// Rotate without this node, which then cannot lead until it has the new keys. Repeatable.
+    #[arg(long = "skip-node", value_name = "NODE_ID")]
+    skipped: Vec<u64>,
+    #[command(flatten)]
+    cluster: ClusterFlags,
+}
+
+/// Runs `candor keys rotate`.
+pub(super) fn run(args: &RotateArgs, output: Output) -> anyhow::Result<ExitCode> {
+    if !(1..=REASON_LEN_MAX).contains(&args.reason.len()) {
+        return Err(Usage(format!("`--reason` must have 1 to {REASON_LEN_MAX} bytes")).into());
+    }
+    let cluster = args.cluster.clone().resolve()?;
+    session::block_on(async {
+        let rotation = prepare(args, &cluster).await?;
+        let deadline = Instant::now() + cluster.timeout;
+        let rotated = retry(deadline, async || rotation.attempt().await).await;
+        let rotated =
+            rotated.context("the rotation is not finished; the same command resumes it")?;
+        let members = rotation.wait_for_deletion().await;
+        let members = members.context("the new keys are in force, but no node responds now")?;
+        report(&rotation, rotated, &members, output)
+    })
+}
+
+/// Reads the key files, and generates the next keys once it is clear that they can be used.
+async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Result<Rotation<'a>> {
+    let passphrase = args.passphrase_file.as_deref();
+    let passphrase = passphrase.map(files::read_passphrase).transpose()?;
+    let passphrase = passphrase.as_deref().map(String::as_str);
+    let read = |path| files::read(path, passphrase);
+    let current = args.current.as_deref().map(read).transpose()?;
+    let next = args.next.try_exists()?.then(|| read(&args.next));
+    let next = next.transpose()?;
+    let view = async || Ok(newest_view(&survey(cluster, &args.skipped).await?)?.clone());
+    let view = retry(Instant::now() + cluster.timeout, view).await?;
+    if let (Some(current), Some(next)) = (&current, &next) {
+        ensure!(
+            current.key_set() != next.key_set(),
+            "`--current` and `--next` have the same keys: name a new file for `--next`"
+        );
+    }
+    if !next.as_ref().is_some_and(|next| is_named(&view, next)) {
+        require_in_force(args, current.as_ref(), &view)?;
+    }
+    let next = match next {
+        Some(next) => next,
+        None => files::create(&args.next, &view.origin, passphrase)?,
+    };
+    // Checked here too, so that the secret keys of another log are not sent to this one.
+    let (path, origin) = (args.next.display(), next.key_set().origin());
+    ensure!(
+        origin == view.origin,
+        "`{path}` has keys for the log `{origin}`, but this log is `{}`",
+        candor_ledger::escape::escaped(&view.origin)
+    );
+    Ok(Rotation {
+        cluster,
+        current,
+        next,
+        reason: &args.reason,
+        skipped: &args.skipped,
+    })
+}
+
+fn require_in_force(
+    args: &RotateArgs,
+    current: Option<&SigningKeys>,
+    view: &GetKeysResponse,
+) -> anyhow::Result<()> {
+    let Some((path, current)) = args.current.as_ref().zip(current) else {
+        let error = "a new rotation requires `--current`, the file with the log keys in force";
+        return Err(Usage(error.to_owned()).into());
+    };
+    let (id, newest) = (current.key_set().id(), view.keysets.last());
+    let in_force = &newest.context("the node reported no key set")?.keyset_id;
+    ensure!(
+        *in_force == id[..],
+        "`{}` has key set {}, but sha3-256:{} is in force: pass its file as `--current`",
+        path.display(),
+        TaggedDigest::sha3(id),
+        hex::encode(in_force)
+    );
+    Ok(())
+}
+
+/// The state of a node after the rotation: its name in JSON, and its description.
+fn node_state(keys: Option<&GetKeysResponse>, next: &[u8; 32]) -> (&'static str, &'static str) {
+    match keys {
+        None => (
+            "unreachable",
+            "unreachable; run this command again when it is back",
+        ),
+        Some(view) if holds_retired_keys(view, next) => (
+            "retired_keys_held",
+            "has the new keys, but has not deleted the old ones yet; see its log",
+        ),
+        Some(view) if view.configured_keys_retired => (
+            "retired_keys_configured",
+            "has the new keys; replace the file that its `keys.log` names, then restart it",
+        ),
+        Some(_) => ("done", "has the new keys, and has deleted the old ones"),
+    }
+}
+
+fn report(
+    rotation: &Rotation<'_>,
+    rotated: RotateKeysResponse,
+    members: &[Member],
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    const SKIPPED: (&str, &str) = (
+        "skipped",
+        "skipped; it cannot lead until you run this command again without `--skip-node`",
+    );
+    let next = rotation.next.key_set().id();
+    let state = |it: &Member| (it.node.node_id, node_state(it.keys.as_ref().ok(), &next));
+    let skipped = rotation.skipped.iter().map(|node| (*node, SKIPPED));
+    let mut nodes: Vec<_> = members.iter().map(state).chain(skipped).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    let (keyset, RotateKeysResponse { seq, handover_size }) = (TaggedDigest::sha3(next), rotated);
+    let states = nodes.iter();
+    let states = states.map(|(node, (state, _))| json!({ "node_id": node, "state": state }));
+    let fields = json!({
+        "keyset": hex::encode(next),
+        "seq": seq,
+        "handover_size": handover_size,
+        "nodes": states.collect::<Vec<_>>(),
+    });
+    output.print(fields, || {
+        let mut text = Lines::default();
+        text.push(format_args!("key set {keyset} is in force (entry {seq})"));
+        text.push(format_args!(
+            "the previous set is retired after size {handover_size}"
+        ));
+        for (node, (_, description)) in &nodes {
+            text.push(format_args!("node {node}: {description}"));
+        }
+        text.into_text()
+    })
+}

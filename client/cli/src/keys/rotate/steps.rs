@@ -1,0 +1,225 @@
+//! The steps of a rotation. Each reads the cluster's state anew, so any of them can be repeated.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use candor_client::operator::messages::{
+    GetKeysResponse, InstallKeysRequest, Node, RotateKeysRequest, RotateKeysResponse,
+};
+use candor_client::{Error, Operator};
+use candor_ledger::signature::SigningKeys;
+use candor_node::cluster::keys::authorization::authorize;
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::Cluster;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout for asking a node that may be down.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of one request to the leader, which may be deposed while it waits for a checkpoint.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the nodes to delete the retired keys. They do so on their own.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A member, and its view of the keys if it responded.
+pub(super) struct Member {
+    pub(super) node: Node,
+    pub(super) keys: Result<GetKeysResponse, Error>,
+}
+
+/// A failure that a later attempt may not have.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct NotYet(String);
+
+/// Repeats `attempt` until it succeeds, fails for good, or the deadline passes.
+pub(super) async fn retry<T>(
+    deadline: Instant,
+    attempt: impl AsyncFn() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    loop {
+        match attempt().await {
+            Err(error) if is_transient(&error) && Instant::now() < deadline => {
+                sleep(POLL_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn is_transient(error: &anyhow::Error) -> bool {
+    match error.downcast_ref::<Error>() {
+        Some(Error::Unavailable { .. }) => true,
+        Some(Error::Rejected { code, .. }) => matches!(
+            code.as_str(),
+            "CLOCK_UNSURE"
+                | "MEMBERSHIP_BUSY"
+                | "NOT_INITIALIZED"
+                | "NOT_LEADER"
+                | "NOT_SEALED"
+                | "NO_LEADER"
+                | "OUTCOME_UNKNOWN"
+                | "QUEUE_FULL"
+                | "SHUTTING_DOWN"
+        ),
+        _ => error.is::<NotYet>(),
+    }
+}
+
+fn with_timeout(cluster: &Cluster, timeout: Duration) -> Cluster {
+    Cluster {
+        timeout: cluster.timeout.min(timeout),
+        ..cluster.clone()
+    }
+}
+
+/// Asks every member that is not skipped about its keys. This needs no leader, because missing keys
+/// may be the reason why there is none.
+pub(super) async fn survey(cluster: &Cluster, skipped: &[u64]) -> anyhow::Result<Vec<Member>> {
+    let quick = with_timeout(cluster, PROBE_TIMEOUT);
+    let members = quick.status().await?.members.into_iter();
+    let nodes = members.filter_map(|member| member.node);
+    let asked = nodes.filter(|node| !skipped.contains(&node.node_id));
+    let asked = asked.map(async |node| {
+        let keys = quick.to(&node.client_address)?.keys().await;
+        let (id, address) = (node.node_id, &node.client_address);
+        ensure!(
+            keys.as_ref().ok().is_none_or(|keys| keys.node_id == id),
+            "a different node is running at `{address}`, the address of node {id}"
+        );
+        Ok(Member { node, keys })
+    });
+    join_all(asked).await.into_iter().collect()
+}
+
+/// Returns the view of the member that knows the most rotations.
+pub(super) fn newest_view(members: &[Member]) -> anyhow::Result<&GetKeysResponse> {
+    let views = members.iter().filter_map(|it| it.keys.as_ref().ok());
+    if let Some(view) = views.max_by_key(|view| progress(view)) {
+        return Ok(view);
+    }
+    match members.iter().find_map(|it| it.keys.as_ref().err()) {
+        Some(error) => Err(error.clone().into()),
+        None => {
+            bail!("no member is left to ask: the cluster is not initialized, or all are skipped")
+        }
+    }
+}
+
+/// Counts the steps of all rotations that a node has applied.
+fn progress(view: &GetKeysResponse) -> usize {
+    let retired = view.keysets.iter().filter(|set| set.last_size.is_some());
+    view.keysets.len() + retired.count()
+}
+
+/// Whether the ledger names these keys, in force or retired.
+pub(super) fn is_named(view: &GetKeysResponse, keys: &SigningKeys) -> bool {
+    let id = keys.key_set().id();
+    view.keysets.iter().any(|set| set.keyset_id == id[..])
+}
+
+pub(super) fn holds_retired_keys(view: &GetKeysResponse, newest: &[u8; 32]) -> bool {
+    let earlier = view.keysets.iter().map(|set| &set.keyset_id);
+    let mut earlier = earlier.take_while(|id| **id != newest[..]);
+    earlier.any(|id| view.held.contains(id))
+}
+
+/// One rotation of one cluster.
+pub(super) struct Rotation<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) current: Option<SigningKeys>,
+    pub(super) next: SigningKeys,
+    pub(super) reason: &'a str,
+    pub(super) skipped: &'a [u64],
+}
+
+impl Rotation<'_> {
+    /// Installs the next keys on the members, and puts them in force.
+    pub(super) async fn attempt(&self) -> anyhow::Result<RotateKeysResponse> {
+        let members = survey(self.cluster, self.skipped).await?;
+        let newest = newest_view(&members)?;
+        let is_committed = is_named(newest, &self.next);
+        let installations = members.iter().map(async |member| {
+            let id = member.node.node_id;
+            match &member.keys {
+                Ok(view) => self.install_on(&member.node, view, newest).await,
+                // Once the ledger names the keys, an absent node must not hold up the rest.
+                Err(Error::Unavailable { .. }) if is_committed => Ok(()),
+                Err(error @ Error::Unavailable { .. }) => {
+                    let hint = format!("start it, or rotate without it with `--skip-node {id}`");
+                    Err(anyhow::Error::new(error.clone()).context(hint))
+                }
+                Err(error) => Err(error.clone().into()),
+            }
+            .with_context(|| format!("cannot install the keys on node {id}"))
+        });
+        let installed = join_all(installations).await;
+        installed.into_iter().collect::<anyhow::Result<()>>()?;
+        let quick = with_timeout(self.cluster, LEADER_TIMEOUT);
+        let leader = quick.leader().await;
+        let leader = leader.map_err(|error| NotYet(error.to_string()))?;
+        let request = RotateKeysRequest {
+            keyset_id: self.next.key_set().id().to_vec().into(),
+            authorization: self.authorization().into(),
+            reason: self.reason.to_owned(),
+            skipped_nodes: self.skipped.to_vec(),
+        };
+        Ok(leader.rotate_keys(request).await?)
+    }
+
+    async fn install_on(
+        &self,
+        node: &Node,
+        view: &GetKeysResponse,
+        newest: &GetKeysResponse,
+    ) -> anyhow::Result<()> {
+        let operator = self.cluster.to(&node.client_address)?;
+        // A node that missed the previous rotation needs its keys to check the authorization.
+        let missed = self.current.as_ref().filter(|current| {
+            !is_named(view, &self.next)
+                && !view.held.iter().any(|id| *id == current.key_set().id()[..])
+        });
+        let installed = async {
+            if let Some(current) = missed {
+                install(&operator, current, Vec::new()).await?;
+            }
+            install(&operator, &self.next, self.authorization()).await?;
+            operator.test_keys(self.next.key_set().id()).await
+        };
+        match installed.await {
+            Err(error) if progress(view) < progress(newest) => {
+                Err(NotYet(format!("it has not caught up: {error}")).into())
+            }
+            installed => Ok(installed?),
+        }
+    }
+
+    fn authorization(&self) -> Vec<u8> {
+        let current = self.current.as_ref();
+        let proof = current.map(|current| authorize(current, self.next.key_set()));
+        proof.unwrap_or_default()
+    }
+
+    /// Waits until the members that respond have deleted the retired keys. Returns their last views.
+    pub(super) async fn wait_for_deletion(&self) -> anyhow::Result<Vec<Member>> {
+        let (deadline, next) = (Instant::now() + DELETION_TIMEOUT, self.next.key_set().id());
+        loop {
+            let survey = async || survey(self.cluster, self.skipped).await;
+            let members = retry(deadline, survey).await?;
+            let mut views = members.iter().filter_map(|it| it.keys.as_ref().ok());
+            if !views.any(|view| holds_retired_keys(view, &next)) || Instant::now() >= deadline {
+                return Ok(members);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+async fn install(node: &Operator, keys: &SigningKeys, authorization: Vec<u8>) -> Result<(), Error> {
+    let request = InstallKeysRequest {
+        secret_keys: String::clone(&keys.to_secret_text()),
+        authorization: authorization.into(),
+    };
+    node.install_keys(request).await
+}

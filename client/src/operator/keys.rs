@@ -1,0 +1,82 @@
+//! The requests that rotate the log keys: [`Operator::install_keys`] on every member, then
+//! [`Operator::rotate_keys`] on the leader. Each can be repeated.
+
+use candor_proto::cluster_v1 as wire;
+use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
+use candor_proto::unary::UnaryChannel;
+use tonic::{Code, Response, Status};
+
+use super::Operator;
+use crate::error::Error;
+
+impl Operator {
+    /// Returns the ledger's key sets, and the secret keys that the node holds.
+    ///
+    /// # Errors
+    /// See [`Operator::status`]. A node of an earlier release rejects all key requests with the code
+    /// `UNIMPLEMENTED`.
+    pub async fn keys(&self) -> Result<wire::GetKeysResponse, Error> {
+        let request = wire::GetKeysRequest {};
+        self.call_keys(request, async |mut c, r| c.get_keys(r).await)
+            .await
+    }
+
+    /// Stores secret log keys on the node.
+    ///
+    /// # Errors
+    /// See [`Operator::keys`].
+    pub async fn install_keys(&self, request: wire::InstallKeysRequest) -> Result<(), Error> {
+        self.call_keys(request, async |mut c, r| c.install_keys(r).await)
+            .await?;
+        Ok(())
+    }
+
+    /// Checks that the node can sign with a key set.
+    ///
+    /// # Errors
+    /// See [`Operator::keys`].
+    pub async fn test_keys(&self, keyset_id: [u8; 32]) -> Result<(), Error> {
+        let keyset_id = keyset_id.to_vec().into();
+        let request = wire::TestKeysRequest { keyset_id };
+        self.call_keys(request, async |mut c, r| c.test_keys(r).await)
+            .await?;
+        Ok(())
+    }
+
+    /// Puts an installed key set in force, and waits until it has signed a checkpoint.
+    ///
+    /// # Errors
+    /// See [`Operator::keys`].
+    pub async fn rotate_keys(
+        &self,
+        request: wire::RotateKeysRequest,
+    ) -> Result<wire::RotateKeysResponse, Error> {
+        self.call_keys(request, async |mut c, r| c.rotate_keys(r).await)
+            .await
+    }
+
+    async fn call_keys<M, R>(
+        &self,
+        message: M,
+        send: impl AsyncFnOnce(
+            KeyServiceClient<UnaryChannel>,
+            tonic::Request<M>,
+        ) -> Result<Response<R>, Status>,
+    ) -> Result<R, Error> {
+        let channel = self.endpoints.channel(0, self.timeout);
+        let call = send(channel.keys(), channel.request(message));
+        let if_implemented = async {
+            match call.await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+                result => result.map(|response| response.map(Some)),
+            }
+        };
+        let response = channel.response(if_implemented).await?;
+        response.ok_or_else(|| Error::Rejected {
+            code: "UNIMPLEMENTED".to_owned(),
+            message: "this node runs a release without key rotation: upgrade it first".to_owned(),
+            field: None,
+            endpoint: channel.uri.clone(),
+        })
+    }
+}
