@@ -69,7 +69,7 @@ type Measurements = BTreeMap<(usize, usize), Vec<Measurement>>;
 /// One row of the table.
 pub(crate) struct System {
     pub(crate) name: &'static str,
-    /// Whether the other systems are compared with this one.
+    /// Whether the systems from here to the next baseline are compared with this one.
     pub(crate) is_baseline: bool,
     pub(crate) call: Arc<dyn Call>,
     /// The process IDs of its servers.
@@ -114,7 +114,7 @@ impl Sizing {
             eprintln!("round {round} of {}", self.rounds);
         }
         let rows = rows(systems, &self.clients, &measurements);
-        print(&rows);
+        print(&rows, systems);
         match &self.json {
             Some(path) => write(path, &rows),
             None => Ok(()),
@@ -207,11 +207,13 @@ fn rows(systems: &[System], clients: &[usize], measurements: &Measurements) -> V
             median(|measurement| measurement.cpu_ms),
         ]
     };
-    let baseline_index = systems.iter().position(|system| system.is_baseline);
     let mut rows = Vec::new();
     for &clients in clients {
-        let baseline = baseline_index.map(|at| of(at, clients));
+        let mut baseline = None;
         for (at, system) in systems.iter().enumerate() {
+            if system.is_baseline {
+                baseline = Some(of(at, clients));
+            }
             let [rate, p50, p99, cpu] = of(at, clients);
             let ratio = baseline.map(|[other, ..]| rate / other);
             let p50_ratio = baseline.map(|[_, other, ..]| p50 / other);
@@ -224,9 +226,11 @@ fn rows(systems: &[System], clients: &[usize], measurements: &Measurements) -> V
     rows
 }
 
-fn print(rows: &[Value]) {
-    let baseline = rows.first().and_then(|row| row.get("system")?.as_str());
-    let baseline_name = baseline.unwrap_or_default();
+fn print(rows: &[Value], systems: &[System]) {
+    let baseline_name = match systems.iter().filter(|system| system.is_baseline).count() {
+        0 | 1 => systems.first().map_or("", |system| system.name),
+        _ => "the first of each pair",
+    };
     println!(
         "| clients | system | ops/s | ratio to {baseline_name} | p50 ms | p99 ms | CPU ms per \
              1,000 |"

@@ -3,10 +3,11 @@
 mod cluster;
 mod raw_client;
 mod systems;
+mod watched;
 
 pub(super) use systems::pids;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::harness::Setup;
 use clap::Args;
@@ -26,19 +27,46 @@ pub struct Arguments {
     /// Measure only etcd and the rows whose name contains this text, such as `64 at once`.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
+    /// Instead of etcd, compare with a second cluster that has `candor anchor` with the index, and
+    /// `candor-audit watch`, running beside it.
+    #[arg(long)]
+    watched: bool,
+    /// The directory with `candor` and `candor-audit`. Default: this program's.
+    #[arg(long, value_name = "DIR", requires = "watched")]
+    programs: Option<PathBuf>,
+    /// The interval of heads and of index runs. It is short, so that their work falls into the
+    /// measurements.
+    #[arg(long, value_name = "DURATION", default_value = "1s")]
+    anchor_interval: String,
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let program = std::env::current_exe()?;
     let plain = Setup::new(&program).default_timers().bootstrap().await?;
+    let max = arguments.measure.clients.iter().copied().max();
+    let value = vec![b'x'; arguments.value_bytes];
+    if arguments.watched {
+        let programs = arguments.programs.as_deref().or(program.parent());
+        let (programs, interval) = (
+            programs.unwrap_or(Path::new(".")),
+            &arguments.anchor_interval,
+        );
+        let setup = Setup::new(&program).default_timers();
+        let mut watched = watched::Watched::start(setup, programs, interval).await?;
+        watched.confirm_work().await?;
+        let mut pairs = systems::pairs(&plain, &watched, max.unwrap_or(1), &value).await?;
+        pairs.retain(|[alone, _]| alone.name.contains(&arguments.only));
+        arguments.measure.run(pairs.as_flattened()).await?;
+        let size = watched.confirm_work().await?;
+        println!("the watcher replayed {size} entries, recomputed their index and cosigned them");
+        return Ok(());
+    }
     let secured = Setup::new(&program)
         .default_timers()
         .tls()
         .bootstrap()
         .await?;
     let etcd = cluster::Etcd::start(&arguments.etcd).await?;
-    let max = arguments.measure.clients.iter().copied().max();
-    let value = vec![b'x'; arguments.value_bytes];
     let mut systems =
         systems::all(&plain, &secured, etcd.as_ref(), max.unwrap_or(1), &value).await?;
     systems.retain(|system| system.is_baseline || system.name.contains(&arguments.only));

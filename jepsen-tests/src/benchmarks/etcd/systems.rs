@@ -10,6 +10,7 @@ use candor_client::{Client, Fields, FingerprintFields, GetOptions, Lookup};
 
 use super::cluster::Etcd;
 use super::raw_client::RawClient;
+use super::watched::Watched;
 use crate::benchmarks::fields;
 use crate::benchmarks::rounds::{Call, CallFuture, System};
 
@@ -47,11 +48,7 @@ pub(super) async fn all(
         let clients = clients(cluster, most)?;
         let pids = pids(cluster)?;
         let first = clients.first().context("there is no client")?;
-        for number in 0..RESULTS {
-            first
-                .set_attested(&fields("shared", number), value, TTL)
-                .await?;
-        }
+        store_results(first, value).await?;
         let mut row = |name, call: Arc<dyn Call>| {
             let (is_baseline, pids) = (false, pids.clone());
             systems.push(System {
@@ -80,6 +77,67 @@ pub(super) async fn all(
         }
     }
     Ok(systems)
+}
+
+/// Builds the rows for each workload: alone as the baseline, then with an anchor and a watcher,
+/// whose CPU time is included.
+pub(super) async fn pairs(
+    plain: &Cluster,
+    watched: &Watched,
+    most: usize,
+    value: &[u8],
+) -> anyhow::Result<Vec<[System; 2]>> {
+    const NAMES: [[&str; 2]; 3] = [
+        ["Candor get", "Candor get, watched"],
+        ["Candor get, 64 at once", "Candor get, 64 at once, watched"],
+        ["Candor set, sealed", "Candor set, sealed, watched"],
+    ];
+    let alone = calls(plain, most, value).await?;
+    let beside = calls(&watched.cluster, most, value).await?;
+    let plain_pids = pids(plain)?;
+    let watched_pids: Vec<_> = pids(&watched.cluster)?
+        .into_iter()
+        .chain(watched.pids())
+        .collect();
+    let system = |name, is_baseline, call, pids: &[u32]| System {
+        name,
+        is_baseline,
+        call,
+        pids: pids.to_vec(),
+    };
+    let rows = NAMES.into_iter().zip(alone.into_iter().zip(beside));
+    let rows = rows.map(|([first, second], (alone, beside))| {
+        [
+            system(first, true, alone, &plain_pids),
+            system(second, false, beside, &watched_pids),
+        ]
+    });
+    Ok(rows.collect())
+}
+
+/// Stores the shared results, and returns the calls for gets, batches of gets, and sets.
+async fn calls(cluster: &Cluster, most: usize, value: &[u8]) -> anyhow::Result<[Arc<dyn Call>; 3]> {
+    let clients = clients(cluster, most)?;
+    let first = clients.first().context("there is no client")?.clone();
+    store_results(&first, value).await?;
+    let batches = Batches {
+        clients: clients.clone(),
+        fields_list: (0..BATCH).map(|number| fields("shared", number)).collect(),
+    };
+    let value = value.to_vec();
+    Ok([
+        Arc::new(Gets(vec![first])),
+        Arc::new(batches),
+        Arc::new(Sets { clients, value }),
+    ])
+}
+
+async fn store_results(client: &Client, value: &[u8]) -> anyhow::Result<()> {
+    for number in 0..RESULTS {
+        let fields = fields("shared", number);
+        client.set_attested(&fields, value, TTL).await?;
+    }
+    Ok(())
 }
 
 struct Gets(Vec<Client>);
