@@ -9,6 +9,10 @@ use clap::{Subcommand, ValueEnum};
 
 use crate::index::args::IndexArgs;
 
+pub(crate) mod misbehaviour;
+#[cfg(feature = "watch")]
+pub(crate) mod watch;
+
 /// The format of a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
@@ -26,8 +30,11 @@ pub enum Output {
 pub enum Command {
     Export(ExportArgs),
     Ledger(LedgerArgs),
+    Misbehaviour(Box<misbehaviour::MisbehaviourArgs>),
     Policy(PolicyArgs),
     Verify(VerifyArgs),
+    #[cfg(feature = "watch")]
+    Watch(Box<watch::WatchArgs>),
 }
 
 /// Verify an evidence file and report a verdict for each claim in it.

@@ -15,6 +15,7 @@ mod export;
 mod grpc;
 mod index;
 mod ledger;
+mod misbehaviour;
 mod outside;
 mod parallel;
 mod policy;
@@ -28,6 +29,8 @@ mod tiles;
 pub mod timestamp;
 mod trust;
 mod verify;
+#[cfg(feature = "watch")]
+mod watch;
 
 pub use args::{Command, EXIT_STATUS, Output};
 use read::ReadError;
@@ -40,8 +43,11 @@ pub fn run(command: &Command, output: Output) -> ExitCode {
     let done = match command {
         Command::Export(export) => export::run(export, output),
         Command::Ledger(ledger) => ledger::run(ledger, output),
+        Command::Misbehaviour(args) => misbehaviour::run(args, output),
         Command::Policy(policy) => policy::run(policy, output),
         Command::Verify(verify) => verify::run(verify, output),
+        #[cfg(feature = "watch")]
+        Command::Watch(args) => Ok(watch::run(args, output)),
     };
     ExitCode::from(done.unwrap_or_else(|error| {
         eprintln!("candor-audit: could not check: {error}");

@@ -16,8 +16,14 @@ use tonic::{Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 mod common;
+#[cfg(feature = "watch")]
+#[path = "../../../ledger/tests/common/indexed.rs"]
+mod indexed;
 #[path = "../../../ledger/tests/common/sample.rs"]
 mod sample;
+#[cfg(feature = "watch")]
+#[path = "grpc/watch.rs"]
+mod watch;
 
 use common::{Fixture, TOKEN};
 use sample::Sample;

@@ -1,0 +1,389 @@
+//! Following a ledger: download up to a signed checkpoint, then replay.
+//!
+//! Each batch becomes durable in two steps. First the tree, the spool and the batch's checkpoint;
+//! then the state of the index and of the rules, in several commits if the batch is large. After a
+//! crash between them, the spool is replayed again from where the state ends.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use candor_index::Directory;
+use candor_ledger::entry::{Entry, Op};
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::index::{Checker, IndexError};
+use candor_ledger::note::Note;
+use candor_ledger::policy::Policy;
+use candor_ledger::proof::TlogProof;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::rules::EvolveError;
+use candor_ledger::tree::{Nodes as _, inclusion_path, leaf_hash, root_at};
+use candor_ledger::verify::Fault;
+use candor_ledger::verify::entries::unreadable;
+
+use super::alarm::{Accusation, Alarms};
+use super::download::Download;
+use super::error::WatchError;
+use super::metrics::Metrics;
+use super::policy::{FollowedPolicy, SignedCheckpoint};
+use super::replayed::{Position, Replayed};
+use super::rules;
+use super::source::Source;
+use super::spool::SpoolReader;
+use super::state_dir::{StateDir, sync_dir};
+use super::store::Store;
+use crate::misbehaviour::seal_fault;
+
+/// The store's keys for the checkpoint that covers the tree, and for the followed changes.
+const SIGNED_KEY: &[u8] = b"\xf0signed";
+const CHANGES_KEY: &[u8] = b"\xf0changes";
+const CHECKPOINT_FILE: &str = "checkpoint";
+
+/// Replays one ledger.
+pub(super) struct Follower {
+    source: Source,
+    policy: FollowedPolicy,
+    store: Store,
+    index: Checker,
+    /// The checkpoint that covers the tree. The replay may be behind it.
+    signed: Option<SignedCheckpoint>,
+    /// The newest checkpoint that was ever replayed. It is ahead while the state is rebuilt.
+    remembered: Option<SignedCheckpoint>,
+    pub(super) ledger: Arc<Replayed>,
+    dir: Arc<StateDir>,
+    metrics: Arc<Metrics>,
+}
+
+/// The reason why the follower did not reach the newest checkpoint.
+enum Stop {
+    Error(WatchError),
+    Misbehaviour(Box<Accusation>),
+}
+
+impl From<WatchError> for Stop {
+    fn from(error: WatchError) -> Self {
+        Self::Error(error)
+    }
+}
+
+impl From<Accusation> for Stop {
+    fn from(accusation: Accusation) -> Self {
+        Self::Misbehaviour(Box::new(accusation))
+    }
+}
+
+impl Follower {
+    pub(super) fn open(
+        source: Source,
+        policy: &Policy,
+        ledger: Arc<Replayed>,
+        dir: Arc<StateDir>,
+        metrics: Arc<Metrics>,
+    ) -> Result<Self, WatchError> {
+        let store = Store::open(&dir.path("replay/state"))?;
+        let index = Directory::open(&dir.path("replay/index")).map_err(WatchError::damaged)?;
+        let signed = store.get(SIGNED_KEY)?;
+        let signed = signed.map(|note| SignedCheckpoint::parse(&note));
+        let remembered = dir.read(CHECKPOINT_FILE)?;
+        let remembered = remembered.map(|note| SignedCheckpoint::parse(note.as_bytes()));
+        let remembered = remembered.transpose();
+        let changes = store.get(CHANGES_KEY)?;
+        let follower = Self {
+            source,
+            policy: FollowedPolicy::restore(&ledger.origin, policy, changes.as_deref())?,
+            store,
+            index: Checker::open(index).map_err(WatchError::damaged)?,
+            signed: signed.transpose().map_err(WatchError::damaged)?,
+            remembered: remembered.map_err(|e| WatchError::file(&dir.path(CHECKPOINT_FILE), e))?,
+            ledger,
+            dir,
+            metrics,
+        };
+        let mut known = follower.signed.iter().chain(&follower.remembered);
+        if let Some(other) = known.find(|known| known.checkpoint.origin != follower.ledger.origin) {
+            return Err(WatchError::Fatal(format!(
+                "the state directory belongs to the ledger {}: choose another --state",
+                escaped(&other.checkpoint.origin)
+            )));
+        }
+        Ok(follower)
+    }
+
+    /// Replays the ledger up to the source's newest checkpoint, or raises the alarm.
+    pub(super) fn catch_up(&mut self, alarms: &Alarms) -> Result<(), WatchError> {
+        match self.advance() {
+            Ok(()) => Ok(()),
+            Err(Stop::Misbehaviour(accusation)) => {
+                alarms.raise(&self.ledger.origin, *accusation, self.policy.receipts());
+                Ok(())
+            }
+            Err(Stop::Error(error)) => {
+                self.source.switch_node();
+                self.metrics.errors.inc();
+                Err(error)
+            }
+        }
+    }
+
+    fn advance(&mut self) -> Result<(), Stop> {
+        if self.ledger.position().is_none() {
+            self.resume()?;
+        }
+        let newest = SignedCheckpoint::parse(&self.source.newest_note()?);
+        let newest = newest.map_err(|error| WatchError::Source(escaped(&error).to_string()))?;
+        let (origin, size) = (&newest.checkpoint.origin, newest.checkpoint.size);
+        if *origin != self.ledger.origin {
+            let problem = format!("the source has another ledger, {}", escaped(origin));
+            return Err(WatchError::Policy(problem).into());
+        }
+        self.metrics.source_size.set(size.0);
+        if self.signed_size() >= size {
+            // Other nodes may have newer checkpoints, or other ones.
+            self.source.switch_node();
+        }
+        while self.signed_size() < size {
+            let signed = self.download(&newest)?;
+            self.replay(&signed, false)?;
+            self.publish(&signed)?;
+        }
+        if let Some(accusation) = self.contradiction(&newest)? {
+            self.policy.check(&newest)?;
+            return Err(accusation.into());
+        }
+        match (self.ledger.position(), &self.signed) {
+            (None, Some(signed)) => Ok(self.policy.check_replayed(signed)?),
+            _ => Ok(()),
+        }
+    }
+
+    /// Finishes the batch that an earlier process stored.
+    fn resume(&mut self) -> Result<(), Stop> {
+        let Some(signed) = self.signed.clone() else {
+            return Ok(());
+        };
+        let root = root_at(&self.ledger.tree, signed.checkpoint.size);
+        if root.map_err(WatchError::damaged)? != signed.checkpoint.root {
+            return Err(WatchError::damaged("the tree does not match its checkpoint").into());
+        }
+        self.check_pins(&signed)?;
+        self.replay(&signed, true)?;
+        // The auditor may have replaced the policy. It then has to accept a later checkpoint.
+        if self.policy.check_replayed(&signed).is_ok() {
+            self.publish(&signed)?;
+        }
+        Ok(())
+    }
+
+    fn signed_size(&self) -> TreeSize {
+        let signed = self.signed.as_ref();
+        signed.map_or(TreeSize(0), |signed| signed.checkpoint.size)
+    }
+
+    fn spool(&self) -> PathBuf {
+        self.dir.path("replay/spool")
+    }
+
+    /// Compares a checkpoint with the tree, if the tree is large enough.
+    fn contradiction(&self, other: &SignedCheckpoint) -> Result<Option<Accusation>, WatchError> {
+        let stated = (other.checkpoint.size, other.checkpoint.root);
+        match &self.signed {
+            Some(ours) if stated.0 <= ours.checkpoint.size => {
+                self.ledger.contradiction(ours, &other.note, stated)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Stores the next batch of entries, and returns the checkpoint that covers them.
+    fn download(&mut self, newest: &SignedCheckpoint) -> Result<SignedCheckpoint, Stop> {
+        let download = Download {
+            source: &self.source,
+            policy: &self.policy,
+            tree: &self.ledger.tree,
+        };
+        let (signed, root) = download.run(self.signed_size(), newest, &self.spool())?;
+        if root != signed.checkpoint.root {
+            let scratch = self.dir.path("replay/other-tree");
+            if let Some(ours) = &self.signed
+                && let Some(accusation) = download.prove_fork(ours, &signed, &scratch)?
+            {
+                return Err(accusation.into());
+            }
+            let size = signed.checkpoint.size;
+            let problem =
+                format!("the source's entries do not match its checkpoint of size {size}");
+            return Err(WatchError::Source(problem).into());
+        }
+        self.check_pins(&signed)?;
+        sync_dir(&self.dir.path("replay")).map_err(WatchError::damaged)?;
+        self.store.put(SIGNED_KEY, Some(signed.note.clone().into()));
+        self.store.commit().map_err(WatchError::from)?;
+        self.signed = Some(signed.clone());
+        Ok(signed)
+    }
+
+    fn check_pins(&self, signed: &SignedCheckpoint) -> Result<(), WatchError> {
+        for pin in self.policy.policy().pins() {
+            if pin.origin == self.ledger.origin
+                && pin.size <= signed.checkpoint.size
+                && root_at(&self.ledger.tree, pin.size).map_err(WatchError::damaged)? != pin.root
+            {
+                return Err(WatchError::Policy(format!(
+                    "the ledger contradicts your trust policy's pin at size {}: it is a forgery, \
+                     or another ledger",
+                    pin.size
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replays the spool up to its checkpoint.
+    fn replay(&mut self, signed: &SignedCheckpoint, is_resumed: bool) -> Result<(), Stop> {
+        if let Some(remembered) = &self.remembered
+            && let Some(accusation) = self.contradiction(remembered)?
+        {
+            return Err(accusation.into());
+        }
+        let log = rules::log(&self.store).map_err(WatchError::from)?;
+        let applied = log.map_or(TreeSize(0), |log| log.size);
+        if applied < signed.checkpoint.size {
+            let changes = self.replay_spool(signed, applied, is_resumed)?;
+            if !changes.is_empty() {
+                let log = rules::log(&self.store).map_err(WatchError::from)?;
+                let members = log.map(|log| log.members).unwrap_or_default();
+                self.policy.follow(changes, &members);
+                self.store.put(CHANGES_KEY, Some(self.policy.stored()));
+            }
+            self.commit()?;
+            // The entries belong to the tenants, so no copy stays behind.
+            std::fs::write(self.spool(), b"").map_err(WatchError::damaged)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the spooled entries, of which those below `applied` are already in the rules' state.
+    /// Returns the receipts of the changes of members and keys among them.
+    fn replay_spool(
+        &mut self,
+        signed: &SignedCheckpoint,
+        applied: TreeSize,
+        is_resumed: bool,
+    ) -> Result<Vec<String>, Stop> {
+        let mut spool = SpoolReader::open(&self.spool()).map_err(WatchError::damaged)?;
+        let (mut line, mut changes, mut is_rotating) = (Vec::new(), Vec::new(), false);
+        while signed.checkpoint.size.covers(spool.next) {
+            let seq = spool.read(&mut line).map_err(WatchError::damaged)?;
+            if is_resumed && self.ledger.tree.node(0, seq.0).ok() != Some(leaf_hash(&line)) {
+                return Err(WatchError::damaged("the spool does not match the tree").into());
+            }
+            // Never after the last entry: its commit marks the whole batch as done.
+            if self.store.is_full() {
+                self.commit()?;
+            }
+            let entry = match self.check_entry(signed, seq, &line, applied)? {
+                Ok(entry) => entry,
+                Err(fault) => {
+                    let note = (&*signed.note, signed.checkpoint.size);
+                    let accusation =
+                        Accusation::entry(fault, (seq, &line), note, &self.ledger.tree);
+                    return Err(accusation.map_err(WatchError::damaged)?.into());
+                }
+            };
+            // A rotation takes effect with the next seal, whose receipt therefore belongs to it.
+            let ends_rotation = entry.op() == Op::LedgerSeal && std::mem::take(&mut is_rotating);
+            is_rotating |= entry.op() == Op::LedgerKeys;
+            if ends_rotation || matches!(entry.op(), Op::LedgerKeys | Op::LedgerMember) {
+                changes.push(self.receipt(signed, seq, &line)?);
+            }
+        }
+        Ok(changes)
+    }
+
+    /// Checks an entry against the rules, the index and the checkpoint. The inner error is the
+    /// log's fault.
+    fn check_entry(
+        &mut self,
+        signed: &SignedCheckpoint,
+        seq: Seq,
+        line: &[u8],
+        applied: TreeSize,
+    ) -> Result<Result<Entry, String>, WatchError> {
+        let too_new = |problem: &dyn std::fmt::Display| {
+            let problem = escaped(&problem.to_string()).to_string();
+            WatchError::Fatal(format!("{problem}: upgrade `candor-audit`"))
+        };
+        let entry = match Entry::parse(line).map_err(|error| unreadable(seq, &error)) {
+            Ok(entry) => entry,
+            Err(finding) if finding.fault == Fault::Tampered => {
+                return Ok(Err(finding.to_string()));
+            }
+            Err(finding) => return Err(too_new(&finding)),
+        };
+        if !applied.covers(seq) {
+            match rules::apply(&mut self.store, &entry, line) {
+                Ok(()) => (),
+                Err(error @ EvolveError::Broken { .. }) => return Ok(Err(error.to_string())),
+                Err(error @ EvolveError::NotUnderstood { .. }) => return Err(too_new(&error)),
+                Err(EvolveError::View(error)) => return Err(error.into()),
+            }
+        }
+        match self.index.push(&entry) {
+            Ok(()) => (),
+            Err(IndexError::FalseRun(finding)) => return Ok(Err(finding.to_string())),
+            Err(error) => return Err(WatchError::damaged(error)),
+        }
+        if signed.checkpoint.size.last() == Some(seq)
+            && let Some(fault) = seal_fault(&signed.checkpoint, &entry, line)
+        {
+            return Ok(Err(format!("entry {seq}: {fault}")));
+        }
+        Ok(Ok(entry))
+    }
+
+    fn receipt(
+        &self,
+        signed: &SignedCheckpoint,
+        index: Seq,
+        line: &[u8],
+    ) -> Result<String, WatchError> {
+        let path = inclusion_path(&self.ledger.tree, index, signed.checkpoint.size);
+        let proof = TlogProof {
+            index,
+            path: path.map_err(WatchError::damaged)?,
+            note: Note::parse(signed.note.as_bytes()).map_err(WatchError::damaged)?,
+        };
+        let entry = line.to_vec();
+        String::from_utf8(Receipt { entry, proof }.encode()).map_err(WatchError::damaged)
+    }
+
+    /// Stores the index first, because it can skip entries that it already has.
+    fn commit(&mut self) -> Result<(), WatchError> {
+        self.index.sync().map_err(WatchError::damaged)?;
+        Ok(self.store.commit()?)
+    }
+
+    /// Lets the witness cosign up to a replayed checkpoint.
+    fn publish(&mut self, signed: &SignedCheckpoint) -> Result<(), WatchError> {
+        let size = signed.checkpoint.size;
+        if self.index.size() < size {
+            return Err(WatchError::damaged("the index is behind the ledger"));
+        }
+        let remembered = self.remembered.as_ref();
+        if remembered.is_none_or(|remembered| remembered.checkpoint.size < size) {
+            self.dir.write(CHECKPOINT_FILE, &signed.note)?;
+            self.remembered = Some(signed.clone());
+        }
+        self.metrics.replayed_size.set(size.0);
+        self.metrics
+            .sealed
+            .set(signed.checkpoint.sealed.as_seconds());
+        self.metrics.index_size.set(self.index.summary().covered.0);
+        let position = Position {
+            signed: signed.clone(),
+            changes: self.policy.receipts(),
+        };
+        self.ledger.position.send_replace(Some(Arc::new(position)));
+        Ok(())
+    }
+}

@@ -1,0 +1,333 @@
+//! `candor-audit watch`: an outsider's process that replays a ledger and witnesses logs.
+//!
+//! The follower runs on the main thread and blocks. The witness runs beside it in a Tokio runtime,
+//! and sees only what the follower has published in [`Replayed`].
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::Duration;
+
+use candor_client::{TlsFiles, tls_from_environment};
+use candor_ledger::escape::escaped;
+use candor_ledger::policy::Policy;
+use candor_ledger::verify::Outcome;
+use serde_json::json;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::args::Output;
+use crate::args::watch::WatchArgs;
+use crate::read::{self, ReadError};
+use crate::report::TextReport;
+use crate::{COULD_NOT_CHECK, trust};
+
+mod alarm;
+mod download;
+mod error;
+mod follower;
+mod keys;
+mod logs;
+mod metrics;
+mod policy;
+mod replayed;
+mod rules;
+mod server;
+mod source;
+mod spool;
+mod state_dir;
+mod store;
+mod tree;
+mod witness;
+
+use alarm::Alarms;
+use error::WatchError;
+use follower::Follower;
+use keys::Keys;
+use logs::LogKeys;
+use metrics::Metrics;
+use replayed::Replayed;
+use source::Source;
+use state_dir::StateDir;
+use tree::TreeFile;
+use witness::Witness;
+
+const TOKEN_LEN_MAX: usize = 1_024;
+const LOG_LIST_LEN_MAX: usize = 64 << 20;
+/// The pause after a failure, which doubles each time.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_mins(1);
+
+/// Runs the watcher, and returns its exit status.
+pub(crate) fn run(args: &WatchArgs, output: Output) -> u8 {
+    let done = match &args.init {
+        Some(name) => init(&args.state, name, output),
+        None => watch(args, output),
+    };
+    done.unwrap_or_else(|error| {
+        eprintln!("candor-audit: cannot watch: {error}");
+        match error {
+            WatchError::Policy(_) => Outcome::PolicyNotMet.exit_code(),
+            WatchError::Source(_) | WatchError::Fatal(_) => COULD_NOT_CHECK,
+        }
+    })
+}
+
+fn init(state: &Path, name: &str, output: Output) -> Result<u8, WatchError> {
+    let keys = match Keys::read(state)? {
+        Some(keys) => keys,
+        None => Keys::create(&StateDir::open(state)?, name)?,
+    };
+    let (checker, witness) = (keys.checker.verifier_key(), keys.witness.verifier_key());
+    if witness.name() != name {
+        let problem = format!("it already has keys named `{}`", witness.name());
+        return Err(WatchError::file(state, problem));
+    }
+    read::print(&match output {
+        Output::Json => {
+            let keys = json!({ "checker": checker.to_string(), "witness": witness.to_string() });
+            format!("{keys:#}\n")
+        }
+        Output::Text => format!("checker {checker}\nwitness {witness}\n"),
+    });
+    Ok(0)
+}
+
+fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
+    let policy = args.trust.as_deref().map(trust::policy).transpose()?;
+    let trusted = policy.map(|policy| Ok::<_, WatchError>((origin(args, &policy)?, policy)));
+    let trusted = trusted.transpose()?;
+    let log_keys = log_keys(args, trusted.as_ref())?;
+    let runtime = runtime().map_err(|error| WatchError::Fatal(error.to_string()))?;
+    let dir = Arc::new(StateDir::open(&args.state)?);
+    let metrics = Arc::<Metrics>::default();
+    let origins = log_keys.keys().map(String::as_str);
+    let alarms = Arc::new(Alarms::load(dir.clone(), metrics.clone(), origins)?);
+    let (wake, woken) = sync_channel(1);
+    let follower = trusted.map(|(origin, policy)| {
+        let path = dir.path("replay/tree");
+        let ledger = Replayed {
+            origin,
+            tree: TreeFile::open(&path).map_err(|error| WatchError::file(&path, error))?,
+            position: tokio::sync::watch::Sender::default(),
+            wake,
+        };
+        let source = source(args, &runtime)?;
+        Follower::open(source, &policy, ledger.into(), dir.clone(), metrics.clone())
+    });
+    let mut follower = follower.transpose()?;
+    if let Some(follower) = follower.as_mut().filter(|_| args.once) {
+        return once(follower, &alarms, output);
+    }
+    exit_on_signal(&runtime).map_err(|error| WatchError::Fatal(error.to_string()))?;
+    if args.exit_with_stdin {
+        std::thread::spawn(|| {
+            drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
+            std::process::exit(0);
+        });
+    }
+    alarms.log_all();
+    if let Some(address) = args.listen {
+        let ledger = follower.as_ref().map(|follower| follower.ledger.clone());
+        let shared = (dir.clone(), alarms.clone(), metrics.clone());
+        let keys = witness_keys(args, &log_keys)?;
+        let witness = keys.map(|keys| Witness::open(keys, log_keys, ledger, shared));
+        let router = server::router(witness.transpose()?, metrics);
+        listen(args, address, router, &runtime)?;
+    }
+    if let Some(follower) = &mut follower {
+        follow(follower, &alarms, &woken, args.interval())?;
+    }
+    // The metrics keep the alarm visible, and other logs are still witnessed.
+    runtime.block_on(std::future::pending())
+}
+
+fn runtime() -> std::io::Result<Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(1).enable_all().build()
+}
+
+/// Ends the process on Ctrl-C or SIGTERM. Nothing needs saving: the state survives a crash.
+fn exit_on_signal(runtime: &Runtime) -> std::io::Result<()> {
+    let _guard = runtime.enter();
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        let mut signal = signal(kind)?;
+        runtime.spawn(async move {
+            if signal.recv().await.is_some() {
+                std::process::exit(0);
+            }
+        });
+    }
+    Ok(())
+}
+
+/// Returns the name of the ledger to follow.
+fn origin(args: &WatchArgs, policy: &Policy) -> Result<String, WatchError> {
+    let origins = policy.keysets().iter().map(|keys| keys.origin().to_owned());
+    let is_wanted = |origin: &String| args.origin.as_ref().is_none_or(|wanted| wanted == origin);
+    let mut origins: BTreeSet<_> = origins.filter(is_wanted).collect();
+    let only = origins.pop_first().filter(|_| origins.is_empty());
+    let problem = "--origin must name one of the ledgers in the trust policy";
+    only.ok_or_else(|| WatchError::Fatal(problem.to_owned()))
+}
+
+/// Collects the keys of all logs, including the head keys of the followed ledger.
+fn log_keys(args: &WatchArgs, followed: Option<&(String, Policy)>) -> Result<LogKeys, WatchError> {
+    let named = args
+        .log
+        .iter()
+        .map(|key| (key.name().to_owned(), key.clone()));
+    let mut listed: Vec<_> = named.collect();
+    for path in &args.logs {
+        let list = logs::parse_list(&read::text(path, LOG_LIST_LEN_MAX)?);
+        listed.extend(list.map_err(|error| ReadError::new(path, error))?);
+    }
+    let mut logs = LogKeys::new();
+    if let Some((origin, policy)) = followed {
+        logs.insert(origin.clone(), Vec::new());
+        let head_keys = policy.head_keys().iter().filter(|key| key.name() == origin);
+        listed.extend(head_keys.map(|key| (origin.clone(), key.clone())));
+    }
+    for (origin, key) in listed {
+        let keys = logs.entry(origin).or_default();
+        if !keys.contains(&key) {
+            keys.push(key);
+        }
+    }
+    Ok(logs)
+}
+
+/// Reads the watcher's keys, and explains if a log cannot be cosigned.
+fn witness_keys(args: &WatchArgs, logs: &LogKeys) -> Result<Option<Keys>, WatchError> {
+    let keys = Keys::read(&args.state)?;
+    if keys.is_none() && logs.values().any(|keys| !keys.is_empty()) {
+        let problem = "there are no keys to cosign with: create them with --init NAME";
+        return Err(WatchError::file(&args.state, problem));
+    }
+    for (origin, _) in logs.iter().filter(|(_, keys)| keys.is_empty()) {
+        let origin = escaped(origin);
+        eprintln!(
+            "candor-audit: {origin} is not cosigned: the trust policy has no `head` line for it"
+        );
+    }
+    Ok(keys)
+}
+
+fn source(args: &WatchArgs, runtime: &Runtime) -> Result<Source, WatchError> {
+    let is_node = |url: &String| url.starts_with("grpc://") || url.starts_with("grpcs://");
+    match args.sources.as_slice() {
+        [path] if !path.contains("://") => return Source::directory(Path::new(path)),
+        urls if urls.iter().all(is_node) => (),
+        _ => {
+            let problem = "expected `grpcs://host:port` for each node, or one ledger directory";
+            return Err(WatchError::Fatal(problem.to_owned()));
+        }
+    }
+    let tls = match args.ca.clone() {
+        Some(ca) => Some(TlsFiles { ca, own: None }),
+        None => tls_from_environment().map_err(|e| ReadError::new(&e.path, e.problem))?,
+    };
+    let token = args.token_file.as_ref();
+    let token = token
+        .map(|path| read::text(path, TOKEN_LEN_MAX))
+        .transpose()?;
+    let token = token.as_deref().map(str::trim);
+    Source::nodes(&args.sources, token, tls, runtime.handle())
+}
+
+fn listen(
+    args: &WatchArgs,
+    address: SocketAddr,
+    router: axum::Router,
+    runtime: &Runtime,
+) -> Result<(), WatchError> {
+    if !address.ip().is_loopback() && !args.allow_plaintext {
+        return Err(WatchError::Fatal(format!(
+            "{address} is not a loopback address, and the watcher serves plain HTTP: put a TLS \
+             proxy in front of it, and pass --allow-plaintext if that is on another host"
+        )));
+    }
+    let failed = |error| WatchError::Fatal(format!("cannot listen on {address}: {error}"));
+    let listener = runtime.block_on(tokio::net::TcpListener::bind(address));
+    let listener = listener.map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    runtime.spawn(axum::serve(listener, router).into_future());
+    eprintln!("candor-audit: listening on http://{address}");
+    Ok(())
+}
+
+/// Follows the ledger until it misbehaves.
+fn follow(
+    follower: &mut Follower,
+    alarms: &Alarms,
+    woken: &Receiver<()>,
+    interval: Duration,
+) -> Result<(), WatchError> {
+    let origin = follower.ledger.origin.clone();
+    let (mut retry, mut is_reported) = (RETRY_MIN, false);
+    while alarms.explanation(&origin).is_none() {
+        match follower.catch_up(alarms) {
+            Ok(()) => {
+                if let Some(position) = follower.ledger.position().filter(|_| !is_reported) {
+                    let (origin, size) = (escaped(&origin), position.signed.checkpoint.size);
+                    eprintln!("candor-audit: following {origin}: {size} entries are verified");
+                }
+                (retry, is_reported) = (RETRY_MIN, true);
+                // Both a timeout and a request for a newer head lead to the next round.
+                let _ = woken.recv_timeout(interval);
+            }
+            Err(error @ WatchError::Fatal(_)) => return Err(error),
+            Err(error) => {
+                eprintln!("candor-audit: {error}; retrying in {retry:?}");
+                std::thread::sleep(retry);
+                (retry, is_reported) = ((retry * 2).min(RETRY_MAX), false);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, WatchError> {
+    let origin = follower.ledger.origin.clone();
+    if alarms.explanation(&origin).is_none() {
+        follower.catch_up(alarms)?;
+    }
+    let explanation = alarms.explanation(&origin);
+    let file = explanation
+        .as_ref()
+        .map(|_| alarms.file(&origin).display().to_string());
+    let outcome = file.as_ref().map_or(Outcome::Proved, |_| Outcome::Tampered);
+    let position = follower.ledger.position();
+    let checkpoint = position
+        .as_ref()
+        .map(|position| &position.signed.checkpoint);
+    if output == Output::Json {
+        let report = json!({
+            "report": "candor.audit.watch.v1",
+            "outcome": outcome.as_str(),
+            "exit_code": outcome.exit_code(),
+            "origin": origin,
+            "size": checkpoint.map(|checkpoint| checkpoint.size.0),
+            "sealed": checkpoint.map(|checkpoint| checkpoint.sealed.to_string()),
+            "misbehaviour": explanation,
+            "file": file,
+        });
+        read::print(&format!("{report:#}\n"));
+        return Ok(outcome.exit_code());
+    }
+    let mut page = TextReport::default();
+    page.line("log", escaped(&origin));
+    if let Some(checkpoint) = checkpoint {
+        let (size, sealed) = (checkpoint.size, checkpoint.sealed);
+        page.line("replayed", format_args!("{size} entries, sealed {sealed}"));
+    }
+    if let Some((explanation, file)) = explanation.zip(file) {
+        page.line("misbehaviour", escaped(&explanation));
+        page.line("proof", escaped(&file));
+    }
+    page.outcome(outcome);
+    read::print(&page.text);
+    Ok(outcome.exit_code())
+}

@@ -1,0 +1,139 @@
+//! The trust policy as it follows the ledger's membership changes and key rotations.
+
+use candor_ledger::checkpoint::{Checkpoint, CosignerPublic};
+use candor_ledger::entry::Member;
+use candor_ledger::ids::NodeId;
+use candor_ledger::note::Note;
+use candor_ledger::policy::Policy;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::succession::PolicyFollower;
+use candor_ledger::verify::notes::check_note;
+use serde::{Deserialize, Serialize};
+
+use super::error::WatchError;
+
+/// A checkpoint whose signatures may not have been verified.
+#[derive(Clone, Debug)]
+pub(super) struct SignedCheckpoint {
+    pub(super) note: String,
+    pub(super) checkpoint: Checkpoint,
+}
+
+/// The changes under one checkpoint. They are stored instead of the resulting policy, so that the
+/// auditor can edit their own.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct Step {
+    receipts: Vec<String>,
+    /// The ids and keys of the members after the changes.
+    members: Vec<(u64, [u8; 32])>,
+}
+
+/// The policy as of the replayed entries.
+pub(super) struct FollowedPolicy {
+    origin: String,
+    policy: Policy,
+    /// The policy before the last step, under which that step's checkpoint was accepted.
+    previous: Option<Policy>,
+    steps: Vec<Step>,
+}
+
+impl SignedCheckpoint {
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let note = Note::parse(bytes).map_err(|error| error.to_string())?;
+        Ok(Self {
+            checkpoint: Checkpoint::parse(&note.text).map_err(|error| error.to_string())?,
+            note: note.encode(),
+        })
+    }
+}
+
+impl FollowedPolicy {
+    /// Applies the steps that [`FollowedPolicy::stored`] returned earlier.
+    pub(super) fn restore(
+        origin: &str,
+        policy: &Policy,
+        stored: Option<&[u8]>,
+    ) -> Result<Self, WatchError> {
+        let mut followed = Self {
+            origin: origin.to_owned(),
+            // A witness cannot wait for witnesses.
+            policy: policy.without_witnessed(),
+            previous: None,
+            steps: Vec::new(),
+        };
+        let steps = stored.map(serde_json::from_slice::<Vec<Step>>).transpose();
+        for step in steps.map_err(WatchError::damaged)?.unwrap_or_default() {
+            followed.apply(step);
+        }
+        Ok(followed)
+    }
+
+    pub(super) fn stored(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.steps).expect("invariant: strings and numbers are valid JSON")
+    }
+
+    pub(super) fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// Returns the receipts of all changes.
+    pub(super) fn receipts(&self) -> Vec<String> {
+        let steps = self.steps.iter();
+        steps.flat_map(|step| step.receipts.clone()).collect()
+    }
+
+    /// Follows the changes under a checkpoint that was accepted and replayed.
+    pub(super) fn follow(&mut self, receipts: Vec<String>, members: &[Member]) {
+        let members = members.iter().map(|m| (m.node.0, m.cosigner)).collect();
+        self.apply(Step { receipts, members });
+    }
+
+    fn apply(&mut self, step: Step) {
+        let mut follower = PolicyFollower::new(&self.policy);
+        for receipt in &step.receipts {
+            // A change that cannot be followed adds no trust; it may predate the policy.
+            if let Ok(receipt) = Receipt::parse(receipt.as_bytes()) {
+                drop(follower.follow(&receipt));
+            }
+        }
+        // A replay misses no change, so unlike receipts it may lower the quorum.
+        let member =
+            |(node, key): &(u64, _)| CosignerPublic::new(&self.origin, NodeId(*node), *key);
+        let members: Vec<_> = step.members.iter().map(member).collect();
+        let policy = follower.policy();
+        let policy = policy
+            .with_members(&members)
+            .unwrap_or_else(|| policy.clone());
+        self.previous = Some(std::mem::replace(&mut self.policy, policy));
+        self.steps.push(step);
+    }
+
+    /// Verifies the signatures of a new checkpoint.
+    pub(super) fn check(&self, signed: &SignedCheckpoint) -> Result<(), WatchError> {
+        self.check_under(&self.policy, signed)
+    }
+
+    /// Verifies the signatures of a checkpoint whose changes may have been followed already.
+    pub(super) fn check_replayed(&self, signed: &SignedCheckpoint) -> Result<(), WatchError> {
+        match &self.previous {
+            Some(previous) if self.check_under(previous, signed).is_ok() => Ok(()),
+            _ => self.check(signed),
+        }
+    }
+
+    fn check_under(&self, policy: &Policy, signed: &SignedCheckpoint) -> Result<(), WatchError> {
+        let place = format!("the checkpoint of size {}", signed.checkpoint.size);
+        let mut findings = Vec::new();
+        let checked = check_note(place, signed.note.as_bytes(), policy, &mut findings);
+        if checked.accepted && signed.checkpoint.origin == self.origin {
+            return Ok(());
+        }
+        let reasons: Vec<_> = findings.iter().map(ToString::to_string).collect();
+        Err(WatchError::Policy(format!(
+            "your trust policy does not accept {}",
+            reasons
+                .first()
+                .map_or("another log's checkpoint", String::as_str)
+        )))
+    }
+}

@@ -1,0 +1,152 @@
+//! The place from which the watcher reads a ledger. Nothing that it returns is trusted.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use candor_client::{Environment, Error, TlsFiles};
+use candor_ledger::entry::ENTRY_LEN_MAX;
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::note::NOTE_LEN_MAX;
+use tokio::runtime::Handle;
+
+use super::error::WatchError;
+use crate::directory::{LedgerDir, checkpoint_file, entry_file, offsets_file};
+use crate::read::{self, ReadError};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The size of a page of entries from a directory; a node's pages have the same.
+const PAGE_BYTES: usize = 2 << 20;
+
+/// The nodes of a cluster, or a ledger directory.
+pub(super) enum Source {
+    Nodes(Box<candor_client::Source>, Handle),
+    /// A directory, with its files as of the last call of [`Source::newest_note`].
+    Directory(PathBuf, LedgerDir),
+}
+
+impl Source {
+    /// Prepares connections to `grpc://` or `grpcs://` addresses.
+    pub(super) fn nodes(
+        addresses: &[String],
+        token: Option<&str>,
+        tls: Option<TlsFiles>,
+        runtime: &Handle,
+    ) -> Result<Self, WatchError> {
+        let invalid = |error: &dyn std::error::Error| WatchError::Fatal(error.to_string());
+        let mut environment = Environment::real();
+        if let Some(files) = tls {
+            environment = environment.with_tls(files).map_err(|e| invalid(&e))?;
+        }
+        let uris = addresses.iter().map(|url| url.replacen("grpc", "http", 1));
+        let uris: Vec<_> = uris.collect();
+        let _guard = runtime.enter();
+        let nodes = candor_client::Source::with_endpoints(environment, &uris, token, TIMEOUT);
+        let nodes = nodes.map_err(|error| invalid(&error))?;
+        Ok(Self::Nodes(Box::new(nodes), runtime.clone()))
+    }
+
+    pub(super) fn directory(path: &Path) -> Result<Self, WatchError> {
+        Ok(Self::Directory(path.to_owned(), LedgerDir::open(path)?))
+    }
+
+    /// Turns to the next node, so that one node alone cannot hold the watcher back.
+    pub(super) fn switch_node(&self) {
+        if let Self::Nodes(nodes, _) = self {
+            nodes.switch_node();
+        }
+    }
+
+    pub(super) fn newest_note(&mut self) -> Result<Vec<u8>, WatchError> {
+        match self {
+            Self::Nodes(nodes, runtime) => {
+                let note = runtime.block_on(nodes.newest_note());
+                Ok(note.map_err(|error| refused(&error))?.to_vec())
+            }
+            Self::Directory(path, dir) => {
+                *dir = LedgerDir::open(path).map_err(|error| unreadable(&error))?;
+                let newest = dir.checkpoints.last().copied().unwrap_or(0);
+                let none = || unreadable(&ReadError::new(path, "there is no checkpoint"));
+                stored_note(dir, newest)?.ok_or_else(none)
+            }
+        }
+    }
+
+    /// Returns the checkpoint of this size, unless the ledger no longer stores it.
+    pub(super) fn stored_note(&self, size: TreeSize) -> Result<Option<Vec<u8>>, WatchError> {
+        match self {
+            Self::Nodes(nodes, runtime) => {
+                let note = runtime.block_on(nodes.stored_note(size));
+                let note = note.map_err(|error| refused(&error))?;
+                Ok(note.map(|note| note.to_vec()))
+            }
+            Self::Directory(_, dir) => stored_note(dir, size.0),
+        }
+    }
+
+    /// Returns at least one entry from `start` on, each without its LF.
+    pub(super) fn entries(&self, start: TreeSize) -> Result<Vec<Vec<u8>>, WatchError> {
+        let page = match self {
+            Self::Nodes(nodes, runtime) => {
+                let page = runtime.block_on(nodes.entries(Seq(start.0)));
+                let page = page.map_err(|error| refused(&error))?;
+                page.into_iter().map(Vec::from).collect()
+            }
+            Self::Directory(path, dir) => {
+                read_page(dir, start.0).map_err(|error| unreadable(&ReadError::new(path, error)))?
+            }
+        };
+        if page.is_empty() {
+            return Err(WatchError::Source(format!(
+                "the source lacks entry {start}, which its checkpoint covers"
+            )));
+        }
+        Ok(page)
+    }
+}
+
+fn stored_note(dir: &LedgerDir, size: u64) -> Result<Option<Vec<u8>>, WatchError> {
+    let is_stored = dir.checkpoints.binary_search(&size).is_ok();
+    let note = is_stored.then(|| read::file(&dir.path(&checkpoint_file(size)), NOTE_LEN_MAX));
+    note.transpose().map_err(|error| unreadable(&error))
+}
+
+fn read_page(dir: &LedgerDir, start: u64) -> io::Result<Vec<Vec<u8>>> {
+    let Some(first) = dir.entry_files.iter().rfind(|first| **first <= start) else {
+        return Ok(Vec::new());
+    };
+    let mut offset = [0; 8];
+    if let Some(previous) = (start - first).checked_sub(1) {
+        File::open(dir.path(&offsets_file(*first)))?.read_exact_at(&mut offset, previous * 8)?;
+    }
+    let mut file = BufReader::new(File::open(dir.path(&entry_file(*first)))?);
+    file.seek(io::SeekFrom::Start(u64::from_le_bytes(offset)))?;
+    let line_max = u64::try_from(ENTRY_LEN_MAX + 1).unwrap_or(u64::MAX);
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    while bytes < PAGE_BYTES {
+        let mut line = Vec::new();
+        bytes += (&mut file).take(line_max).read_until(b'\n', &mut line)?;
+        if line.pop() != Some(b'\n') {
+            break;
+        }
+        page.push(line);
+    }
+    Ok(page)
+}
+
+fn unreadable(error: &ReadError) -> WatchError {
+    WatchError::Source(error.to_string())
+}
+
+fn refused(error: &Error) -> WatchError {
+    let advice = match error.code() {
+        "PERMISSION_DENIED" | "UNAUTHENTICATED" => {
+            ": pass a token with the `audit-all` right (--token-file)"
+        }
+        _ => "",
+    };
+    WatchError::Source(format!("{}{advice}", escaped(&error.to_string())))
+}
