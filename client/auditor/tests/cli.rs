@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::sync::OnceLock;
@@ -11,8 +12,13 @@ use candor_ledger::ids::Seq;
 use serde_json::Value;
 use tempfile::TempDir;
 
+mod operator;
+#[path = "../../../ledger/tests/common/pack.rs"]
+mod pack;
 #[path = "../../../ledger/tests/common/sample.rs"]
 mod sample;
+#[path = "../../../ledger/tests/common/witnessed.rs"]
+mod witnessed;
 
 use sample::{ORIGIN, Sample, TENANT, fingerprint};
 
@@ -630,4 +636,40 @@ fn records_are_validated_up_to_the_first_tampered_entry() {
     assert_tampered(&report, "rule-broken", 280);
     assert_eq!(seqs(&report["records"]["differ"]), differ[..13]);
     assert_eq!(report["records"]["fit"], 264);
+}
+
+/// The last checkpoint is a FIFO, so the test knows that the audit has read every entry, and can
+/// act as a running node before it goes on.
+#[cfg(unix)]
+#[test]
+fn files_that_a_node_extends_during_the_audit_are_not_tampering() {
+    let audit = |growing: &[&str]| {
+        let fixture = Fixture::new();
+        let path = fixture.path("node/ledger/checkpoints/0000000000000299");
+        let note = fs::read(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        assert!(
+            Command::new("mkfifo")
+                .arg(&path)
+                .status()
+                .unwrap()
+                .success()
+        );
+        std::thread::scope(|scope| {
+            let audit = scope.spawn(|| fixture.ledger(&[]));
+            let mut fifo = fs::File::create(&path).unwrap();
+            for name in growing {
+                let path = fixture.path("node/ledger").join(name);
+                let mut file = fs::File::options().append(true).open(path).unwrap();
+                file.write_all(&[b'0'; 32]).unwrap();
+            }
+            fifo.write_all(&note).unwrap();
+            drop(fifo);
+            audit.join().unwrap()
+        })
+    };
+    let (entries, leaves) = ("entries/000000000256.jsonl", "tree/00-000000000256");
+    let running = audit(&[entries, "entries/000000000256.offsets", leaves]);
+    assert_eq!(running["outcome"], "proved", "{running:#}");
+    assert_tampered(&audit(&[leaves]), "derived-file-differs", 299);
 }

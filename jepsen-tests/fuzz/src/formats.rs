@@ -5,16 +5,22 @@ use std::sync::LazyLock;
 use candor_ledger::canonical;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::Entry;
-use candor_ledger::evidence::Evidence;
+use candor_ledger::evidence::{Evidence, EvidenceFile};
+use candor_ledger::head::Head;
 use candor_ledger::note::Note;
+use candor_ledger::outside::AuditOptions;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::replay::ReadEntry;
-use candor_ledger::verify::{ExpectedEvidence, Outcome, verify_evidence};
+use candor_ledger::verify::{ExpectedEvidence, Outcome, verify_evidence_file};
 
 /// The policy of the ledger that the seeds come from.
 static POLICY: LazyLock<Policy> =
     LazyLock::new(|| Policy::parse(include_str!("../seeds/policy/cluster")).unwrap());
+
+/// The same policy, with a witness that it requires.
+static WITNESSED: LazyLock<Policy> =
+    LazyLock::new(|| Policy::parse(include_str!("../seeds/policy/witnessed")).unwrap());
 
 /// The only evidence that the fuzzer has genuine entries from.
 static GENUINE: LazyLock<Evidence> =
@@ -46,20 +52,27 @@ pub fn entry(bytes: &[u8]) -> bool {
 
 /// Checks that evidence round-trips, and never verifies with an entry that the log did not sign.
 pub fn evidence(bytes: &[u8]) -> bool {
-    let Ok(evidence) = Evidence::parse(bytes) else {
+    let Ok(file) = EvidenceFile::parse(bytes) else {
         return false;
     };
-    let again = Evidence::parse(evidence.render().as_bytes());
-    assert_eq!(again.as_ref(), Ok(&evidence));
-    if verify_evidence(&evidence, &POLICY, &ExpectedEvidence::default()).outcome == Outcome::Proved
-    {
+    let again = EvidenceFile::parse(file.render().as_bytes());
+    assert_eq!(again.as_ref(), Ok(&file));
+    let is_proved = |policy| {
+        let (expected, options) = (ExpectedEvidence::default(), AuditOptions::default());
+        verify_evidence_file(&file, policy, &expected, &options)
+            .0
+            .outcome
+            == Outcome::Proved
+    };
+    if is_proved(&POLICY) {
         let is_genuine = |entry| GENUINE.entries.contains(entry);
-        assert!(evidence.entries.iter().all(is_genuine));
+        assert!(file.evidence.entries.iter().all(is_genuine));
     }
+    assert!(!is_proved(&WITNESSED) || !file.outside.heads.is_empty());
     true
 }
 
-/// Checks that notes, checkpoints and receipts have one encoding each.
+/// Checks that notes, checkpoints, heads and receipts have one encoding each.
 pub fn note(bytes: &[u8]) -> bool {
     if let Ok(receipt) = Receipt::parse(bytes) {
         assert_eq!(receipt.encode(), bytes);
@@ -73,7 +86,10 @@ pub fn note(bytes: &[u8]) -> bool {
     if let Ok(checkpoint) = Checkpoint::parse(&note.text) {
         assert_eq!(checkpoint.text(), note.text);
     }
-    drop(POLICY.check(&note));
+    if let Ok(head) = Head::parse(&note.text) {
+        assert_eq!(head.text(), note.text);
+    }
+    drop((POLICY.check(&note), WITNESSED.check_head(&note)));
     true
 }
 

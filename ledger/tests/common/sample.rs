@@ -125,6 +125,10 @@ impl Sample {
         }
     }
 
+    pub(crate) fn move_clock(&mut self, seconds: i64) {
+        self.time = Micros(self.time.0.strict_add_signed(seconds * 1_000_000));
+    }
+
     /// Appends an entry with this body and correct values for all other fields.
     pub(crate) fn push(&mut self, tenant: &str, subject: Subject, body: Body) -> Seq {
         let entry = self.next(tenant, subject, body);
@@ -302,21 +306,32 @@ impl Sample {
 
     /// A record with a single field.
     fn record(&mut self, subject: &str, kind: &str, (key, value): (&str, &str)) {
+        let record = canonical::Object::from([(key, value.into())]);
+        self.record_of(TENANT, subject, kind, record);
+    }
+
+    pub(crate) fn record_of(
+        &mut self,
+        tenant: &str,
+        subject: &str,
+        kind: &str,
+        record: canonical::Object,
+    ) {
         let add = AddRecord {
             subject: Subject::parse(subject).unwrap(),
             kind: kind.to_owned(),
             schema: format!("candor.{kind}/1"),
-            record: canonical::Object::from([(key, value.into())]),
+            record,
             content: BTreeMap::new(),
         };
         let body = RecordAdd {
-            request: digest(Operation::AddRecord(Box::new(add.clone()))),
+            request: digest_of(tenant, Operation::AddRecord(Box::new(add.clone()))),
             kind: add.kind,
             schema: add.schema,
             record: add.record,
             content: add.content,
         };
-        self.push(TENANT, add.subject, Body::RecordAdd(Box::new(body)));
+        self.push(tenant, add.subject, Body::RecordAdd(Box::new(body)));
     }
 
     fn erase(&mut self, subject: Subject) {
@@ -477,8 +492,12 @@ pub(crate) fn fingerprint(prompt: &str) -> Fingerprint {
 }
 
 fn digest(operation: Operation) -> [u8; 32] {
+    digest_of(TENANT, operation)
+}
+
+fn digest_of(tenant: &str, operation: Operation) -> [u8; 32] {
     let request = Request {
-        tenant: TENANT.to_owned(),
+        tenant: tenant.to_owned(),
         actor: ACTOR.to_owned(),
         request_id: RequestId::parse("017f22e2-79b0-7cc3-98c4-dc0c0c07398f").unwrap(),
         operation,

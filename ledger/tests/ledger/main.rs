@@ -33,6 +33,8 @@ mod rules;
 #[cfg(feature = "sign")]
 mod succession;
 mod vectors;
+#[cfg(feature = "sign")]
+mod witnesses;
 
 // Tests of other crates include these as well.
 #[cfg(feature = "sign")]
@@ -41,3 +43,6 @@ mod pack;
 #[cfg(feature = "sign")]
 #[path = "../common/sample.rs"]
 mod sample;
+#[cfg(feature = "sign")]
+#[path = "../common/witnessed.rs"]
+mod witnessed;

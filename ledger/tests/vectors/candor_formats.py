@@ -291,8 +291,10 @@ class Policy:
     def __init__(self, text):
         self.keysets, self.cosigners, self.groups = {}, {}, {}
         self.pins, self.quorum = {}, None
+        self.last_sizes, self.head_keys, self.witnesses, self.witnessed = {}, [], [], None
         lines = text.split("\n")
-        if lines[0] != "candor-policy v1":
+        self.is_v2 = lines[0] == "candor-policy v2"
+        if lines[0] != "candor-policy v1" and not self.is_v2:
             raise ValueError("first line of the policy")
         for line in lines[1:]:
             if line and not line.startswith("#"):
@@ -301,7 +303,18 @@ class Policy:
             raise ValueError("the quorum of the policy")
 
     def add(self, word, *rest):
-        if word == "keyset":
+        if self.is_v2 and word == "keyset" and rest[-2] == "until":
+            self.add(word, *rest[:-2])
+            self.last_sizes[list(self.keysets)[-1][1]] = int(rest[-1])
+        elif self.is_v2 and word == "head":
+            self.head_keys.append(Key(*rest))
+        elif self.is_v2 and word == "checker":
+            self.add("witness", *rest)
+        elif self.is_v2 and word == "witnessed" and self.witnessed is None and self.defines(*rest):
+            (self.witnessed,) = rest
+        elif self.is_v2 and word == "tsa":
+            unbase64(rest[1])
+        elif word == "keyset":
             origin, suite, keys = rest[0], int(rest[1]), [Key(vkey) for vkey in rest[2:]]
             fits = suite == 1 and [key.kind for key in keys] == [kind for kind, _ in SUITE_1]
             if not fits or any(key.name != origin for key in keys):
@@ -333,6 +346,8 @@ class Policy:
         if self.defines(name) or name == "none":
             raise ValueError(f"a second {name}")
         self.cosigners[name] = key
+        if word == "witness":
+            self.witnesses.append(name)
 
     def defines(self, name):
         return name in self.cosigners or name in self.groups
@@ -401,6 +416,8 @@ class Checkpoint:
     def check_lines(self, text, lines, policy):
         keys = policy.keysets.get((self.origin, self.keyset))
         want(keys, "keyset-not-named", f"{self.keyset.hex()} of {self.origin}")
+        last_size = policy.last_sizes.get(self.keyset, self.size)
+        want(self.size <= last_size, "keyset-retired", f"at size {last_size}")
         owners = {(key.name, key.id): (None, key) for key in keys}
         owners |= {(key.name, key.id): (name, key) for name, key in policy.cosigners.items()}
         self.signed, seen = set(), set()

@@ -2,8 +2,8 @@
 
 Verified are the three log signatures and the node cosignatures of every note, the id of the key
 set, the RFC 6962 path, form, fingerprint and attestation of every entry, the chain, times,
-lifecycles and hits among those shown, and the hash of every value. Written from FORMAT.md; meant
-to be read.
+lifecycles and hits among those shown, the hash of every value, the genesis pin, witnessed heads
+and key rotations. Written from FORMAT.md; meant to be read.
 
     pip install cryptography slh-dsa          # cryptography >= 48 for ML-DSA
     python verify_evidence.py EVIDENCE POLICY
@@ -27,6 +27,7 @@ from candor_formats import (
     unbase64,
     want,
 )
+from candor_outside import NO_PROOFS, History, tree_of
 
 
 def check_entry(shown, evidence, checkpoints):
@@ -48,14 +49,43 @@ def check_entry(shown, evidence, checkpoints):
     return entry
 
 
+def receipts_of_the_log(evidence, notes):
+    for shown in evidence["entries"]:
+        if '"op":"ledger.' in shown["line"]:
+            path = [unbase64(sibling, 32) for sibling in shown["path"]]
+            yield shown["line"].encode(), shown["index"], path, notes[shown["note"]]
+
+
+def judge(history, evidence, entries, checkpoints):
+    """Applies the genesis pin and the witnesses to the entries that the evidence is about."""
+    owner, needed = (evidence["tenant"], evidence["subject"]), history.size
+    pinned = (history.origin, 1) in history.policy.pins
+    uses_outside = pinned or history.policy.witnessed or "outside" in evidence
+    for entry, shown in zip(entries, evidence["entries"]):
+        checkpoint = checkpoints[shown["note"]]
+        is_linked = history.roots.get(checkpoint.size) == checkpoint.root
+        if entry["seq"] == 0 and is_linked:
+            history.roots[1] = leaf_hash(shown["line"].encode())
+        if owner in (("", "ledger"), (entry["tenant"], entry["subject"])):
+            want(is_linked or not uses_outside, "checkpoint-not-linked", f"of {entry['seq']}")
+            needed = entry["seq"] + 1
+    history.judge(needed)
+
+
 def check(evidence, policy):
-    want(evidence["format"] == "candor.evidence.v1", "not-readable", "format")
+    version = "v2" if "outside" in evidence else "v1"
+    want(evidence["format"] == f"candor.evidence.{version}", "not-readable", "format")
+    notes = [note.encode() for note in evidence["notes"]]
+    own = max(notes, key=lambda note: tree_of(note)[1])
+    history = History(own, evidence.get("outside", NO_PROOFS), policy)
+    history.follow_rotations(list(receipts_of_the_log(evidence, notes)))
     checkpoints = [Checkpoint(note.encode(), policy) for note in evidence["notes"]]
     for checkpoint in checkpoints:
         want(checkpoint.origin == evidence["origin"], "note-foreign", "origin of a checkpoint")
     newest = max(checkpoints, key=lambda checkpoint: checkpoint.size)
     want(newest.size == evidence["size"], "size-contradicted", "size of the newest checkpoint")
     entries = [check_entry(shown, evidence, checkpoints) for shown in evidence["entries"]]
+    judge(history, evidence, entries, checkpoints)
     row = Row()
     for entry, shown in zip(entries, evidence["entries"]):
         row.check_chain(entry)

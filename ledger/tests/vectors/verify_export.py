@@ -3,8 +3,8 @@
 Verified are the spelling of `export.json`, the digest of each other file, the note's three log
 signatures and its node cosignatures, the first entry's receipt; that the lines and the subtrees
 before them make a tree of which the checkpoint's is a continuation; each entry's form, place,
-fingerprint and attestation; and of entries shown the chain, the times, the lifecycles and the hits.
-Written from FORMAT.md; meant to be read.
+fingerprint and attestation; and of entries shown the chain, the times, the lifecycles and the hits;
+the genesis pin, witnessed heads and key rotations. Written from FORMAT.md; meant to be read.
 
     pip install cryptography slh-dsa          # cryptography >= 48 for ML-DSA
     python verify_export.py POLICY EXPORT...
@@ -14,6 +14,7 @@ that does not hold and `why`. Exits 0 when every export holds, else 1.
 """
 
 import base64
+import copy
 import json
 import pathlib
 import re
@@ -28,11 +29,13 @@ from candor_formats import (
     is_consistent,
     leaf_hash,
     parse_canonical,
+    parse_json,
     root_of,
     tagged_sha3,
     unbase64,
     want,
 )
+from candor_outside import NO_PROOFS, History
 
 DIGESTED = ["README.txt", "checkpoint", "genesis.receipt", "policy.txt"]
 KEYS = "files format from frontier origin path size tenant to".split()
@@ -175,6 +178,22 @@ class Range:
         want(self.shown, "entries-not-shown", "nothing but hashes")
 
 
+def history_of(folder, note, policy):
+    """Reads the two optional files, and has the policy follow the rotations in them."""
+
+    def optional(name, default):
+        return parse_json(read(folder, name)) if (folder / name).exists() else default
+
+    receipts = []
+    for text in optional("members.json", []):
+        line, index, path, own_note = RECEIPT.fullmatch(text.encode()).groups()
+        path = [unbase64(step.decode(), 32) for step in path.split()]
+        receipts.append((line, int(index), path, own_note))
+    history = History(note, optional("outside.json", NO_PROOFS), policy)
+    history.follow_rotations(receipts)
+    return history
+
+
 def check(folder, policy):
     description = read(folder, "export.json")
     export = Export(description)
@@ -182,6 +201,9 @@ def check(folder, policy):
     for name, data in files.items():
         want(tagged_sha3(data) == export.files[name], "file-changed", name)
     note = files["checkpoint"]
+    policy, history = copy.deepcopy(policy), None
+    if any((folder / name).exists() for name in ("members.json", "outside.json")):
+        history = history_of(folder, note, policy)
     checkpoint = Checkpoint(note, policy)
     stated = (export.origin, export.size) == (checkpoint.origin, checkpoint.size)
     want(stated, "export-contradicts-checkpoint", "origin or size")
@@ -192,6 +214,9 @@ def check(folder, policy):
     for line in lines:
         shown.push(line)
     shown.finish()
+    history = history or History(note, NO_PROOFS, policy)
+    history.roots[1] = leaf_hash(files["genesis.receipt"].split(b"\n")[0])
+    history.judge(export.last + 1)
     return {
         "export": tagged_sha3(description),
         "origin": export.origin,

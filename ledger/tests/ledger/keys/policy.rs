@@ -374,7 +374,7 @@ fn refuses_a_file_that_breaks_a_rule() {
     let [ed25519, ml_dsa, slh_dsa] = log_keys("a").key_set().vkeys();
     assert_eq!(problem("", 1), P::NotAPolicy);
     assert_eq!(problem("# first\ncandor-policy v1", 1), P::NotAPolicy);
-    assert_eq!(problem("candor-policy v2", 1), P::NotAPolicy);
+    assert_eq!(problem("candor-policy v3", 1), P::NotAPolicy);
     assert_eq!(problem("candor-policy v1\r\n", 1), P::Control(13));
     assert_eq!(problem("candor-policy v1\nquorum none", 3), P::NoKeySet);
     assert_eq!(problem(&base(&[]), 5), P::NoQuorum);

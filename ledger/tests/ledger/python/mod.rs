@@ -2,6 +2,7 @@
 
 mod evidence;
 mod exports;
+mod witnesses;
 
 /// The interpreter that `$CANDOR_PYTHON` names.
 fn python() -> String {

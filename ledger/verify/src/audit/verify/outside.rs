@@ -174,7 +174,10 @@ impl<'p> History<'p> {
         match read_head(place, linked.note.as_bytes(), self.policy) {
             Err(finding) => self.findings.push(*finding),
             Ok(verified) if verified.cosignatures.is_empty() => {
-                self.caveats.push(not_cosigned(place));
+                // Without witnesses in the policy, the verdict's first line says it all.
+                if !self.policy.witnesses().is_empty() {
+                    self.caveats.push(not_cosigned(place));
+                }
             }
             Ok(verified) => {
                 if let Some(covered) = self.link(place, &verified.head, &linked.path) {
