@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::anyhow;
 use candor_client::{Client, Error};
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 
@@ -20,7 +20,8 @@ pub(super) fn read(path: &Path, out: Option<&Path>) -> anyhow::Result<Evidence> 
         return Err(Usage(error).into());
     }
     let file = EvidenceFile::parse(text.as_bytes());
-    let file = file.with_context(|| format!("`{}` is not an evidence file", path.display()))?;
+    let path = path.display();
+    let file = file.map_err(|error| anyhow!("`{path}` is not an evidence file: {error}"))?;
     Ok(file.evidence)
 }
 

@@ -90,6 +90,12 @@ impl<E: Env> Api<E> {
     ) -> Result<RotateKeysResponse, ApiError> {
         let (cluster, id) = (&self.cluster, keyset_id(&request.keyset_id)?);
         cluster.require_ready_leader().await?;
+        let node = cluster.own.node;
+        if request.skipped_nodes.contains(&node.0) {
+            return Err(refused(format!(
+                "node {node} is the leader and cannot be skipped: transfer leadership first"
+            )));
+        }
         let keys = cluster.held_keys(&id)?;
         let seq = match cluster.admit_keys(keys.key_set(), &request.authorization)? {
             Standing::Named(Seq(0)) => {

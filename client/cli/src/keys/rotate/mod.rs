@@ -62,8 +62,7 @@ pub(super) fn run(args: &RotateArgs, output: Output) -> anyhow::Result<ExitCode>
         let rotation = prepare(args, &cluster).await?;
         let deadline = Instant::now() + cluster.timeout;
         let rotated = retry(deadline, async || rotation.attempt().await).await;
-        let rotated =
-            rotated.context("the rotation is not finished; the same command resumes it")?;
+        let rotated = rotated.context("the rotation stopped, and is safe to repeat")?;
         let members = rotation.wait_for_deletion().await;
         let members = members.context("the new keys are in force, but no node responds now")?;
         report(&rotation, rotated, &members, output)
