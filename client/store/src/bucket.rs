@@ -157,7 +157,7 @@ impl Bucket {
     /// Reads one version of an object.
     pub async fn read(&self, version: &Version) -> anyhow::Result<Bytes> {
         let options = GetOptions {
-            version: Some(version.id.clone()).filter(|id| id != "null"),
+            version: Some(version.id.clone()),
             ..GetOptions::default()
         };
         let path = Path::parse(self.key(&version.name))?;
