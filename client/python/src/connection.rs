@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use candor_client::{
-    ChangeOptions, Client, ClientBuilder, Config, Environment, Error, FieldsWithParameters,
-    GetOptions, Lookup, Search, TlsFiles, WaitFor,
+    AnchorOptions, ChangeOptions, Client, ClientBuilder, Config, Environment, Error,
+    FieldsWithParameters, GetOptions, Lookup, Search, TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
@@ -152,6 +152,29 @@ impl Connection {
     fn auditlog<'py>(&self, py: Python<'py>, subject: String) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             Ok(AuditTrail::from(client.auditlog(&subject).await?))
+        })
+    }
+
+    fn evidence<'py>(
+        &self,
+        py: Python<'py>,
+        subject: String,
+        wait: Option<f64>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let mut options = AnchorOptions::default();
+            options.wait = wait
+                .map(Duration::try_from_secs_f64)
+                .transpose()
+                .map_err(|error| field_error("wait_for_witness", format!("is invalid: {error}")))?;
+            let trail = client.auditlog(&subject).await?;
+            let evidence = trail.evidence(&[]).map_err(|error| {
+                field_error(
+                    "subject",
+                    format!("has no evidence (is it recorded and sealed?): {error}"),
+                )
+            })?;
+            Ok(client.anchor_evidence(evidence, &options).await?.render())
         })
     }
 

@@ -13,6 +13,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::find::field;
+use crate::common::anchors::AnchorArgs;
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output, write_file};
 use crate::common::session::{self, Connection};
@@ -45,6 +46,8 @@ pub(crate) struct Arguments {
     /// Maximum number of decisions to show for the ID of a call.
     #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     limit: u16,
+    #[command(flatten)]
+    anchors: AnchorArgs,
     #[command(flatten)]
     connection: Connection,
 }
@@ -190,7 +193,11 @@ impl Arguments {
 
     fn write_files(&self, timeline: &Story) -> anyhow::Result<()> {
         if let Some(path) = &self.evidence {
-            write_file(path, timeline.trail.evidence(&[])?.render().as_bytes())?;
+            let file = session::block_on(async {
+                let (client, evidence) = (self.connection.client()?, timeline.trail.evidence(&[])?);
+                self.anchors.attach(&client, evidence).await
+            })?;
+            write_file(path, file.render().as_bytes())?;
             eprintln!(
                 "wrote {}; verify it with `candor audit verify`",
                 path.display()

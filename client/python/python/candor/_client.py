@@ -113,6 +113,14 @@ class Client(_Base):
         """
         return cast(AuditTrail, self._connection.auditlog(subject))
 
+    def evidence(self, subject: str, *, wait_for_witness: float | None = None) -> str:
+        """Returns an evidence file about a subject, with witnessed heads and time stamps.
+
+        With `wait_for_witness`, waits that many seconds for witnesses to cosign the subject's
+        entries, and then raises `Unavailable`.
+        """
+        return cast(str, self._connection.evidence(subject, wait_for_witness))
+
     @keyword_alias("says", "fields")
     def add(
         self,
@@ -213,6 +221,10 @@ class AsyncClient(_Base):
     async def auditlog(self, subject: str) -> AuditTrail:
         """See `Client.auditlog`."""
         return cast(AuditTrail, await self._connection.auditlog(subject))
+
+    async def evidence(self, subject: str, *, wait_for_witness: float | None = None) -> str:
+        """See `Client.evidence`."""
+        return cast(str, await self._connection.evidence(subject, wait_for_witness))
 
     @keyword_alias("says", "fields")
     async def add(
