@@ -102,3 +102,19 @@ tests:
             exp_annotations:
               summary: The certificate of node-1 expires within two weeks
               description: "Replace the certificate's files. The node reloads them automatically."
+
+  - name: a missing daily anchor is critical, but only where anchors are configured
+    interval: 1m
+    input_series:
+      - {series: 'candor_anchor_anchored_day_seconds{job="candor-anchor", instance="daily"}', values: "0x1520"}
+      - {series: 'candor_anchor_failures_total{job="candor-anchor", instance="daily", task="daily"}', values: "0x1520"}
+      - {series: 'candor_anchor_anchored_day_seconds{job="candor-anchor", instance="heads-only"}', values: "0x1520"}
+    alert_rule_test:
+      - {alertname: CandorDailyAnchorMissing, eval_time: 1490m, exp_alerts: []}
+      - alertname: CandorDailyAnchorMissing
+        eval_time: 1510m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: candor-anchor, instance: daily}
+            exp_annotations:
+              summary: Today's anchor has not been written, and every audit reports a missing day
+              description: "Read the log of `candor anchor`, and repair the bucket or directory before midnight UTC."

@@ -152,3 +152,39 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} hit an internal error"
           description: "Report it with the node's log."
+
+  # Scrape `candor anchor` as job "candor-anchor".
+  - name: candor-anchor
+    rules:
+      - alert: CandorAnchorDown
+        expr: up{job="candor-anchor"} == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: New entries are not being witnessed, time-stamped or anchored
+          description: "Start `candor anchor`: docs/guides/anchoring.md."
+
+      - alert: CandorDailyAnchorMissing
+        # Fires at 01:00 UTC, while most of the day is left to write its anchor.
+        expr: |
+          time() - candor_anchor_anchored_day_seconds > 25 * 3600
+            and on (job, instance) candor_anchor_failures_total{task="daily"}
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Today's anchor has not been written, and every audit reports a missing day
+          description: "Read the log of `candor anchor`, and repair the bucket or directory before midnight UTC."
+
+      - alert: CandorWitnessSawAnotherHistory
+        expr: increase(candor_anchor_submissions_total{outcome=~"ahead|inconsistent"}[10m]) > 2
+        labels: {severity: critical}
+        annotations:
+          summary: "The witness {{ $labels.witness }} has cosigned a history that this ledger does not extend"
+          description: "Find out whether the ledger was restored or forked, or the head key stolen: docs/operate/backup.md."
+
+      - alert: CandorAnchorFailing
+        expr: increase(candor_anchor_failures_total[30m]) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "The task {{ $labels.task }} of `candor anchor` keeps failing"
+          description: "Read its log, which names the witness, authority or bucket and the cause."

@@ -1,4 +1,5 @@
-//! `candor backup` against a local S3-compatible server.
+//! `candor backup` and `candor anchor` against third-party programs: S3-compatible servers, a
+//! witness and OpenSSL.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
@@ -21,6 +22,9 @@ use object_store::signer::Signer as _;
     reason = "each test program uses only some helpers"
 )]
 mod common;
+
+#[path = "anchor/mod.rs"]
+mod anchor;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 /// The access key ID and the secret key for the mock server.
