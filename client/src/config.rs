@@ -118,6 +118,9 @@ struct ConfigFile {
     endpoints: Vec<String>,
     /// The tenant that the client acts for. Responses about any other tenant are rejected.
     tenant: String,
+    /// The address of the index service of `candor anchor`, `http://host:port` or
+    /// `https://host:port`. Needed only for proofs of completeness. The token is sent there too.
+    index: Option<String>,
     /// The log's origin. Needed only if the trust policy has keys for several logs.
     origin: Option<String>,
     /// The bearer token. Mutually exclusive with `token_file`.
@@ -203,6 +206,8 @@ pub struct Connection {
     pub endpoints: Vec<String>,
     /// The certificate files for `https` endpoints, if any are configured.
     pub tls: Option<TlsFiles>,
+    /// The address of the index service, if one is configured.
+    pub index: Option<String>,
 }
 
 impl Connection {
@@ -221,6 +226,7 @@ impl Connection {
         Ok(Self {
             endpoints: file.endpoints,
             tls: tls?,
+            index: file.index,
         })
     }
 }

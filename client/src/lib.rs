@@ -77,6 +77,7 @@ mod config;
 mod dial;
 mod environment;
 mod error;
+mod index;
 pub mod operator;
 mod point_in_time;
 mod proof;
@@ -100,6 +101,9 @@ pub use config::{
 };
 pub use environment::{Environment, tls_from_environment};
 pub use error::{Error, Fault};
+#[doc(hidden)]
+pub use index::wire as index_wire;
+pub use index::{IndexOptions, IndexQuery};
 pub use operator::Operator;
 pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};

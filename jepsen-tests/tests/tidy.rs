@@ -69,6 +69,8 @@ const DIRECTION: [(&str, &[&str]); 19] = [
             "candor-audit",
             "candor-client",
             "candor-gateway",
+            "candor-index",
+            "candor-proto",
             "candor-journal",
             "candor-ledger",
             "candor-local",

@@ -21,6 +21,8 @@ mod dead_letters;
 mod dev;
 #[cfg(feature = "server")]
 mod gateway;
+#[cfg(feature = "server")]
+mod index;
 mod keys;
 mod model;
 #[cfg(feature = "server")]

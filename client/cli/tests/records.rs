@@ -23,6 +23,8 @@ use common::{Installed, candor, output_text};
     reason = "each test program uses only some helpers"
 )]
 mod common;
+#[path = "records/completeness.rs"]
+mod completeness;
 #[path = "records/journal.rs"]
 mod journal;
 #[path = "records/personal_data.rs"]

@@ -101,6 +101,13 @@ impl Endpoints {
         })
     }
 
+    /// Returns a channel with the same token and certificates to a server that is not a node.
+    pub(crate) fn other(&self, uri: &str, timeout: Duration) -> Result<NodeChannel, ConfigError> {
+        let other = Self::new(&[uri.to_owned()], None, self.env.clone())?;
+        let token = self.token.clone();
+        Ok(Self { token, ..other }.channel(0, timeout))
+    }
+
     /// The current number of endpoints.
     pub(crate) fn len(&self) -> usize {
         self.lock().all.len()
@@ -204,6 +211,12 @@ impl NodeChannel {
         KeyServiceClient::new(UnaryChannel(self.channel.clone()))
     }
 
+    /// Returns a client for a method that has no generated code.
+    pub(crate) fn grpc(&self) -> tonic::client::Grpc<UnaryChannel> {
+        tonic::client::Grpc::new(UnaryChannel(self.channel.clone()))
+            .max_decoding_message_size(RESPONSE_LEN_MAX)
+    }
+
     /// Announces this checkpoint to the node instead, if one is given.
     pub(crate) fn announcing(mut self, checkpoint: Option<&Arc<VerifiedCheckpoint>>) -> Self {
         self.known = checkpoint.cloned().or(self.known);
@@ -278,7 +291,7 @@ fn describe_status(status: &Status, uri: &str) -> String {
     description
 }
 
-fn is_loopback(uri: &str) -> bool {
+pub(crate) fn is_loopback(uri: &str) -> bool {
     let (_, address) = uri.split_once("://").unwrap_or_default();
     let host = host_of(address);
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
@@ -346,7 +359,7 @@ fn normalize_uri(uri: &str) -> Option<String> {
     Some(format!("{scheme}://{address}"))
 }
 
-fn bearer(token: &str) -> Result<MetadataValue<Ascii>, ConfigError> {
+pub(crate) fn bearer(token: &str) -> Result<MetadataValue<Ascii>, ConfigError> {
     let mut value: MetadataValue<Ascii> = format!("Bearer {token}").parse().map_err(|_| {
         ConfigError::setting("token", "contains characters that are invalid in a token")
     })?;

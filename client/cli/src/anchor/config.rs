@@ -87,15 +87,14 @@ pub(super) struct Daily {
 }
 
 #[derive(Debug, Deserialize)]
-#[allow(dead_code, reason = "read by the index builder")]
 pub(super) struct Index {
     #[serde(default = "yes")]
     pub(super) enabled: bool,
     #[serde(default = "seconds::<3_600>", deserialize_with = "interval")]
     pub(super) interval: Duration,
     /// The keys that the index builder reads. It rejects unknown ones.
-    #[serde(flatten)]
-    pub(super) settings: toml::Table,
+    #[serde(flatten, deserialize_with = "index_settings")]
+    pub(super) settings: crate::index::Settings,
 }
 
 impl Config {
@@ -164,6 +163,9 @@ impl Config {
         for path in paths.chain(authorities.map(|it| &mut it.certificate)) {
             *path = base.join(&*path);
         }
+        if let Some(index) = &mut self.index {
+            index.settings.resolve_paths(base);
+        }
         if let Some(daily) = self.daily.as_mut().filter(|it| !it.to.contains("://")) {
             daily.to = base.join(&daily.to).to_string_lossy().into_owned();
         }
@@ -195,6 +197,12 @@ fn check_list<'a>(
         "expected 1 to {count_max} `[[{table}]]` tables, found {count}"
     );
     Ok(())
+}
+
+/// Goes through a table, because a flattened struct would not see unknown keys.
+fn index_settings<'de, D: Deserializer<'de>>(input: D) -> Result<crate::index::Settings, D::Error> {
+    let settings = toml::Table::deserialize(input)?.try_into();
+    settings.map_err(|error: toml::de::Error| D::Error::custom(error.message()))
 }
 
 fn seconds<const N: u64>() -> Duration {
@@ -251,19 +259,13 @@ mod tests {
         let key = WitnessKey::generate("w.example", &mut |bytes| bytes.fill(7)).unwrap();
         let key = key.verifier_key().to_string();
         let example = EXAMPLE.replace("witness.example.org+KEY_ID+BASE64", &key);
-        assert!(
-            Config::parse(&example)
-                .unwrap()
-                .index
-                .unwrap()
-                .settings
-                .is_empty()
-        );
+        assert!(Config::parse(&example).unwrap().index.unwrap().enabled);
         for (old, new, expected) in [
             ("\"1m\"", "\"0s\"", "line 17: the duration"),
             ("quorum = 1", "quorum = 2", "`heads.quorum` is 2"),
             ("quorum = 1", "qourum = 1", "unknown field `qourum`"),
             ("127.0.0.1", "0.0.0.0", "loopback"),
+            ("# ca_file", "ca", "unknown field `ca`"),
             ("\"notary\"", "\"../x\"", "invalid name `../x`"),
             ("https://tsa.", "ftp://me:secret@tsa.", "expected a URL"),
             (&key, "w+00+AA", "invalid witness key"),

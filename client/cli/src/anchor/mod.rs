@@ -22,6 +22,7 @@ mod config;
 mod daily;
 mod heads;
 mod http;
+mod indexing;
 mod metrics;
 mod service;
 mod task;

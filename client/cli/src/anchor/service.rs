@@ -21,6 +21,7 @@ use super::config::Config;
 use super::daily::Daily;
 use super::heads::Heads;
 use super::http::Http;
+use super::indexing::Indexing;
 use super::metrics::Metrics;
 use super::task::{self, RETRY_INTERVAL};
 use super::timestamps::Timestamps;
@@ -72,6 +73,10 @@ fn tasks(
     let authorities = authorities.map(|it| Authority::new(it, &http, &metrics));
     let authorities = authorities.collect::<anyhow::Result<Vec<_>>>()?;
     let mut tasks = Vec::new();
+    if let Some(index) = config.index.as_ref().filter(|index| index.enabled) {
+        let task = Indexing::open(client.clone(), &config.state, &index.settings, registry)?;
+        tasks.push(task::run(task, index.interval, once, metrics.clone()));
+    }
     if let Some(timestamps) = &config.timestamps {
         let task = Timestamps::new(client.clone(), authorities.clone(), timestamps.interval);
         let interval = timestamps.interval.min(RETRY_INTERVAL);

@@ -13,6 +13,7 @@ use candor_records::parse_timestamp;
 use clap::Args;
 use serde_json::json;
 
+use super::complete::{EvidenceArgs, Find};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection};
@@ -33,8 +34,9 @@ const KINDS: [&str; 9] = [
 /// Find records, newest first.
 #[derive(Args)]
 #[command(after_help = "\
-Example:
-  candor record find --model credit-risk --from 2026-05-01 --to 2026-05-31")]
+Examples:
+  candor record find --model credit-risk --from 2026-05-01 --to 2026-05-31
+  candor record find --person ann@example.com --evidence ann.json")]
 pub(crate) struct Arguments {
     /// Filter by decision ID.
     #[arg(long, value_name = "ID")]
@@ -71,6 +73,8 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 50, value_name = "N")]
     limit: usize,
     #[command(flatten)]
+    proof: EvidenceArgs,
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -78,6 +82,16 @@ pub(crate) struct Arguments {
 type Query = (Search, Option<String>);
 
 pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    if let Some(path) = &args.proof.evidence {
+        let is_by_name = args.observed_model.is_none() && args.from.or(args.to).is_none();
+        let find = Find {
+            search: is_by_name.then(|| args.search()),
+            limit: args.limit,
+            connection: &args.connection,
+            format_match,
+        };
+        return args.proof.run(path, &find, output);
+    }
     let queries = args.queries()?;
     let (mut matches, mut size) = (Vec::new(), None);
     session::block_on(async {
@@ -116,8 +130,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 }
 
 impl Arguments {
-    /// Returns the queries whose results together are the matches.
-    fn queries(&self) -> anyhow::Result<Vec<Query>> {
+    fn search(&self) -> Search {
         let decision = self
             .decision
             .as_deref()
@@ -125,7 +138,7 @@ impl Arguments {
                 Ok(Subject::Decision(id)) => id,
                 _ => id.to_owned(),
             });
-        let search = Search {
+        Search {
             decision,
             trace_id: self.trace.clone(),
             person: self.person.clone(),
@@ -133,7 +146,12 @@ impl Arguments {
             model_version: self.model_version.clone(),
             actor: self.actor.clone(),
             kind: self.kind.clone(),
-        };
+        }
+    }
+
+    /// Returns the queries whose results together are the matches.
+    fn queries(&self) -> anyhow::Result<Vec<Query>> {
+        let search = self.search();
         if self.observed_model.is_some() {
             return Ok(vec![(search, self.observed_model.clone())]);
         }

@@ -16,6 +16,7 @@ use crate::common::error::Usage;
 use crate::common::output::Output;
 use crate::common::session::{self, Connection};
 
+mod complete;
 pub(crate) mod erase;
 mod find;
 mod import;
@@ -25,7 +26,7 @@ mod show;
 #[derive(Subcommand)]
 pub(crate) enum Command {
     Add(AddArgs),
-    Find(find::Arguments),
+    Find(Box<find::Arguments>),
     Import(Box<import::Arguments>),
     Read(ReadArgs),
     Show(show::Arguments),

@@ -1,0 +1,73 @@
+//! The connections of the index service: plain text on loopback, TLS elsewhere.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use candor_proto::tls::{Listener, Reload, Stream, Tls, TlsFiles};
+use futures::stream::{self, BoxStream, StreamExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::Settings;
+
+const HANDSHAKES_MAX: usize = 256;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Delay after an accept error, such as too many open files.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) type Incoming = BoxStream<'static, io::Result<Stream<TcpStream>>>;
+
+pub(super) fn bind(address: SocketAddr, settings: &Settings) -> anyhow::Result<Incoming> {
+    let files = TlsFiles::from_optional(
+        settings.ca_file.clone(),
+        settings.certificate_file.clone(),
+        settings.key_file.clone(),
+    )?;
+    let tls = files
+        .map(|files| Tls::member(files, Vec::new()))
+        .transpose()?
+        .map(Arc::new);
+    if tls.is_none() && !address.ip().is_loopback() {
+        bail!(
+            "`index.listen` is `{address}`, and callers send their tokens there: set `ca_file`, \
+             `certificate_file` and `key_file` in `[index]`, or use a loopback address"
+        );
+    }
+    let listener = std::net::TcpListener::bind(address)
+        .with_context(|| format!("cannot listen on `{address}` (`index.listen`)"))?;
+    listener.set_nonblocking(true)?;
+    let accepted = stream::unfold(TcpListener::from_std(listener)?, |listener| async {
+        loop {
+            match listener.accept().await {
+                Ok((stream, _)) => return Some((stream, listener)),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                }
+            }
+        }
+    });
+    let secured = accepted.map(move |stream| secure(stream, tls.clone()));
+    let secured = secured.buffer_unordered(HANDSHAKES_MAX);
+    Ok(secured
+        .filter_map(|stream| async { stream.map(Ok) })
+        .boxed())
+}
+
+async fn secure(stream: TcpStream, tls: Option<Arc<Tls>>) -> Option<Stream<TcpStream>> {
+    stream.set_nodelay(true).ok()?;
+    let Some(tls) = tls else {
+        return Some(Stream::Plain(stream));
+    };
+    if let Reload::Refused(problem) = tls.refresh() {
+        tracing::warn!(%problem, "rejected the new certificates; still using the previous ones");
+    }
+    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(Listener::Clients, stream));
+    let secured = handshake.await.ok()?;
+    secured
+        .inspect_err(|error| tracing::info!(%error, "rejected a connection"))
+        .ok()
+}

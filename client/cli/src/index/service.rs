@@ -1,0 +1,176 @@
+//! Serves leaves and paths to callers who may read the tenant's entries.
+//!
+//! The service has no list of principals. It asks a node for one of the tenant's entries with the
+//! caller's own token, so rights, expiry and revocation are exactly the nodes'. It returns no
+//! entry itself.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use candor_client::Error;
+use candor_client::index_wire::{PROVE, ProveRequest, ProveResponse, WireName, WireRun};
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::index::{By, Cover, IndexError, MATCHES_MAX, NAMES_MAX, Name, is_indexed};
+use candor_ledger::verify::quoted;
+use tokio::sync::Semaphore;
+use tonic::codegen::http;
+use tonic::server::Grpc;
+use tonic::{Request, Response, Status};
+use tonic_prost::ProstCodec;
+
+use super::follower::{Follower, Freshness, blocking};
+use super::listener::Incoming;
+
+const REQUEST_LEN_MAX: usize = 64 << 10;
+
+/// Bounds the memory of proofs, each of which takes up to 15 MiB.
+static PROOFS: Semaphore = Semaphore::const_new(4);
+
+pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
+    let route = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
+        let follower = Arc::clone(&follower);
+        async move {
+            if request.uri().path() != PROVE {
+                let message = "this is the index service of `candor anchor`, not a node";
+                return Ok::<_, Infallible>(Status::unimplemented(message).into_http());
+            }
+            let method = tower::service_fn(move |request| prove(Arc::clone(&follower), request));
+            let grpc = Grpc::new(ProstCodec::default());
+            Ok(grpc
+                .max_decoding_message_size(REQUEST_LEN_MAX)
+                .unary(method, request)
+                .await)
+        }
+    });
+    let server = tonic::transport::Server::builder();
+    if let Err(error) = server.serve_with_incoming(route, incoming).await {
+        tracing::error!(%error, "the index service has stopped");
+    }
+}
+
+async fn prove(
+    follower: Arc<Follower>,
+    request: Request<ProveRequest>,
+) -> Result<Response<ProveResponse>, Status> {
+    let (headers, _, request) = request.into_parts();
+    let token = headers
+        .get("authorization")
+        .and_then(|value| value.to_str().ok());
+    let token = token
+        .and_then(|value| value.strip_prefix("Bearer "))
+        .ok_or_else(|| {
+            Status::unauthenticated("the index needs a token; a client certificate is not enough")
+        })?;
+    // Everybody with a right to read may read the genesis entry.
+    let genesis = follower.client.tenant_of_entry_as(token, Seq(0)).await;
+    genesis.map_err(|error| refused(&error))?;
+    let names = parse_names(&request)?;
+    let freshness = Freshness::Request(TreeSize(request.min_size));
+    let cover = follower.refresh(freshness).await;
+    let cover = cover.map_err(|error| failed(&follower, &error))?;
+    authorize(&follower, &cover, &request.tenant, token).await?;
+
+    let last = cover.size().0.saturating_sub(1);
+    let to = request.to.map_or(last, |to| to.min(last));
+    if cover.size().0 <= request.from || to < request.from {
+        let message = format!(
+            "the index ends at entry {last}, before entry {}",
+            request.from
+        );
+        return Err(Status::invalid_argument(message));
+    }
+    let permit = PROOFS.acquire().await;
+    let runs = blocking(move || {
+        let _permit = permit;
+        let tenant = &request.tenant;
+        if names.iter().any(Name::is_wildcard)
+            && cover.any_entry(tenant, By::KeyedPerson)?.is_some()
+        {
+            return Ok(None);
+        }
+        let runs = cover.prove(tenant, &names, &(Seq(request.from)..=Seq(to)), MATCHES_MAX)?;
+        Ok(Some(runs.iter().map(WireRun::from).collect()))
+    });
+    let runs = runs.await.map_err(|error| failed(&follower, &error))?;
+    let runs = runs.ok_or_else(|| {
+        Status::failed_precondition(
+            "the tenant has records with keyed pseudonyms, so a complete answer about a person \
+             needs its key: set `tenant_key_file` in the client configuration",
+        )
+    })?;
+    Ok(Response::new(ProveResponse { to, runs }))
+}
+
+fn parse_names(request: &ProveRequest) -> Result<Vec<Name>, Status> {
+    if !is_indexed(&request.tenant) {
+        let message = format!(
+            "the entries of tenant {} are not indexed",
+            quoted(&request.tenant)
+        );
+        return Err(Status::invalid_argument(message));
+    }
+    let parse = |name: &WireName| Name::parse(&name.by, &name.text);
+    let names: Option<Vec<Name>> = request.names.iter().map(parse).collect();
+    let names = names.filter(|names| (1..=NAMES_MAX).contains(&names.len()));
+    names.ok_or_else(|| Status::invalid_argument(format!("expected 1 to {NAMES_MAX} valid names")))
+}
+
+/// Requires that the token can read an entry of the tenant. If these runs have none, their proofs
+/// show only guards.
+async fn authorize(
+    follower: &Follower,
+    cover: &Cover,
+    tenant: &str,
+    token: &str,
+) -> Result<(), Status> {
+    let (cover, owner) = (cover.clone(), tenant.to_owned());
+    let entry = blocking(move || {
+        let mut entries = By::ALL.iter().map(|by| cover.any_entry(&owner, *by));
+        entries.find_map(Result::transpose).transpose()
+    });
+    let Some(seq) = entry.await.map_err(|error| failed(follower, &error))? else {
+        return Ok(());
+    };
+    match follower.client.tenant_of_entry_as(token, seq).await {
+        Ok(found) if found == tenant => Ok(()),
+        Err(error) if error.code() != "ENTRY_NOT_FOUND" => Err(refused(&error)),
+        _ => Err(Status::permission_denied(format!(
+            "the token may not read the entries of tenant {}",
+            quoted(tenant)
+        ))),
+    }
+}
+
+/// Passes on a node's verdict on the caller's token.
+fn refused(error: &Error) -> Status {
+    match error {
+        Error::Rejected { code, message, .. } if code == "UNAUTHENTICATED" => {
+            Status::unauthenticated(message)
+        }
+        Error::Rejected { code, message, .. } if code == "PERMISSION_DENIED" => {
+            Status::permission_denied(message)
+        }
+        _ => Status::unavailable(format!("cannot check the token with a node: {error}")),
+    }
+}
+
+fn failed(follower: &Follower, error: &anyhow::Error) -> Status {
+    match error.downcast_ref() {
+        Some(error @ IndexError::TooManyMatches { .. }) => Status::out_of_range(format!(
+            "{error}: ask for a part of the ledger at a time (`--entries FROM..TO`)"
+        )),
+        Some(reason @ IndexError::Corrupt(_)) => {
+            follower.discard(reason);
+            Status::unavailable("the index is damaged; repeat the request to rebuild it")
+        }
+        _ => {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "cannot answer an index request"
+            );
+            Status::unavailable(
+                "the index cannot be updated or read: see the log of `candor anchor`",
+            )
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Builds the proof that some entries are all that the tenant has under a name.
+//!
+//! The index service supplies only leaves and paths. Every entry comes from the nodes, with this
+//! client's own rights.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::entry::{Body, Entry, Op, Subject};
+use candor_ledger::head::Head;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::index::{
+    By, ExpectedIndex, IndexEntry, IndexEvidence, Leaf, Name, RunProof, verify_index_evidence,
+};
+use candor_ledger::outside::{AuditOptions, OutsideProofs};
+use candor_ledger::receipt::Receipt;
+use candor_ledger::tree::leaf_hash;
+use candor_ledger::verify::Fault;
+use candor_proto::audit_v1::{GetEntryRequest, GetEntryResponse};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::proof::checkpoint::VerifiedCheckpoint;
+use crate::proof::unproven::Unproven;
+use crate::response::recorded::Recorded;
+use crate::transport::endpoint::{NodeChannel, bearer};
+
+mod query;
+mod service;
+pub mod wire;
+
+pub use query::{IndexOptions, IndexQuery};
+
+/// The number of reads in flight.
+const CONCURRENCY: usize = 16;
+
+impl Client {
+    /// Returns a file with all of the tenant's entries under a name, and the proof that they are
+    /// all, or that there are none. It accounts for everything that was sealed before the call.
+    /// For a person it also shows the erasures of the records' contents.
+    ///
+    /// Pass the file to [`candor_ledger::index::verify_index_evidence`] for the verdict: unless a
+    /// checker has cosigned, completeness is the operator's word. Needs a token with the right
+    /// `read` or `audit`.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if there are too many matches, or if the tenant has keyed pseudonyms and
+    /// this client lacks the key. [`Error::Unproven`] if the proofs do not hold. See [`Error`] for
+    /// the rest.
+    pub async fn index_evidence(
+        &self,
+        query: &IndexQuery,
+        options: &IndexOptions,
+    ) -> Result<IndexEvidence, Error> {
+        let names = query.names(|person| self.pseudonym(person))?;
+        let (to, runs) = self.request_proofs(&names, query, options).await?;
+        let unproven = |problem| Error::Unproven {
+            endpoint: options.endpoint.clone(),
+            problem,
+        };
+        let newest = runs.iter().map(|run| run.record).max();
+        let newest = newest.ok_or_else(|| unproven(Unproven::Missing("an index run")))?;
+        let sealed = self.receipt(newest).await?.sealed;
+        let checkpoint = sealed
+            .ok_or_else(|| unproven(Unproven::Missing("a sealed run")))?
+            .checkpoint;
+
+        let note = checkpoint.note().encode();
+        let mut file = IndexEvidence::new(self.origin(), self.tenant(), names, note);
+        (file.from, file.to, file.runs) = (*query.entries.start(), to, runs);
+        let mut entries = self.receipts(needed(&file), &checkpoint).await?;
+        let is_person = |name: &Name| matches!(name.by(), By::Person | By::KeyedPerson);
+        if file.names.iter().any(is_person) {
+            let erasures = self.erasures(&entries, checkpoint.size()).await?;
+            entries.append(&mut self.receipts(erasures, &checkpoint).await?);
+        }
+        file.entries = entries.into_values().map(index_entry).collect();
+        file.changes = self.membership_changes(&checkpoint).await?;
+        file.outside = self.outside_proofs(&file, &checkpoint, options).await?;
+
+        let (expected, audit) = (ExpectedIndex::default(), AuditOptions::default());
+        let report = verify_index_evidence(&file, self.policy(), &expected, &audit).report;
+        match report
+            .findings
+            .iter()
+            .find(|it| it.fault >= Fault::NotUnderstood)
+        {
+            Some(finding) => Err(unproven(Unproven::differs(
+                "the index",
+                "a valid proof",
+                finding,
+            ))),
+            None => Ok(file),
+        }
+    }
+
+    /// Asks a node for an entry with somebody else's token, and returns the entry's tenant. The
+    /// index service checks its callers' rights with this.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the token may not read the entry.
+    #[doc(hidden)]
+    pub async fn tenant_of_entry_as(&self, token: &str, seq: Seq) -> Result<String, Error> {
+        let token = bearer(token)?;
+        let send = |channel: NodeChannel, _| {
+            let (seq, known_size) = (seq.0, channel.known_size());
+            let mut request = channel.request(GetEntryRequest { seq, known_size });
+            request
+                .metadata_mut()
+                .insert("authorization", token.clone());
+            async move { channel.audit().get_entry(request).await }
+        };
+        let verify = |_, _, response: GetEntryResponse| async move {
+            let entry = response
+                .proof
+                .and_then(|proof| Entry::parse(&proof.entry).ok());
+            Ok(entry.ok_or(Unproven::Missing("the entry"))?.tenant)
+        };
+        self.inner.read(None, send, verify).await
+    }
+
+    async fn receipts(
+        &self,
+        seqs: BTreeSet<Seq>,
+        checkpoint: &Arc<VerifiedCheckpoint>,
+    ) -> Result<BTreeMap<Seq, Recorded>, Error> {
+        let read = |seq| async move { Ok((seq, self.receipt_under(seq, checkpoint).await?)) };
+        stream::iter(seqs)
+            .map(read)
+            .buffer_unordered(CONCURRENCY)
+            .try_collect()
+            .await
+    }
+
+    /// Returns the erasures below `size` of these records' contents, as their lifecycles show them.
+    async fn erasures(
+        &self,
+        entries: &BTreeMap<Seq, Recorded>,
+        size: TreeSize,
+    ) -> Result<BTreeSet<Seq>, Error> {
+        let (mut subjects, mut digests) = (BTreeSet::<Subject>::new(), BTreeSet::new());
+        for Recorded { entry, .. } in entries.values() {
+            if let Body::RecordAdd(record) = &entry.body
+                && !record.content.is_empty()
+            {
+                subjects.insert(entry.subject.clone());
+                digests.extend(record.content.values().map(|content| content.digest));
+            }
+        }
+        let read = |subject: Subject| async move { self.auditlog(&subject.to_string()).await };
+        let mut trails = stream::iter(subjects)
+            .map(read)
+            .buffer_unordered(CONCURRENCY);
+        let mut erasures = BTreeSet::new();
+        while let Some(trail) = trails.try_next().await? {
+            for entry in trail.entries.iter().map(|event| &event.entry) {
+                if matches!(&entry.body, Body::Erase(erase) if digests.contains(&erase.digest)) {
+                    erasures.extend(size.covers(entry.seq).then_some(entry.seq));
+                }
+            }
+        }
+        Ok(erasures)
+    }
+
+    /// Returns heads and time stamps, with links to the genesis and to each key rotation. The
+    /// recipient's policy may need those links even if this client's does not.
+    async fn outside_proofs(
+        &self,
+        file: &IndexEvidence,
+        checkpoint: &VerifiedCheckpoint,
+        options: &IndexOptions,
+    ) -> Result<OutsideProofs, Error> {
+        let rotations: Vec<Head> = file.changes.iter().filter_map(rotation_tree).collect();
+        let positions = || file.entries.iter().map(|entry| entry.index);
+        let rotated = rotations.iter().filter_map(|tree| tree.size.last());
+        let first = positions().min().unwrap_or_default();
+        let last = positions().chain(rotated).max().unwrap_or_default();
+        let genesis = leaf_hash(&self.entry(Seq(0)).await?.line);
+        let mut anchors = options.anchors.clone().for_checker();
+        anchors
+            .since
+            .push(Head::new(self.origin(), TreeSize(1), genesis));
+        anchors.since.extend(rotations);
+        let head = Head::of(checkpoint.checkpoint());
+        Ok(self.anchors(&head, first..=last, &anchors).await?.proofs)
+    }
+}
+
+/// Returns the entries that a file's proofs refer to.
+fn needed(file: &IndexEvidence) -> BTreeSet<Seq> {
+    let listed = |run: &RunProof| {
+        let mut seqs = vec![run.record];
+        for (name, slice) in file.names.iter().zip(&run.slices) {
+            let bounds = Leaf::bounds(&file.tenant, name, &(file.from..=file.to));
+            let matches = slice.leaves.iter().filter(|leaf| bounds.contains(leaf));
+            seqs.extend(
+                matches
+                    .filter(|_| !name.is_wildcard())
+                    .map(|leaf| leaf.seq()),
+            );
+        }
+        seqs
+    };
+    file.runs.iter().flat_map(listed).collect()
+}
+
+fn index_entry(recorded: Recorded) -> IndexEntry {
+    let line = String::from_utf8_lossy(&recorded.line).into_owned();
+    let path = recorded
+        .sealed
+        .map(|sealed| sealed.path)
+        .unwrap_or_default();
+    IndexEntry::new(recorded.entry.seq, line, path)
+}
+
+fn rotation_tree(receipt: &Receipt) -> Option<Head> {
+    Entry::parse(&receipt.entry)
+        .ok()
+        .filter(|entry| entry.op() == Op::LedgerKeys)?;
+    Some(Head::of(&Checkpoint::parse(&receipt.proof.note.text).ok()?))
+}

@@ -1,0 +1,94 @@
+//! The call to the index service. Its response is verified as part of the finished file.
+
+use candor_ledger::ids::Seq;
+use candor_ledger::index::{Name, RunProof};
+use candor_proto::ErrorCode;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::{Code, Status};
+use tonic_prost::ProstCodec;
+
+use super::query::{IndexOptions, IndexQuery};
+use super::wire::{PROVE, ProveRequest, ProveResponse};
+use crate::client::Client;
+use crate::config::ConfigError;
+use crate::error::Error;
+use crate::transport::endpoint::{NodeChannel, is_loopback};
+
+impl Client {
+    /// Returns the last entry accounted for, and the proofs.
+    pub(super) async fn request_proofs(
+        &self,
+        names: &[Name],
+        query: &IndexQuery,
+        options: &IndexOptions,
+    ) -> Result<(Seq, Vec<RunProof>), Error> {
+        let channel = self.index_channel(options)?;
+        let (from, to) = (query.entries.start().0, query.entries.end().0);
+        let request = channel.request(ProveRequest {
+            tenant: self.tenant().to_owned(),
+            names: names.iter().map(Into::into).collect(),
+            from,
+            to: (to != u64::MAX).then_some(to),
+            min_size: self.checkpoint(None).await?.size().0,
+        });
+        let mut refusal = None;
+        let call = async {
+            let mut grpc = channel.grpc();
+            grpc.ready().await.map_err(Status::from_error)?;
+            let sent = grpc.unary(
+                request,
+                PathAndQuery::from_static(PROVE),
+                ProstCodec::default(),
+            );
+            sent.await
+                .inspect_err(|status| refusal = rejection(status, &channel.uri))
+        };
+        let response: Result<ProveResponse, Error> = channel.response(call).await;
+        let response = response.map_err(|error| match (refusal, error) {
+            (Some(refusal), _) => refusal,
+            (None, Error::Unavailable { last }) => Error::Unavailable {
+                last: format!("the index service of `candor anchor` at {last}"),
+            },
+            (None, error) => error,
+        })?;
+        Ok((
+            Seq(response.to),
+            response.runs.iter().map(Into::into).collect(),
+        ))
+    }
+
+    fn index_channel(&self, options: &IndexOptions) -> Result<NodeChannel, ConfigError> {
+        let channel = self
+            .inner
+            .endpoints
+            .other(&options.endpoint, options.timeout);
+        let channel = channel.map_err(|error| match error {
+            ConfigError::Setting { problem, .. } => ConfigError::setting("index", problem),
+            error => error,
+        })?;
+        if channel.uri.starts_with("http:") && !is_loopback(&channel.uri) {
+            let uri = &channel.uri;
+            let problem =
+                format!("is `{uri}`, which would get the token unencrypted: use `https://`");
+            return Err(ConfigError::setting("index", problem));
+        }
+        Ok(channel)
+    }
+}
+
+fn rejection(status: &Status, endpoint: &str) -> Option<Error> {
+    let code = match status.code() {
+        Code::Unauthenticated => ErrorCode::Unauthenticated,
+        Code::PermissionDenied => ErrorCode::PermissionDenied,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
+            ErrorCode::InvalidField
+        }
+        _ => return None,
+    };
+    Some(Error::Rejected {
+        code: code.as_str().to_owned(),
+        message: status.message().to_owned(),
+        field: None,
+        endpoint: endpoint.to_owned(),
+    })
+}

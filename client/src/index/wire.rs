@@ -1,0 +1,119 @@
+//! The one gRPC method of the index service, which `candor anchor` serves. It is private to this
+//! SDK and that program; what it returns is specified as part of index evidence.
+
+use candor_ledger::ids::Seq;
+use candor_ledger::index::{LEAF_LEN, Leaf, Name, RunProof, Slice};
+use candor_ledger::tree::NodeHash;
+
+/// The method's path.
+pub const PROVE: &str = "/candor.index.v1.IndexService/Prove";
+
+/// Requests the proofs for some names of a tenant.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ProveRequest {
+    /// The tenant, whose entries the caller's token must be allowed to read.
+    #[prost(string, tag = "1")]
+    pub tenant: String,
+    /// The names.
+    #[prost(message, repeated, tag = "2")]
+    pub names: Vec<WireName>,
+    /// The first entry of interest.
+    #[prost(uint64, tag = "3")]
+    pub from: u64,
+    /// The last entry of interest; by default the last one indexed.
+    #[prost(uint64, optional, tag = "4")]
+    pub to: Option<u64>,
+    /// The size of a checkpoint whose entries the answer must account for.
+    #[prost(uint64, tag = "5")]
+    pub min_size: u64,
+}
+
+/// A [`Name`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WireName {
+    /// The kind of name.
+    #[prost(string, tag = "1")]
+    pub by: String,
+    /// The name's text.
+    #[prost(string, tag = "2")]
+    pub text: String,
+}
+
+/// The proofs.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ProveResponse {
+    /// The last entry that the proofs account for.
+    #[prost(uint64, tag = "1")]
+    pub to: u64,
+    /// One proof for each run, in order.
+    #[prost(message, repeated, tag = "2")]
+    pub runs: Vec<WireRun>,
+}
+
+/// A [`RunProof`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WireRun {
+    #[prost(uint64, tag = "1")]
+    record: u64,
+    #[prost(message, repeated, tag = "2")]
+    slices: Vec<WireSlice>,
+}
+
+/// A [`Slice`], with each list concatenated.
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireSlice {
+    #[prost(uint64, tag = "1")]
+    start: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    leaves: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    frontier: Vec<u8>,
+    #[prost(bytes = "vec", tag = "4")]
+    path: Vec<u8>,
+}
+
+impl From<&Name> for WireName {
+    fn from(name: &Name) -> Self {
+        Self {
+            by: name.by().as_str().to_owned(),
+            text: name.text().to_owned(),
+        }
+    }
+}
+
+impl From<&RunProof> for WireRun {
+    fn from(proof: &RunProof) -> Self {
+        let hashes = |hashes: &[NodeHash]| hashes.iter().flat_map(|hash| hash.0).collect();
+        let slice = |slice: &Slice| WireSlice {
+            start: slice.start,
+            leaves: slice
+                .leaves
+                .iter()
+                .flat_map(|leaf| leaf.to_bytes())
+                .collect(),
+            frontier: hashes(&slice.frontier),
+            path: hashes(&slice.path),
+        };
+        Self {
+            record: proof.record.0,
+            slices: proof.slices.iter().map(slice).collect(),
+        }
+    }
+}
+
+impl From<&WireRun> for RunProof {
+    /// Drops bytes that do not fill a leaf or a hash. The proof is verified afterwards.
+    fn from(run: &WireRun) -> Self {
+        let hashes = |bytes: &[u8]| bytes.as_chunks().0.iter().copied().map(NodeHash).collect();
+        let slice = |wire: &WireSlice| {
+            let mut slice = Slice::default();
+            slice.start = wire.start;
+            let leaves = wire.leaves.as_chunks::<LEAF_LEN>().0;
+            slice.leaves = leaves.iter().map(Leaf::from_bytes).collect();
+            slice.frontier = hashes(&wire.frontier);
+            slice.path = hashes(&wire.path);
+            slice
+        };
+        Self::new(Seq(run.record), run.slices.iter().map(slice).collect())
+    }
+}
