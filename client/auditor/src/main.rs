@@ -30,7 +30,7 @@ struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]
-    Audit(candor_audit::Command),
+    Audit(Box<candor_audit::Command>),
     Completions(CompletionsArgs),
     ManPages(ManPagesArgs),
 }
