@@ -31,6 +31,7 @@ pub enum Command {
     Export(ExportArgs),
     Ledger(LedgerArgs),
     Misbehaviour(Box<misbehaviour::MisbehaviourArgs>),
+    Mandates(Box<MandatesArgs>),
     Policy(PolicyArgs),
     Verify(VerifyArgs),
     #[cfg(feature = "watch")]
@@ -252,6 +253,25 @@ impl Trust {
         };
         self.families.iter().map(algorithm).collect()
     }
+}
+
+/// Verify an export, then judge each case in it against the approvals of its models.
+///
+/// For every decision and model call, this command asks whether it was approved, authorised,
+/// reconstructable, within bounds and usual. Export the ledger from its first entry: otherwise
+/// approvals may be missing. All records of the export are held in memory.
+///
+/// If the export is not proved, the exit status is that of `export` and nothing is judged.
+/// Otherwise it is 0 if every case is governed, 4 if one violates its approval, and 3 if the
+/// records do not settle it.
+#[derive(Debug, clap::Args)]
+pub struct MandatesArgs {
+    #[command(flatten)]
+    pub(crate) export: ExportArgs,
+
+    /// An actor whose approvals you accept (repeatable).
+    #[arg(long = "approver", value_name = "ACTOR")]
+    pub(crate) approvers: Vec<String>,
 }
 
 /// Inspect or export a trust policy.

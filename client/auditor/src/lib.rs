@@ -15,6 +15,7 @@ mod export;
 mod grpc;
 mod index;
 mod ledger;
+mod mandates;
 mod misbehaviour;
 mod outside;
 mod parallel;
@@ -44,6 +45,7 @@ pub fn run(command: &Command, output: Output) -> ExitCode {
         Command::Export(export) => export::run(export, output),
         Command::Ledger(ledger) => ledger::run(ledger, output),
         Command::Misbehaviour(args) => misbehaviour::run(args, output),
+        Command::Mandates(mandates) => mandates::run(mandates, output),
         Command::Policy(policy) => policy::run(policy, output),
         Command::Verify(verify) => verify::run(verify, output),
         #[cfg(feature = "watch")]

@@ -24,6 +24,7 @@ mod gateway;
 #[cfg(feature = "server")]
 mod index;
 mod keys;
+mod mandate;
 mod model;
 #[cfg(feature = "server")]
 mod node;

@@ -14,6 +14,7 @@ pub mod json;
 #[doc(hidden)]
 pub mod legacy;
 mod lifecycle;
+pub mod mandate;
 mod mapping;
 mod number;
 mod personal;
@@ -27,6 +28,7 @@ mod time;
 mod typescript;
 #[cfg(feature = "check")]
 mod validate;
+pub mod view;
 
 #[doc(hidden)]
 pub use aliases::*;

@@ -179,6 +179,10 @@ impl PrivacyPolicy {
             ("explanation", _) => value.as_str().is_some_and(is_reference),
             // The digest by which the gateway recognises a dead letter.
             ("original", _) if kind == "unfit" => all_texts(value, &is_identifier),
+            // A mandate names accountable actors, who may be known by their e-mail addresses.
+            ("mandate", Some(_)) if value.get("authorities").is_some() => {
+                all_texts(value, &is_single_line)
+            }
             _ if ACCOUNTABLE.contains(&name) && value.is_string() => all_texts(value, &is_name),
             (_, Some(field_type)) => is_permanent_schema_value(field_type, value),
             (_, None) => self.is_permanent_custom_field(name, value),

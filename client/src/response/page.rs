@@ -1,13 +1,17 @@
 //! Renders a decision timeline as HTML for a compliance officer, a regulator or the person
 //! concerned.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceError;
+use candor_records::view::Record;
 
+use crate::response::report::seconds;
 use crate::response::story::{Chapter, Step, Story};
 
 /// Chapters that a reader expects, each with the notice shown if it is missing.
@@ -62,7 +66,9 @@ impl Story {
     /// # Errors
     /// [`PageError::Template`].
     pub fn article(&self) -> Result<String, PageError> {
-        let chapters: Vec<Chapter> = self.chapters().into_iter().map(escape_chapter).collect();
+        let mut chapters = self.chapters();
+        self.add_provenance(&mut chapters);
+        let chapters: Vec<Chapter> = chapters.into_iter().map(escape_chapter).collect();
         let is_present = |heading: &str| chapters.iter().any(|chapter| chapter.heading == heading);
         let missing = EXPECTED_CHAPTERS
             .into_iter()
@@ -73,6 +79,31 @@ impl Story {
             verdict: statements(&self.verdict()),
         };
         Ok(article.render()?)
+    }
+
+    /// Adds what the ledger knows beside what a record states: who was authenticated, and when a
+    /// late record arrived.
+    fn add_provenance(&self, chapters: &mut [Chapter]) {
+        let own = self.trail.entries.iter().map(|event| &event.entry);
+        let entries = own.chain(self.models.iter().map(|event| &event.entry));
+        let records = entries.filter_map(|entry| Some((entry.seq, Record::of(entry)?)));
+        let records: BTreeMap<_, _> = records.collect();
+        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+            let Some(record) = records.get(&step.seq) else {
+                continue;
+            };
+            if ["hold", "model", "review"]
+                .iter()
+                .any(|kind| record.is(kind))
+            {
+                let actor = record.entry.actor.clone();
+                step.details.insert(0, ("recorded by".to_owned(), actor));
+            }
+            if record.is_late() {
+                let time = seconds(record.entry.time);
+                step.details.insert(0, ("recorded late".to_owned(), time));
+            }
+        }
     }
 
     /// Renders the timeline as a self-contained HTML page with its evidence embedded.

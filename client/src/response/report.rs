@@ -11,7 +11,7 @@ use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::time::Micros;
 
 use crate::request::record::KEY_ROLE;
-use crate::response::trail::AuditTrail;
+use crate::response::trail::{AuditTrail, TrailEntry};
 
 /// A report on one computation for a compliance officer, a regulator or a court, built from
 /// verified entries. Its `Display` output is the report text.
@@ -199,10 +199,17 @@ impl ComplianceReport {
         } else {
             "proved for the sealed events"
         };
+        // A report on one person leaves out the events about others.
+        let is_next = |one: &&TrailEntry, next: &&TrailEntry| one.entry.n + 1 == next.entry.n;
+        let gaps = if trail.entries.iter().is_sorted_by(is_next) {
+            "without gaps"
+        } else {
+            "with others withheld"
+        };
         writeln!(
             f,
             "  tamper-evident: {verdict}. {sealed} of {all} events are included, in this order and \
-             without gaps,\n    in the checkpoint of {} entries sealed at {}.",
+             {gaps},\n    in the checkpoint of {} entries sealed at {}.",
             checkpoint.size(),
             checkpoint.sealed()
         )?;

@@ -200,6 +200,10 @@ impl Story {
         let members = members
             .filter(|(name, _)| !in_headline.contains(name) && !HIDDEN_FIELDS.contains(name));
         let labelled = |(name, value): (&str, &Value)| {
+            // Its nested lists cannot be told apart in plain language.
+            if name == "mandate" && value.as_object().is_some() {
+                return (name.to_owned(), value.to_text());
+            }
             let label = LABELS.iter().find(|(member, _)| *member == name);
             let name =
                 label.map_or_else(|| name.replace('_', " "), |(_, label)| (*label).to_owned());

@@ -70,6 +70,9 @@ enum Command {
     /// Manage signing keys and access tokens.
     #[command(subcommand)]
     Keys(keys::Command),
+    /// Approve a model version with a mandate, or derive the reference for one.
+    #[command(subcommand)]
+    Mandate(crate::mandate::Command),
     ManPages(ManPagesArgs),
     #[command(subcommand)]
     Model(model::Command),
@@ -185,6 +188,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "server")]
         Command::Health(args) => node::health::run(&args),
         Command::Keys(command) => keys::run(command, output),
+        Command::Mandate(command) => crate::mandate::run(&command, output),
         Command::ManPages(args) => man_pages(&args),
         Command::Model(command) => model::run(&command, output),
         #[cfg(feature = "server")]

@@ -49,6 +49,8 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     anchors: AnchorArgs,
     #[command(flatten)]
+    judge: crate::mandate::JudgeArgs,
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -93,7 +95,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         if at > 0 || !found.is_empty() {
             text.push("");
         }
-        let (fields, timeline) = render(timeline)?;
+        let (fields, timeline) = args.judge.add_to(timeline, render(timeline)?);
         text.push(timeline.trim_end_matches('\n'));
         all.push(fields);
     }

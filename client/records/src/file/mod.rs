@@ -12,11 +12,14 @@ use serde_json::Value;
 
 use crate::mapping::{Columns, Mapper, resolve};
 
+mod columns;
 mod csv;
 mod decode;
 mod json;
 mod table;
 mod xlsx;
+
+pub use columns::read_columns;
 
 /// The largest file, after decompression.
 pub const FILE_BYTES_MAX: u64 = 1 << 30;

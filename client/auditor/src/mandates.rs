@@ -1,0 +1,161 @@
+//! `candor-audit mandates`.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::escape::escaped;
+use candor_ledger::export::check::ExportReport;
+use candor_ledger::ids::Seq;
+use candor_records::mandate::{Answer, Approvals, Finding, Judgement, judge};
+use serde_json::{Value, json};
+
+use crate::args::{MandatesArgs, Output};
+use crate::report::{self, TextReport, count};
+use crate::{COULD_NOT_CHECK, CommandResult, export, read};
+
+/// The exit status "policy not met".
+const VIOLATED: u8 = 4;
+
+/// The maximum number of findings in text output. JSON output is not limited.
+const LISTED_MAX: usize = 50;
+
+/// The records of one tenant.
+#[derive(Default)]
+struct Tenant {
+    approvals: Approvals,
+    cases: BTreeMap<String, Vec<Entry>>,
+}
+
+struct Case {
+    tenant: String,
+    id: String,
+    judgement: Judgement,
+}
+
+pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
+    let mut tenants = BTreeMap::new();
+    let checked = export::check(&args.export, &mut |line| add(&mut tenants, line))?;
+    let (export, outside) = (checked.report, checked.outside);
+    let (id, trust) = (checked.id, checked.trust);
+    let is_proved = export.outcome.exit_code() == 0;
+    if !is_proved {
+        tenants.clear();
+    }
+    let cases = judge_all(tenants, &export, &args.approvers);
+    let worst = cases.iter().map(|case| case.judgement.governed()).max();
+    // Any entry that the export leaves out could be a withdrawal or a violation.
+    let is_partial = export.from != Seq(0) || export.hidden > 0;
+    let governed = match worst {
+        Some(worst) if worst == Answer::No || !is_partial => worst,
+        _ => Answer::NotEvidenced,
+    };
+    read::print(&match output {
+        Output::Json => {
+            let report = json!({
+                "report": "candor.audit.mandates.v1",
+                "export": report::export_json(&export, &outside, &id, &trust),
+                "governed": governed.name(),
+                "partial": is_partial,
+                "cases": cases.iter().map(Case::to_json).collect::<Vec<_>>(),
+            });
+            format!("{report:#}\n")
+        }
+        Output::Text if is_proved => {
+            report::export_text(&export, &outside, &id, &trust)
+                + &text(&cases, governed, is_partial)
+        }
+        Output::Text => report::export_text(&export, &outside, &id, &trust),
+    });
+    Ok(match governed {
+        _ if !is_proved => export.outcome.exit_code(),
+        Answer::Yes => 0,
+        Answer::No => VIOLATED,
+        _ => COULD_NOT_CHECK,
+    })
+}
+
+fn add(tenants: &mut BTreeMap<String, Tenant>, line: &[u8]) {
+    // Any other line is the hash of a hidden entry, or is reported by the export's check.
+    let Ok(entry) = Entry::parse(line) else {
+        return;
+    };
+    if !matches!(entry.body, Body::RecordAdd(_) | Body::Erase(_)) {
+        return;
+    }
+    let tenant = tenants.entry(entry.tenant.clone()).or_default();
+    match &entry.subject {
+        Subject::Decision(id) => tenant.cases.entry(id.clone()).or_default().push(entry),
+        _ => tenant.approvals.add(&entry),
+    }
+}
+
+fn judge_all(
+    tenants: BTreeMap<String, Tenant>,
+    export: &ExportReport,
+    approvers: &[String],
+) -> Vec<Case> {
+    let (mut cases, as_of) = (Vec::new(), export.last.unwrap_or_default());
+    for (name, mut tenant) in tenants {
+        if export.from != Seq(0) {
+            tenant.approvals.set_partial();
+        }
+        for (id, entries) in tenant.cases {
+            let entries: Vec<_> = entries.iter().collect();
+            let judgement = judge(&entries, &tenant.approvals, approvers, as_of);
+            if !judgement.findings.is_empty() {
+                let tenant = name.clone();
+                cases.push(Case {
+                    tenant,
+                    id,
+                    judgement,
+                });
+            }
+        }
+    }
+    cases
+}
+
+fn text(cases: &[Case], governed: Answer, is_partial: bool) -> String {
+    let mut page = TextReport::default();
+    page.gap();
+    let mut open: Vec<(&Case, &Finding)> = Vec::new();
+    for case in cases {
+        let findings = case.judgement.findings.iter();
+        let findings = findings.filter(|finding| finding.answer != Answer::Yes);
+        open.extend(findings.map(|finding| (case, finding)));
+    }
+    open.sort_by_key(|(_, finding)| (std::cmp::Reverse(finding.answer), finding.entry));
+    for (case, finding) in open.iter().take(LISTED_MAX) {
+        let (id, question, answer) = (escaped(&case.id), finding.question, finding.answer);
+        page.line("case", format_args!("{id}: {question} {answer}, {finding}"));
+    }
+    if let more @ 1.. = open.len().saturating_sub(LISTED_MAX) {
+        page.line(
+            "",
+            format_args!("and {more} more (use --output json to list all)"),
+        );
+    }
+    if is_partial {
+        let caveat = "the export leaves out entries, which could withdraw an approval";
+        page.line("caveat", caveat);
+    }
+    let [yes, open, no] = Answer::ALL.map(|answer| {
+        let own = cases
+            .iter()
+            .filter(|one| one.judgement.governed() == answer);
+        own.count()
+    });
+    let all = count(cases.len().try_into().unwrap_or(u64::MAX), "case");
+    page.line(
+        "governed",
+        format_args!("{governed}. Of {all}: {yes} yes, {open} not evidenced, {no} no"),
+    );
+    page.text
+}
+
+impl Case {
+    fn to_json(&self) -> Value {
+        let judgement = self.judgement.to_json();
+        json!({ "tenant": self.tenant, "decision": self.id, "judgement": judgement })
+    }
+}

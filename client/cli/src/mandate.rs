@@ -1,0 +1,177 @@
+//! `candor mandate`, and the judgement in `candor record show`.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, anyhow};
+use candor_client::{ChangeOptions, NewRecord, Story};
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::entry::Subject;
+use candor_ledger::escape::escaped;
+use candor_records::mandate::{Histogram, Limit, Mandate, Tail};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::common::entry_status::{recorded_json, recorded_text};
+use crate::common::error::Usage;
+use crate::common::output::{Output, write_data};
+use crate::common::session::{self, Connection};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    Approve(ApproveArgs),
+    Reference(ReferenceArgs),
+}
+
+/// Record the approval of a model version, with its mandate.
+///
+/// The mandate is validated first, and is permanent. Use the approver's own token: an approval by
+/// the actor that makes the decisions counts as a violation.
+#[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor mandate approve credit-risk/3.2 mandate.json --reference reference.json")]
+pub(crate) struct ApproveArgs {
+    /// The model and its version.
+    #[arg(value_name = "NAME/VERSION")]
+    model: String,
+    /// A JSON file with the mandate.
+    mandate: PathBuf,
+    /// A file with the output of `candor mandate reference`.
+    #[arg(long, value_name = "FILE")]
+    reference: Option<PathBuf>,
+    /// The digest of the approved weights. Decisions must state it as `model_checksum`.
+    #[arg(long, value_name = "DIGEST")]
+    artifact: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// Derive a mandate's reference from a model's evaluation results, and print it as JSON.
+///
+/// FIELD is a field of decision records, such as `confidence` or `tokens.output`. Write
+/// `FIELD=COLUMN` if the file's column has another name. Empty cells are skipped.
+#[derive(Args)]
+#[command(after_help = "\
+Example:
+  candor mandate reference evaluation.csv --bins prediction --low confidence > reference.json")]
+pub(crate) struct ReferenceArgs {
+    /// A CSV, JSON lines or xlsx file with one row per evaluated example.
+    file: PathBuf,
+    /// Count a field's values in fixed bins, to measure drift. Repeatable.
+    #[arg(long, value_name = "FIELD", required_unless_present_any = ["low", "high"])]
+    bins: Vec<String>,
+    /// Derive the limit below which a value is unusual. Repeatable.
+    #[arg(long, value_name = "FIELD")]
+    low: Vec<String>,
+    /// Derive the limit above which a value is unusual. Repeatable.
+    #[arg(long, value_name = "FIELD")]
+    high: Vec<String>,
+    /// The share of normal values that may be beyond each limit.
+    #[arg(long, value_name = "SHARE", default_value_t = 0.05)]
+    alpha: f64,
+}
+
+#[derive(Args)]
+pub(crate) struct JudgeArgs {
+    /// Judge whether the case was within what was approved. This is the default if its model has a
+    /// mandate.
+    #[arg(long)]
+    judge: bool,
+    /// An actor whose approvals you accept. Repeatable. Implies `--judge`.
+    #[arg(long = "approver", value_name = "ACTOR")]
+    approvers: Vec<String>,
+}
+
+impl JudgeArgs {
+    /// Adds the judgement, if one is wanted, to a timeline's JSON and text.
+    pub(crate) fn add_to(
+        &self,
+        timeline: &Story,
+        (mut fields, text): (Value, String),
+    ) -> (Value, String) {
+        if !self.judge && self.approvers.is_empty() && !timeline.approvals().has_mandate() {
+            return (fields, text);
+        }
+        let judgement = timeline.judge(&self.approvers);
+        if let Some(fields) = fields.as_object_mut() {
+            fields.insert("judgement".to_owned(), judgement.to_json());
+        }
+        (fields, format!("{text}\n{judgement}"))
+    }
+}
+
+pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
+    match command {
+        Command::Approve(args) => approve(args, output),
+        Command::Reference(args) => reference(args),
+    }
+}
+
+fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
+    let mut mandate = read_json(&args.mandate)?;
+    if let (Some(members), Some(path)) = (mandate.as_object_mut(), &args.reference) {
+        members.insert("reference".to_owned(), read_json(path)?);
+    }
+    Mandate::parse(&mandate)
+        .map_err(|error| Usage(format!("invalid mandate: {}", escaped(&error))))?;
+    let name = args.model.strip_prefix("model:").unwrap_or(&args.model);
+    let subject = Subject::parse(&format!("model:{name}")).map_err(|_| {
+        Usage(format!(
+            "invalid model `{}`: expected NAME/VERSION",
+            escaped(name)
+        ))
+    })?;
+    let fields =
+        json!({ "event": "deployment_approved", "artifact": args.artifact, "mandate": mandate });
+    let schema = candor_records::schema_of("model");
+    let record = NewRecord::new(subject, "model", &schema, &fields.to_string())?;
+    if record.record.get("mandate").is_none() {
+        let problem = "the mandate contains prose or personal data, which cannot be permanent: \
+                       use short labels";
+        return Err(Usage(problem.to_owned()).into());
+    }
+    let recorded = session::block_on(async {
+        let client = args.connection.client()?;
+        Ok(client.add_record(record, ChangeOptions::default()).await?)
+    })?;
+    output.print(recorded_json(&recorded), || {
+        let subject = &recorded.entry.subject;
+        format!("approved   {subject}\n{}", recorded_text(&recorded))
+    })
+}
+
+fn read_json(path: &Path) -> anyhow::Result<Value> {
+    let json = candor_records::json::parse(&session::read_text(path)?);
+    json.map_err(|error| Usage(format!("`{}`: {error}", path.display())).into())
+}
+
+fn reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> {
+    let unreadable = || format!("cannot read `{}`", args.file.display());
+    let column = |spec: &str| {
+        let (field, column) = spec.split_once('=').unwrap_or((spec, spec));
+        let mut values = Vec::new();
+        let file = File::open(&args.file)?;
+        candor_records::file::read_columns(file, [column], |[value]| values.extend(value))?;
+        anyhow::Ok((field.to_owned(), values))
+    };
+    let invalid = |spec: &str, error: String| anyhow!("`{spec}`: {}", escaped(&error));
+    let (mut bins, mut limits) = (Vec::new(), Vec::new());
+    for spec in &args.bins {
+        let (field, values) = column(spec).with_context(unreadable)?;
+        let histogram = Histogram::of(&field, &values).map_err(|error| invalid(spec, error))?;
+        bins.push(histogram.to_json());
+    }
+    let low = args.low.iter().map(|spec| (spec, Tail::Low));
+    for (spec, tail) in low.chain(args.high.iter().map(|spec| (spec, Tail::High))) {
+        let (field, values) = column(spec).with_context(unreadable)?;
+        let limit = Limit::of(&field, &values, tail, args.alpha);
+        limits.push(limit.map_err(|error| invalid(spec, error))?.to_json());
+    }
+    let digest = sha256_parts(&[&std::fs::read(&args.file).with_context(unreadable)?]);
+    let data = format!("sha256:{}", hex::encode(digest));
+    let reference = json!({ "data": data, "bins": bins, "limits": limits });
+    write_data(reference.to_string().as_bytes(), true)?;
+    Ok(ExitCode::SUCCESS)
+}

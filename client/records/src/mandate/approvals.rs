@@ -1,0 +1,237 @@
+//! Finds the approval that was in force for a use of a model.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::canonical::Value;
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+
+use super::judgement::Answer;
+use super::{Mandate, seconds};
+use crate::json;
+use crate::view::Record;
+
+const APPROVED: &str = "deployment_approved";
+
+/// The events that end an approval.
+const WITHDRAWALS: [&str; 2] = ["retired", "rollback"];
+
+const SECOND_MICROS: u64 = 1_000_000;
+
+/// The lifecycle events of one tenant's models.
+#[derive(Clone, Debug, Default)]
+pub struct Approvals {
+    /// The events by model name and version, in the order in which they occurred.
+    models: BTreeMap<String, BTreeMap<String, Vec<Event>>>,
+    is_partial: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Event {
+    pub(super) seq: Seq,
+    pub(super) actor: String,
+    pub(super) artifact: Option<String>,
+    pub(super) mandate: Option<Result<Mandate, String>>,
+    time: Micros,
+    name: String,
+    /// Each metric that states whether it passed.
+    evaluations: Vec<(String, bool)>,
+}
+
+/// A reason why a use of a model was not approved, or is not known to be.
+pub(super) struct Objection {
+    pub(super) answer: Answer,
+    pub(super) cites: Vec<Seq>,
+    pub(super) reason: String,
+}
+
+impl Approvals {
+    /// Adds an entry, in any order. Entries that are not model events are ignored.
+    pub fn add(&mut self, entry: &Entry) {
+        let (Subject::Model(model), Some(event)) = (&entry.subject, Event::of(entry)) else {
+            return;
+        };
+        let versions = self.models.entry(model.name.clone()).or_default();
+        let events = versions.entry(model.version.clone()).or_default();
+        if let Err(at) = events.binary_search_by_key(&event.order(), Event::order) {
+            events.insert(at, event);
+        }
+    }
+
+    /// Declares that early entries are missing, so that the lack of an approval proves nothing.
+    pub fn set_partial(&mut self) {
+        self.is_partial = true;
+    }
+
+    /// Returns whether any approval has a mandate.
+    pub fn has_mandate(&self) -> bool {
+        let mut events = self.models.values().flat_map(BTreeMap::values).flatten();
+        events.any(|event| event.mandate.is_some())
+    }
+
+    /// Returns the latest mandate that preceded a decision, with the entry of its approval.
+    pub fn mandate_of(&self, record: Record<'_>) -> Option<(Seq, &Mandate)> {
+        let approval = self.latest(record, record.text("category")).ok()?;
+        Some((approval.seq, approval.terms()?))
+    }
+
+    /// Returns the latest approval for the category that preceded a use of a model, both in time
+    /// and in the ledger.
+    pub(super) fn latest(
+        &self,
+        record: Record<'_>,
+        category: Option<&str>,
+    ) -> Result<&Event, Objection> {
+        let approvals = || self.events(record).iter().filter(|e| e.name == APPROVED);
+        let applicable = || approvals().filter(|event| event.covers(category));
+        let is_earlier = |event: &&Event| event.precedes(record);
+        let mut earlier = applicable().filter(is_earlier);
+        if let Some(approval) = earlier.rfind(|event| event.seq < record.entry.seq) {
+            return Ok(approval);
+        }
+        if let Some(backdated) = applicable().rfind(is_earlier) {
+            let reason = "the approval states an earlier time, but was recorded afterwards";
+            return Err(backdated.objection(Answer::NotEvidenced, reason.to_owned()));
+        }
+        let (answer, model) = (self.answer_if_absent(), model_of(record));
+        if let Some(later) = applicable().next() {
+            let reason = format!("{model} was approved afterwards, {}", seconds(later.time));
+            return Err(later.objection(answer, reason));
+        }
+        Err(match (approvals().next_back(), category) {
+            (Some(other), Some(category)) => {
+                let reason = format!("{model} is not approved for the category `{category}`");
+                other.objection(answer, reason)
+            }
+            (Some(other), None) => {
+                let reason = format!("{model} is approved by category, and the record names none");
+                other.objection(Answer::NotEvidenced, reason)
+            }
+            (None, _) => self.without_approval(record),
+        })
+    }
+
+    /// Returns the reasons why an earlier approval was not in force: its end, a withdrawal, or a
+    /// failed evaluation.
+    pub(super) fn objections(&self, record: Record<'_>, approval: &Event) -> Vec<Objection> {
+        let (mut objections, mut metrics) = (Vec::new(), BTreeMap::new());
+        let until = approval.terms().and_then(|mandate| mandate.until);
+        if let Some(until) = until.filter(|until| *until < record.occurred()) {
+            let reason = format!("the approval had ended, {}", seconds(until));
+            objections.push(approval.objection(Answer::No, reason));
+        }
+        for event in self.events(record).iter().filter(|e| e.precedes(record)) {
+            if WITHDRAWALS.contains(&event.name.as_str()) && event.order() > approval.order() {
+                let (name, time) = (&event.name, seconds(event.time));
+                let reason = format!("the approval was withdrawn by `{name}`, {time}");
+                objections.push(event.objection(Answer::No, reason));
+            }
+            let results = event.evaluations.iter();
+            metrics.extend(results.map(|(metric, passed)| (metric, (*passed, event))));
+        }
+        for (metric, (_, event)) in metrics.into_iter().filter(|(_, (passed, _))| !passed) {
+            let reason = format!("the latest evaluation of `{metric}` had failed");
+            objections.push(event.objection(Answer::No, reason));
+        }
+        objections
+    }
+
+    fn without_approval(&self, record: Record<'_>) -> Objection {
+        let versions = record.text("model").map(|name| self.models.get(name));
+        let (answer, reason) = match (versions, record.text("model_version")) {
+            (None, _) => (Answer::NotEvidenced, "the record names no model".to_owned()),
+            (Some(Some(_)), None) => (
+                Answer::NotEvidenced,
+                format!("the record names no version of {}", model_of(record)),
+            ),
+            _ => (
+                self.answer_if_absent(),
+                format!("no approval of {} is recorded", model_of(record)),
+            ),
+        };
+        Objection {
+            answer,
+            cites: Vec::new(),
+            reason,
+        }
+    }
+
+    fn answer_if_absent(&self) -> Answer {
+        if self.is_partial {
+            Answer::NotEvidenced
+        } else {
+            Answer::No
+        }
+    }
+
+    fn events(&self, record: Record<'_>) -> &[Event] {
+        let events = || {
+            let versions = self.models.get(record.text("model")?)?;
+            versions.get(record.text("model_version")?)
+        };
+        events().map_or(&[], Vec::as_slice)
+    }
+}
+
+impl Event {
+    fn of(entry: &Entry) -> Option<Self> {
+        let record = Record::of(entry).filter(|record| record.is("model"))?;
+        let evaluation = |item: &Value| {
+            let item = item.as_object()?;
+            let metric = item.get("metric")?.as_str()?;
+            Some((metric.to_owned(), item.get("passed")?.as_bool()?))
+        };
+        let evaluations = record.field("evaluations").and_then(Value::as_array);
+        let evaluations = evaluations.unwrap_or_default().iter();
+        let mandate = record.field("mandate").and_then(Value::as_object);
+        Some(Self {
+            seq: entry.seq,
+            actor: entry.actor.clone(),
+            artifact: record.text("artifact").map(str::to_owned),
+            mandate: mandate.map(|terms| Mandate::parse(&json::from_canonical(terms).into())),
+            time: record.occurred(),
+            name: record.text("event")?.to_owned(),
+            evaluations: evaluations.filter_map(evaluation).collect(),
+        })
+    }
+
+    /// Returns the mandate, if there is a valid one.
+    pub(super) fn terms(&self) -> Option<&Mandate> {
+        self.mandate.as_ref()?.as_ref().ok()
+    }
+
+    fn order(&self) -> (Micros, Seq) {
+        (self.time, self.seq)
+    }
+
+    fn covers(&self, category: Option<&str>) -> bool {
+        let own = self.terms().and_then(|mandate| mandate.category.as_deref());
+        own.is_none() || own == category
+    }
+
+    /// Many systems report whole seconds. Within that second, the ledger's order decides.
+    fn precedes(&self, record: Record<'_>) -> bool {
+        let time = record.occurred();
+        let is_same_second =
+            time.0.is_multiple_of(SECOND_MICROS) && time.as_seconds() == self.time.as_seconds();
+        self.time < time || ((self.time == time || is_same_second) && self.seq < record.entry.seq)
+    }
+
+    fn objection(&self, answer: Answer, reason: String) -> Objection {
+        Objection {
+            answer,
+            cites: vec![self.seq],
+            reason,
+        }
+    }
+}
+
+/// Names a record's model and version.
+pub(super) fn model_of(record: Record<'_>) -> String {
+    let name = record.text("model").unwrap_or_default();
+    match record.text("model_version") {
+        Some(version) => format!("`{name}` version `{version}`"),
+        None => format!("`{name}`"),
+    }
+}

@@ -1,0 +1,171 @@
+//! Mandates state what a model version is approved to do, and [`judge`] compares a case with them.
+//!
+//! A mandate is the field `mandate` of a `deployment_approved` record. The SDK, the console and the
+//! auditor all call [`judge`], so they reach the same findings from the same entries.
+
+use candor_ledger::time::Micros;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+mod approvals;
+mod judge;
+mod judgement;
+mod reference;
+#[cfg(test)]
+mod tests;
+
+pub use approvals::Approvals;
+pub use judge::judge;
+pub use judgement::{Answer, Finding, Judgement, Question};
+pub use reference::{Histogram, Limit, Reference, Tail};
+
+/// The terms on which a model version is approved for one category of decisions.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Mandate {
+    /// The category of decisions. Without one, the mandate applies to all.
+    pub category: Option<String>,
+    /// The end of the approval.
+    #[serde(default, deserialize_with = "end_time")]
+    pub until: Option<Micros>,
+    /// The model's behaviour on its evaluation data.
+    pub reference: Option<Reference>,
+    #[serde(default)]
+    requires: Requirements,
+    #[serde(default)]
+    bounds: Vec<Bound>,
+    #[serde(default)]
+    authorities: Vec<Authority>,
+}
+
+/// The data that is needed to reconstruct a decision.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Requirements {
+    fields: Vec<String>,
+    contents: Vec<String>,
+    records: Vec<RequiredRecord>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RequiredRecord {
+    kind: String,
+    within_hours: Option<u32>,
+}
+
+/// The allowed values of a field, or the allowed verdicts of a guardrail.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Bound {
+    field: Option<String>,
+    guardrail: Option<String>,
+    one_of: Option<Vec<Value>>,
+    min: Option<Decimal>,
+    max: Option<Decimal>,
+    /// Allows other values if a human reviews the decision within this time.
+    review_within_hours: Option<u32>,
+}
+
+/// The authenticated actors that may decide or review under an authority.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Authority {
+    name: String,
+    #[serde(default)]
+    decide: Vec<String>,
+    #[serde(default)]
+    review: Vec<String>,
+}
+
+/// A finite number. The ledger stores fractions as strings.
+#[derive(Clone, Copy, Debug)]
+struct Decimal(f64);
+
+impl Mandate {
+    /// Parses and validates a mandate.
+    ///
+    /// # Errors
+    /// Describes the first invalid member. An unknown member is an error, because ignoring it could
+    /// turn a violation into a pass.
+    pub fn parse(json: &Value) -> Result<Self, String> {
+        if !json.is_object() {
+            return Err("expected a JSON object".to_owned());
+        }
+        let mandate = Self::deserialize(json).map_err(|error| error.to_string())?;
+        for (number, bound) in (1..).zip(&mandate.bounds) {
+            let checked = bound.check();
+            checked.map_err(|problem| format!("bound {number} {problem}"))?;
+        }
+        mandate.reference.iter().try_for_each(Reference::check)?;
+        Ok(mandate)
+    }
+}
+
+impl Requirements {
+    fn is_empty(&self) -> bool {
+        self.fields.is_empty() && self.contents.is_empty() && self.records.is_empty()
+    }
+}
+
+impl Bound {
+    fn check(&self) -> Result<(), &'static str> {
+        if self.field.is_some() == self.guardrail.is_some() {
+            return Err("needs either `field` or `guardrail`");
+        }
+        match (&self.one_of, self.min, self.max) {
+            (None, None, None) => Err("needs `one_of`, `min` or `max`"),
+            (_, Some(min), Some(max)) if min.0 > max.0 => Err("has a `min` above its `max`"),
+            _ => Ok(()),
+        }
+    }
+
+    fn allows(&self, value: &str) -> bool {
+        let is_value = |allowed: &Value| {
+            let allowed = json_text(allowed);
+            allowed == value || number(value).is_some_and(|value| number(&allowed) == Some(value))
+        };
+        let mut lists = self.one_of.iter();
+        lists.all(|allowed| allowed.iter().any(is_value)) && is_between(value, self.min, self.max)
+    }
+}
+
+impl<'de> Deserialize<'de> for Decimal {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = json_text(&Value::deserialize(deserializer)?);
+        let invalid = || D::Error::custom(format!("`{text}` is not a number"));
+        number(&text).map(Self).ok_or_else(invalid)
+    }
+}
+
+fn end_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Micros>, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    let expected = "expected a date or time, such as 2027-12-31";
+    let invalid = |_| D::Error::custom(format!("invalid `until` `{text}`: {expected}"));
+    Micros::parse_typed_end(&text).map(Some).map_err(invalid)
+}
+
+fn json_text(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn number(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+/// A value that is not a number is outside every range.
+fn is_between(value: &str, min: Option<Decimal>, max: Option<Decimal>) -> bool {
+    let value = number(value);
+    min.is_none_or(|min| value.is_some_and(|value| value >= min.0))
+        && max.is_none_or(|max| value.is_some_and(|value| value <= max.0))
+}
+
+/// Formats a time to the second.
+fn seconds(time: Micros) -> String {
+    let text = time.to_string();
+    format!("{}Z", text.get(..19).unwrap_or(&text))
+}
