@@ -99,7 +99,7 @@ def start_console(console: list[str]) -> Callable[[str], bytes]:
         line = serving.stderr.readline()
         if not line:
             sys.exit("the console exited")
-        link = re.query(r"(http://[^/]*)/sign-in\?code=\w+", line)
+        link = re.search(r"(http://[^/]*)/sign-in\?code=\w+", line)
     browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
     browser.open(link[0]).read()
     return lambda path: browser.open(link[1] + path).read()
@@ -114,6 +114,9 @@ def benchmark(program: str, folder: Path) -> None:
     for view, kind in KINDS.items():
         duck.execute(f"CREATE VIEW {view} AS SELECT * FROM entries WHERE kind = '{kind}'")
     duck.execute("CREATE VIEW copy AS SELECT 0 AS first_entry, MAX(time) AS sealed FROM entries")
+    duck.execute(
+        "CREATE MACRO field(line, path) AS json_extract_string(line, '$.body.record.' || path)"
+    )
     facts = "SELECT COUNT(*), MIN(time)::VARCHAR, MAX(time)::VARCHAR FROM entries WHERE kind <> ''"
     records, since, until = duck.execute(facts).fetchone()
     person = "SELECT person FROM entries WHERE decision = 'd-0' AND person IS NOT NULL"

@@ -1,5 +1,6 @@
 -- Recent decisions and calls with low confidence, high latency or errors
-SELECT time, kind, decision, model, confidence, latency_ms, status, error_type
+SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + INTERVAL '1 day' AS late,
+  kind, decision, model, confidence, latency_ms, status, error_type
 FROM entries
 WHERE kind IN ('decision', 'inference') AND (confidence < 0.6 OR latency_ms > 10000 OR status <> 'ok')
-ORDER BY seq DESC
+ORDER BY 1 DESC, seq DESC

@@ -1,4 +1,5 @@
 -- Calls, cache hits, tokens, cost and savings by model
-SELECT model, COUNT(*) AS calls, COUNT(served_from) AS from_the_cache, SUM(tokens_input) AS tokens_in,
-  SUM(tokens_output) AS tokens_out, ROUND(SUM(cost), 6) AS cost, ROUND(SUM(cost_saved), 6) AS saved
+SELECT model, COUNT(*) AS calls, COUNT(CASE WHEN served_from IN ('exact', 'semantic') THEN 1 END) AS from_the_cache,
+  SUM(tokens_input) AS tokens_in, SUM(tokens_output) AS tokens_out, ROUND(SUM(cost), 6) AS cost,
+  ROUND(SUM(cost_saved), 6) AS saved
 FROM calls GROUP BY model ORDER BY calls DESC

@@ -4,9 +4,10 @@
 -- model: the model's name (optional)
 -- since: the earliest date or time (optional)
 -- until: the latest date or time (optional)
-SELECT time, decision, kind, model, model_version, prediction, action
+SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + INTERVAL '1 day' AS late,
+  decision, kind, model, model_version, prediction, action
 FROM entries
 WHERE decision IS NOT NULL AND kind IS NOT NULL
   AND ($case = '' OR decision = $case) AND ($person = '' OR person = $person) AND ($model = '' OR model = $model)
-  AND time >= CAST($since AS TIMESTAMPTZ) AND time <= CAST($until AS TIMESTAMPTZ)
-ORDER BY seq DESC
+  AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+ORDER BY 1 DESC, seq DESC

@@ -3,8 +3,9 @@
 -- version: the model's version
 -- since: the earliest date or time (optional)
 -- until: the latest date or time (optional)
-SELECT time, decision, prediction, confidence, risk, review_required
+SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + INTERVAL '1 day' AS late,
+  decision, prediction, confidence, risk, review_required
 FROM decisions
 WHERE model = $model AND model_version = $version
-  AND time >= CAST($since AS TIMESTAMPTZ) AND time <= CAST($until AS TIMESTAMPTZ)
-ORDER BY seq DESC
+  AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+ORDER BY 1 DESC, seq DESC

@@ -1,6 +1,7 @@
 -- All entries in a person's cases
 -- person: the person's name as recorded
-SELECT e.time, e.kind, e.decision, e.model, e.model_version, e.prediction, e.confidence, e.action, e.status
+SELECT LEAST(e.occurred, e.time) AS occurred, e.time, e.time > LEAST(e.occurred, e.time) + INTERVAL '1 day' AS late,
+  e.kind, e.decision, e.model, e.model_version, e.prediction, e.confidence, e.action, e.status
 FROM (SELECT DISTINCT decision FROM entries WHERE person = $person) AS own -- the smaller side first: the join holds it in memory
 JOIN entries AS e ON e.decision = own.decision
-ORDER BY e.seq DESC
+ORDER BY 1 DESC, e.seq DESC

@@ -6,10 +6,13 @@ SELECT model, calls, from_the_cache, ROUND(100.0 * from_the_cache / calls, 1) AS
   ROUND((bought_in * CAST($input AS DOUBLE) + bought_out * CAST($output AS DOUBLE)) / 1000000, 2) AS paid,
   ROUND((saved_in * CAST($input AS DOUBLE) + saved_out * CAST($output AS DOUBLE)) / 1000000, 2) AS saved
 FROM (
-  SELECT model, COUNT(*) AS calls, COUNT(served_from) AS from_the_cache,
-    COALESCE(SUM(tokens_input), 0) AS bought_in, COALESCE(SUM(tokens_output), 0) AS bought_out,
-    COALESCE(SUM(tokens_saved_input), 0) AS saved_in, COALESCE(SUM(tokens_saved), 0) AS saved_out
-  FROM calls WHERE $model = '' OR model = $model
+  SELECT model, COUNT(*) AS calls, COUNT(CASE WHEN is_hit THEN 1 END) AS from_the_cache,
+    COALESCE(SUM(CASE WHEN NOT is_hit THEN tokens_input END), 0) AS bought_in,
+    COALESCE(SUM(CASE WHEN NOT is_hit THEN tokens_output END), 0) AS bought_out,
+    COALESCE(SUM(CASE WHEN is_hit THEN COALESCE(tokens_saved_input, tokens_input) END), 0) AS saved_in,
+    COALESCE(SUM(CASE WHEN is_hit THEN COALESCE(tokens_saved, tokens_output) END), 0) AS saved_out
+  FROM (SELECT *, COALESCE(served_from IN ('exact', 'semantic'), FALSE) AS is_hit FROM calls) AS marked
+  WHERE $model = '' OR model = $model
   GROUP BY model
 ) AS counted
 ORDER BY saved DESC

@@ -1,11 +1,13 @@
--- Model versions that made decisions while not approved
-SELECT d.model, d.model_version, COUNT(*) AS decisions, MIN(d.time) AS first
-FROM decisions AS d
-LEFT JOIN (
-  SELECT model, model_version, event, seq, LEAD(seq) OVER (PARTITION BY model, model_version ORDER BY seq) AS next
+-- Model versions used before their approval or after its withdrawal
+SELECT d.model, d.model_version, COUNT(CASE WHEN d.kind = 'decision' THEN 1 END) AS decisions,
+  COUNT(CASE WHEN d.kind = 'inference' THEN 1 END) AS calls, MIN(LEAST(d.occurred, d.time)) AS first
+FROM (
+  SELECT model, model_version, event, seq, date_trunc('second', LEAST(occurred, time)) AS since,
+    LEAD(LEAST(occurred, time)) OVER (PARTITION BY model, model_version ORDER BY LEAST(occurred, time), seq) AS next
   FROM lifecycle WHERE event IN ('deployment_approved', 'rollback', 'retired')
-) AS l
-  ON l.model = d.model AND l.model_version = d.model_version AND l.event = 'deployment_approved'
-    AND l.seq < d.seq AND (l.next IS NULL OR l.next > d.seq)
-WHERE l.seq IS NULL
-GROUP BY d.model, d.model_version ORDER BY decisions DESC
+) AS l -- the smaller side first: the join holds it in memory
+RIGHT JOIN entries AS d
+  ON l.model = d.model AND l.model_version = d.model_version AND l.event = 'deployment_approved' AND l.seq < d.seq
+    AND l.since <= LEAST(d.occurred, d.time) AND (l.next IS NULL OR l.next > LEAST(d.occurred, d.time))
+WHERE d.kind IN ('decision', 'inference') AND l.seq IS NULL
+GROUP BY d.model, d.model_version ORDER BY decisions DESC, calls DESC

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::reports::ReportArgs;
+use crate::monitoring::Selection;
+use crate::monitoring::fairness::Analysis;
+use crate::reports::{CaseFilter, ReportArgs};
 use crate::sql::output::Format;
 
 /// Query the records in a Candor ledger with SQL, dashboards and reports.
@@ -22,7 +24,7 @@ pub(crate) struct Arguments {
     /// `audit` right.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) config: Option<PathBuf>,
-    /// The directory that holds the replica and `retention.toml`.
+    /// The directory that holds the replica, `retention.toml` and `approvers`.
     #[arg(
         long,
         value_name = "DIR",
@@ -82,6 +84,8 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FILE", default_value = "report.html")]
         out: PathBuf,
     },
+    #[command(flatten)]
+    Analysis(AnalysisCommand),
     /// Apply retention rules to record contents, such as prompts and responses.
     #[command(subcommand)]
     Retention(RetentionCommand),
@@ -98,10 +102,48 @@ pub(crate) enum Command {
         link: bool,
         /// Enable single sign-on with OIDC, configured by this TOML file. Its keys are `issuer`,
         /// `client_id`, `client_secret_file` (optional), `address` (the console's public URL),
-        /// `tokens` (a directory with one cluster token per user, such as `anna@example.com.token`)
-        /// and `claim` (the claim that identifies a user; default `email`).
+        /// `tokens` (a directory with one cluster token per user, such as `anna@example.com.token`),
+        /// `claim` (the claim that identifies a user; default `email`) and `assume_email_verified`.
         #[arg(long, value_name = "FILE")]
         oidc: Option<PathBuf>,
+    },
+}
+
+#[derive(Subcommand)]
+pub(crate) enum AnalysisCommand {
+    /// Judge each case against the approvals of its models, and list what is not in order.
+    ///
+    /// The file `approvers` in the console's directory lists the actors whose approvals are
+    /// accepted, one per line.
+    Findings {
+        #[command(flatten)]
+        filter: CaseFilter,
+        /// Also list the findings whose answer is `yes`.
+        #[arg(long)]
+        all: bool,
+        /// The output format.
+        #[arg(long, value_enum, default_value_t = Format::Table)]
+        format: Format,
+    },
+    /// Compute selection rates, error rates and the four-fifths ratio by model version, group and
+    /// month.
+    ///
+    /// An empty `month` or `group` stands for all of them. Groups of fewer than 20 decisions are
+    /// hidden.
+    Fairness {
+        #[command(flatten)]
+        analysis: Analysis,
+        /// The output format.
+        #[arg(long, value_enum, default_value_t = Format::Table)]
+        format: Format,
+    },
+    /// Compare each month's results with the reference in the model's mandate.
+    Drift {
+        #[command(flatten)]
+        selection: Selection,
+        /// The output format.
+        #[arg(long, value_enum, default_value_t = Format::Table)]
+        format: Format,
     },
 }
 

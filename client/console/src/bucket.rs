@@ -27,6 +27,8 @@ use object_store::{Error, ObjectStore as _, ObjectStoreExt as _, PutMode};
 use serde_json::json;
 use tokio::sync::Mutex;
 
+pub(crate) mod recent;
+
 use crate::replica::store::write_atomically;
 use crate::replica::{CheckResult, Replica, Snapshot, now};
 use crate::reports::table::Table;

@@ -4,6 +4,8 @@
 //! - [`bucket`] uploads the segments to S3 and restores them.
 //! - [`sql`] runs queries over the replica.
 //! - [`retention`] finds and erases record contents that have expired.
+//! - [`governance`] judges cases against their approvals, and [`monitoring`] measures fairness and
+//!   drift.
 //! - [`reports`] and [`web`] present query results as HTML.
 #![forbid(unsafe_code)]
 
@@ -15,12 +17,15 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_client::{Client, find_config};
 use candor_ledger::time::Micros;
+use candor_records::mandate::{Answer, Finding};
 use clap::Parser as _;
 use datafusion::arrow::array::RecordBatch;
 use tokio::net::TcpListener;
 
 mod args;
 mod bucket;
+mod governance;
+mod monitoring;
 mod parquet_rows;
 mod replica;
 mod reports;
@@ -28,10 +33,14 @@ mod retention;
 mod sql;
 mod web;
 
-use args::{Arguments, Command, QueryArgs, RetentionCommand};
+use args::{AnalysisCommand, Arguments, Command, QueryArgs, RetentionCommand};
 use bucket::Bucket;
+use bucket::recent::Uploader;
+use governance::Judge;
+use monitoring::{drift, fairness};
 use replica::{CheckResult, POLL_INTERVAL, Replica};
 use retention::Rules;
+use sql::guard::STACK_BYTES;
 use sql::output::{self, Format};
 use sql::{Engine, Limits, saved};
 use web::{Provider, ServerOptions};
@@ -49,9 +58,8 @@ const REPORT_LIMITS: Limits = Limits {
 /// The maximum number of rows in table output.
 const TABLE_ROWS_MAX: usize = 1_000;
 
-#[tokio::main]
-async fn main() -> ExitCode {
-    match run(Arguments::parse()).await {
+fn main() -> ExitCode {
+    match run_on_large_stacks(Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         // A reader that stops early, such as `head`, is not an error.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
@@ -60,6 +68,19 @@ async fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn run_on_large_stacks(arguments: Arguments) -> anyhow::Result<()> {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime
+        .enable_all()
+        .thread_stack_size(STACK_BYTES)
+        .build()?;
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    let thread = thread.spawn(move || runtime.block_on(run(arguments)))?;
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
@@ -89,10 +110,11 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         bucket.restore(folder, &client, arguments.entries).await?;
     }
     let replica = Replica::open(client, folder, arguments.entries)?;
+    let mut bucket = bucket.map(Uploader::new);
     match arguments.command {
-        Command::Follow { once: true } => follow_once(&replica, bucket.as_ref()).await,
+        Command::Follow { once: true } => follow_once(&replica, bucket.as_mut()).await,
         Command::Follow { once: false } => tokio::select! {
-            () = follow(&replica, bucket.as_ref()) => Ok(()),
+            () = follow(&replica, bucket.as_mut()) => Ok(()),
             // Files are written atomically, so stopping at any point is safe.
             signal = tokio::signal::ctrl_c() => Ok(signal?),
         },
@@ -105,7 +127,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             replica.refresh().await?;
             let engine = Engine::new(REPORT_LIMITS)?;
             let report = args
-                .report(&replica.client, &engine, &replica.snapshot()?)
+                .report(&replica.client, &engine, &replica.snapshot()?, folder)
                 .await?;
             std::fs::write(&out, report)
                 .with_context(|| format!("cannot write `{}`", out.display()))?;
@@ -113,6 +135,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             Ok(())
         }
         Command::ParquetToJson => unreachable!("it needs no replica, and has returned above"),
+        Command::Analysis(command) => run_analysis(&replica, folder, command).await,
         Command::Retention(command) => run_retention(&replica, folder, command).await,
         Command::Sql { sql, args } => run_query(&replica, &sql, args).await,
         Command::Query { name, args } => {
@@ -135,7 +158,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     }
 }
 
-async fn follow_once(replica: &Replica, bucket: Option<&Bucket>) -> anyhow::Result<()> {
+async fn follow_once(replica: &Replica, bucket: Option<&mut Uploader>) -> anyhow::Result<()> {
     replica.refresh().await?;
     match bucket {
         Some(bucket) => bucket.upload(replica).await,
@@ -145,10 +168,10 @@ async fn follow_once(replica: &Replica, bucket: Option<&Bucket>) -> anyhow::Resu
 
 /// Follows the ledger forever, retrying after errors. Only the first of consecutive errors is
 /// printed.
-async fn follow(replica: &Replica, bucket: Option<&Bucket>) {
+async fn follow(replica: &Replica, mut bucket: Option<&mut Uploader>) {
     let mut is_reported = false;
     loop {
-        match follow_once(replica, bucket).await {
+        match follow_once(replica, bucket.as_deref_mut()).await {
             Ok(()) => is_reported = false,
             Err(error) if !is_reported => {
                 eprintln!("cannot update the replica, retrying: {error:#}");
@@ -201,6 +224,9 @@ async fn run_retention(
     let tables = Engine::new(REPORT_LIMITS)?
         .tables(&snapshot, tenant, None)
         .await?;
+    for warning in rules.check(&tables).await? {
+        eprintln!("warning: {warning}");
+    }
     match command {
         RetentionCommand::Due { until, format } => {
             let until = until.map(|day| Micros::parse_typed_end(&day)).transpose()?;
@@ -230,6 +256,46 @@ async fn run_retention(
         }
         RetentionCommand::Example | RetentionCommand::Presets => {}
     }
+    Ok(())
+}
+
+async fn run_analysis(
+    replica: &Replica,
+    folder: &Path,
+    command: AnalysisCommand,
+) -> anyhow::Result<()> {
+    replica.refresh().await?;
+    let (client, snapshot) = (&replica.client, replica.snapshot()?);
+    let engine = Engine::new(REPORT_LIMITS)?;
+    let tables = engine
+        .tables(&snapshot, Some(client.tenant()), None)
+        .await?;
+    let judge = Judge::load(&tables, &snapshot, folder).await?;
+    let (rows, format) = match command {
+        AnalysisCommand::Findings {
+            filter,
+            all,
+            format,
+        } => {
+            let accept = |finding: &Finding| all || finding.answer != Answer::Yes;
+            (
+                judge
+                    .findings(&tables, filter.query(client)?, accept)
+                    .await?,
+                format,
+            )
+        }
+        AnalysisCommand::Fairness { analysis, format } => (
+            fairness::to_table(&analysis.run(&tables, client).await?)?,
+            format,
+        ),
+        AnalysisCommand::Drift { selection, format } => (
+            drift::measure(&tables, &judge.approvals, &selection).await?,
+            format,
+        ),
+    };
+    output::write(&[rows], format)?;
+    eprintln!("{}", snapshot.as_of());
     Ok(())
 }
 

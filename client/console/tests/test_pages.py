@@ -41,6 +41,9 @@ PAGES = [
     "/",
     "/cases?model=credit-risk",
     "/case?id=CASE&contents=1",
+    "/findings",
+    "/fairness",
+    "/drift",
     "/dashboards/reviews",
     "/dashboards/calls",
     "/dashboards/cache",
@@ -76,10 +79,12 @@ def add(records: list[dict[str, Any]]) -> None:
         run(CANDOR, "record", "import", file.name)
 
 
-def serve(folder: Path, *options: str) -> tuple[subprocess.Popen[bytes], str, str]:
+def serve(
+    folder: Path, *options: str, entries: int = 64
+) -> tuple[subprocess.Popen[bytes], str, str]:
     """Starts a console, and returns the process, its URL and its sign-in path."""
     log = folder.with_suffix(".log")
-    command = [CONSOLE, "--folder", str(folder), "--entries", "64", *options]
+    command = [CONSOLE, "--folder", str(folder), "--entries", str(entries), *options]
     with log.open("w") as stderr:
         served = [*command, "serve", "--listen", "127.0.0.1:0", "--link"]
         console = subprocess.Popen(served, stderr=stderr)
@@ -200,6 +205,12 @@ class Pages(unittest.TestCase):
         shots = os.environ.get("SHOTS")
         for path in PAGES:
             address = path.replace("CASE", self.case).replace("VERSION", self.version)
+            response = page.goto(self.url + address)
+            assert response
+            self.assertEqual(response.status, 200, path)
+            self.assertNotIn("obeyed", page.title())
+            # The pages block scripts, so inject axe through the debugger.
+            page.evaluate(axe + "; 0")
             for form in ("wide", "phone", "print"):
                 for scheme in ("light", "dark"):
                     if (form, scheme) == ("print", "dark"):
@@ -209,18 +220,18 @@ class Pages(unittest.TestCase):
                         page.set_viewport_size(size)
                         media = "print" if form == "print" else "screen"
                         page.emulate_media(media=media, color_scheme=scheme)
-                        response = page.goto(self.url + address)
-                        assert response
-                        self.assertEqual(response.status, 200)
-                        self.assertNotIn("obeyed", page.title())
                         if (form, scheme) in {
                             ("wide", "light"),
                             ("wide", "dark"),
                             ("phone", "light"),
                         }:
-                            # The pages block scripts, so inject axe through the debugger.
-                            page.evaluate(axe + "; 0")
-                            found = page.evaluate("axe.run()")["violations"]
+                            # Only colours differ in dark mode. Details of passes take long.
+                            options = {"resultTypes": ["violations"]}
+                            if scheme == "dark":
+                                options["runOnly"] = ["color-contrast", "link-in-text-block"]
+                            found = page.evaluate(
+                                "async o => (await axe.run(o)).violations", options
+                            )
                             output = [
                                 (one["id"], [node["html"] for node in one["nodes"]])
                                 for one in found
@@ -377,6 +388,8 @@ class Pages(unittest.TestCase):
             str(out),
             "--evidence",
             str(evidence),
+            "--law",
+            "eu-ai-act",
         ]
         run(CONSOLE, "--folder", str(self.folder / "replica"), "report", *arguments)
         page = self.page()
@@ -413,9 +426,11 @@ class Pages(unittest.TestCase):
         # The web console generates the same report.
         page.goto(f"{self.url}/reports")
         page.get_by_label("Person").fill("anna")
+        page.get_by_label("GDPR").check()
         with page.expect_download() as download:
             page.get_by_role("button", name="Generate report").click()
-        self.assertIn(self.case, Path(download.value.path()).read_text())
+        for text in (self.case, "Article 15(1)(h)"):
+            self.assertIn(text, Path(download.value.path()).read_text())
 
     def test_expired_contents_are_erased_unless_the_case_is_on_hold(self) -> None:
         config = Path(os.environ["CANDOR_CONFIG"])
@@ -534,7 +549,7 @@ class Pages(unittest.TestCase):
                 "A node returned a response that failed verification",
                 page.locator("main").inner_text(),
             )
-            victim = next((self.folder / "seen/segments").glob("*.parquet"))
+            victim = next((self.folder / "seen/segments").glob("0*.parquet"))
             before = victim.read_bytes()
             victim.write_bytes(before[:900] + bytes([before[900] ^ 1]) + before[901:])
             page.goto(url)
@@ -654,11 +669,16 @@ class Pages(unittest.TestCase):
         summary = next(iter(bucket.objects.filter(Prefix="console/v2/summaries/")))
         data = json.loads(summary.get()["Body"].read())
         self.assertGreater(data["records"]["decision"], 90)
+        # The entries after the last segment are in the bucket too.
+        if data["entries"] % 64:
+            [recent] = bucket.objects.filter(Prefix="console/v2/recent/")
+            first_recent = data["entries"] // 64 * 64
+            self.assertIn(f"/{first_recent:012}-{data['entries']:012}.parquet", recent.key)
         version = next(iter(bucket.object_versions.filter(Prefix=summary.key)))
         with self.assertRaisesRegex(ClientError, "WORM|retention|lock|AccessDenied"):
             version.delete()
         run(CONSOLE, "--folder", str(second), *follow)
-        for file in (first / "segments").iterdir():
+        for file in (first / "segments").glob("0*"):
             self.assertEqual(file.read_bytes(), (second / "segments" / file.name).read_bytes())
         # The contents of the bucket are not trusted.
         for kind in ("parquet", "sha256"):
@@ -680,7 +700,7 @@ class Pages(unittest.TestCase):
         )
         files = self.folder / "replica/segments/*.parquet"
         duck = duckdb.connect()
-        duck.execute(f"CREATE VIEW entries AS SELECT * FROM '{files}'")
+        duck.execute(f"CREATE TABLE entries AS SELECT * FROM '{files}'")
         end = duck.execute("SELECT MAX(seq) + 1 FROM entries").fetchone()
         assert end
         query = sql.format(end[0])
@@ -706,7 +726,7 @@ class Pages(unittest.TestCase):
             process.kill()
             process.wait()
         run(CONSOLE, "--folder", str(killed), *follow)
-        names = sorted(file.name for file in (reference / "segments").iterdir())
+        names = sorted(file.name for file in (reference / "segments").glob("0*"))
         self.assertGreater(len(names), 10)
         for name in names:
             ours, theirs = (folder / "segments" / name for folder in (killed, reference))

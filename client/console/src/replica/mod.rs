@@ -5,7 +5,7 @@ use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use candor_client::{Client, RangeItem, VerifiedCheckpoint};
@@ -27,6 +27,9 @@ use crate::replica::store::Store;
 /// The interval at which the ledger is polled for new entries.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The minimum interval between rewrites of the file with the newest entries.
+const TAIL_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The nice value of the lowest thread priority.
 const LOWEST_PRIORITY: i32 = 19;
 
@@ -45,6 +48,8 @@ struct Tail {
     first: Seq,
     batches: Vec<RecordBatch>,
     checkpoint: Option<Arc<VerifiedCheckpoint>>,
+    /// When the entries were last written to disk, and the first one that was not included.
+    written: Option<(Instant, Seq)>,
 }
 
 /// A consistent view of the replica at one checkpoint.
@@ -93,13 +98,21 @@ impl Replica {
             let rows = fetch_rows(&self.client, next, Seq(last), &checkpoint).await?;
             tail.batches.push(table(next, &rows)?);
             if last == end {
-                let segment = concat_batches(&schema(), &tail.batches)?;
-                self.store.add(first, &segment)?;
+                self.store.add(first, &tail.rows()?)?;
                 tail = Tail::at(self.store.end());
                 eprintln!("replicated {} of {} entries", end + 1, checkpoint.size());
             }
         }
         tail.checkpoint = Some(checkpoint);
+        let is_stale =
+            |(at, end): (Instant, Seq)| end != tail.next() && at.elapsed() >= TAIL_INTERVAL;
+        if tail.written.is_none_or(is_stale) {
+            // Queries do not need the file, so they still work in a directory that is read-only.
+            if let Err(error) = self.store.write_tail(tail.first, &tail.rows()?) {
+                eprintln!("warning: {error:#}");
+            }
+            tail.written = Some((Instant::now(), tail.next()));
+        }
         // Publish atomically, so that no result includes entries beyond the checkpoint it cites.
         *lock_tail(&self.tail) = tail;
         Ok(())
@@ -250,6 +263,12 @@ impl Replica {
         lock_tail(&self.tail).first
     }
 
+    /// Returns the entries after the last segment, and the position of the first.
+    pub(crate) fn tail(&self) -> anyhow::Result<(Seq, RecordBatch)> {
+        let tail = lock_tail(&self.tail).clone();
+        Ok((tail.first, tail.rows()?))
+    }
+
     /// Returns whether the client's tenant has any entry. Until it does, read access cannot be
     /// tested.
     pub(crate) fn has_entries_of(&self, client: &Client) -> bool {
@@ -297,6 +316,7 @@ impl Tail {
             first,
             batches: Vec::new(),
             checkpoint: None,
+            written: None,
         }
     }
 
@@ -305,6 +325,10 @@ impl Tail {
         self.batches
             .iter()
             .find_map(|batch| first_of(batch, tenant))
+    }
+
+    fn rows(&self) -> anyhow::Result<RecordBatch> {
+        Ok(concat_batches(&schema(), &self.batches)?)
     }
 
     /// Returns the next entry to fetch.

@@ -97,7 +97,7 @@ const FIELD_COLUMNS: [(&str, Column, &str); 41] = [
     (
         "occurred",
         Column::Time("occurred"),
-        "The time of the event according to the caller.",
+        "The time of the event according to the caller. Pages and reports go by `LEAST(occurred, time)`.",
     ),
     (
         "operation",

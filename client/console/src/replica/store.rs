@@ -3,6 +3,7 @@
 //! ```text
 //! segments/<first entry, 12 digits>.parquet    the entries, in order
 //! segments/<first entry, 12 digits>.sha256     the segment's digest, written first
+//! segments/tail.parquet                        the newer entries, for other programs only
 //! removed                                      the number of pruned entries and their tree frontier
 //! ```
 //!
@@ -32,6 +33,8 @@ use crate::replica::rows::{Row, first_of, schema, table};
 
 /// Temporary files older than this are abandoned.
 const TEMP_FILE_AGE_MAX: Duration = Duration::from_hours(1);
+
+const TAIL_FILE: &str = "tail.parquet";
 
 /// A directory of segments.
 pub(crate) struct Store {
@@ -141,10 +144,26 @@ impl Store {
         let file = self.path(first.0, "parquet");
         let write = || {
             let bytes = encode(rows)?;
+            // Readers of the directory may miss entries for a moment, but never see them twice.
+            remove_if_present(&self.folder.join(TAIL_FILE))?;
             // Write the digest first, so that a segment never exists without it.
             let digest = hex::encode(sha256_parts(&[&bytes]));
             write_atomically(&self.path(first.0, "sha256"), digest.as_bytes())?;
             write_atomically(&file, &bytes)?;
+            anyhow::Ok(())
+        };
+        write().with_context(|| format!("cannot write `{}`", file.display()))
+    }
+
+    /// Replaces the file with the entries after the last segment. The console never reads it.
+    pub(crate) fn write_tail(&self, first: Seq, rows: &RecordBatch) -> anyhow::Result<()> {
+        let file = self.folder.join(TAIL_FILE);
+        let write = || {
+            write_atomically(&file, &encode(rows)?)?;
+            // Another process may have completed this segment in the meantime.
+            if self.path(first.0, "parquet").is_file() {
+                remove_if_present(&file)?;
+            }
             anyhow::Ok(())
         };
         write().with_context(|| format!("cannot write `{}`", file.display()))
@@ -332,12 +351,7 @@ impl Store {
     fn delete(&self, first: u64) -> anyhow::Result<()> {
         for extension in ["parquet", "sha256"] {
             let path = self.path(first, extension);
-            match fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(error).with_context(|| format!("`{}`", path.display()));
-                }
-                _ => {}
-            }
+            remove_if_present(&path).with_context(|| format!("`{}`", path.display()))?;
         }
         Ok(())
     }
@@ -368,6 +382,13 @@ impl Store {
 
     fn path(&self, first: u64, extension: &str) -> PathBuf {
         self.folder.join(format!("{first:012}.{extension}"))
+    }
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 
@@ -404,7 +425,7 @@ fn corrupt(path: &Path) -> String {
     format!("`{path}` is corrupt: delete it and all later segments to fetch them again")
 }
 
-fn encode(rows: &RecordBatch) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn encode(rows: &RecordBatch) -> anyhow::Result<Vec<u8>> {
     let properties = WriterProperties::builder()
         .set_compression(Compression::ZSTD(ZstdLevel::try_new(3)?))
         .set_created_by("candor-console".to_owned())

@@ -9,12 +9,12 @@ use serde::Deserialize;
 
 use crate::sql::{Tables, number};
 
-/// The built-in laws.
-const LAWS: [&str; 4] = [
-    include_str!("../../laws/eu-ai-act.toml"),
-    include_str!("../../laws/gdpr.toml"),
-    include_str!("../../laws/pci-dss.toml"),
-    include_str!("../../laws/soc-2.toml"),
+/// The built-in laws, by the name that selects them.
+const LAWS: [(&str, &str); 4] = [
+    ("eu-ai-act", include_str!("../../laws/eu-ai-act.toml")),
+    ("gdpr", include_str!("../../laws/gdpr.toml")),
+    ("pci-dss", include_str!("../../laws/pci-dss.toml")),
+    ("soc-2", include_str!("../../laws/soc-2.toml")),
 ];
 
 /// A law, a standard or an internal policy.
@@ -60,14 +60,23 @@ pub(crate) struct DutyResult {
 }
 
 impl Law {
-    /// Loads the built-in laws and those in `files`.
-    pub(crate) fn all(files: &[impl AsRef<Path>]) -> anyhow::Result<Vec<Self>> {
-        let built_in = LAWS.into_iter().map(|text| Ok(toml::from_str(text)?));
-        let custom = files.iter().map(|file| {
-            let read = || anyhow::Ok(toml::from_str(&text::read(&std::fs::read(file)?)?)?);
-            read().with_context(|| format!("`{}`", file.as_ref().display()))
-        });
-        built_in.chain(custom).collect()
+    /// Lists the built-in laws: the name that selects each, and its title.
+    pub(crate) fn built_in() -> anyhow::Result<Vec<(&'static str, String)>> {
+        let title = |(name, text)| Ok((name, toml::from_str::<Self>(text)?.name));
+        LAWS.into_iter().map(title).collect()
+    }
+
+    /// Loads a built-in law by its name, or else a file.
+    pub(crate) fn load(name: &Path) -> anyhow::Result<Self> {
+        if let Some((_, text)) = LAWS.iter().find(|(other, _)| name == Path::new(other)) {
+            return Ok(toml::from_str(text)?);
+        }
+        let bytes = std::fs::read(name).with_context(|| {
+            let (name, names) = (name.display(), LAWS.map(|(name, _)| name).join(", "));
+            format!("cannot read the law `{name}`: expected a TOML file, or one of {names}")
+        })?;
+        let parse = || anyhow::Ok(toml::from_str(&text::read(&bytes)?)?);
+        parse().with_context(|| format!("`{}`", name.display()))
     }
 
     /// Runs the query of each duty.

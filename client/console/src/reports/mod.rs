@@ -1,33 +1,40 @@
 //! Self-contained HTML reports on a case, a person or a period, with embedded evidence.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use askama::Template;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_client::{Client, Story};
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_records::mandate::{Answer, Finding, Judgement, Question};
 use clap::Args;
 use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;
 use futures::{StreamExt as _, TryStreamExt as _};
 
-mod law;
+mod explanations;
+pub(crate) mod law;
+mod person;
 pub(crate) mod table;
 pub(crate) mod verdict;
 
+use crate::governance::{Judge, Summary, Tally, findings_table};
 use crate::replica::Snapshot;
 use crate::reports::table::{COUNTED_MAX, Table};
-use crate::reports::verdict::{Verdict, governed};
+use crate::reports::verdict::{CaseVerdict, Verdict, governed};
 use crate::sql::saved::{self, SavedQuery};
 use crate::sql::{Engine, Scope, Tables};
 use law::Law;
+use person::Person;
 
 /// Selects the cases that a report covers.
-pub(crate) const CASES: SavedQuery = SavedQuery {
+const CASES: SavedQuery = SavedQuery {
     name: "report",
     sql: include_str!("cases.sql"),
 };
@@ -40,32 +47,41 @@ const CONCURRENT_FETCHES: usize = 8;
 
 /// Lists the cases, newest first. Those with a decision record come before the others.
 const CASE_IDS_SQL: &str = "SELECT decision FROM entries WHERE decision IS NOT NULL AND kind IS NOT NULL GROUP BY decision \
-     ORDER BY MAX(CASE WHEN kind = 'decision' THEN 1 ELSE 0 END) DESC, MAX(seq) DESC";
+     ORDER BY MAX(CASE WHEN kind = 'decision' THEN 1 ELSE 0 END) DESC, \
+     MAX(CASE WHEN kind = 'decision' THEN LEAST(occurred, time) END) DESC, MAX(seq) DESC";
 
-const DECISIONS_SQL: &str = "SELECT time, decision, model, model_version, prediction, policy FROM decisions ORDER BY seq DESC";
+const DECISIONS_SQL: &str = "SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + INTERVAL '1 day' AS late, \
+     decision, model, model_version, prediction, policy FROM decisions ORDER BY 1 DESC, seq DESC";
+
+/// The cases to select.
+#[derive(Args, Default)]
+pub(crate) struct CaseFilter {
+    /// Select one case, by its decision ID.
+    #[arg(long, value_name = "ID")]
+    pub(crate) case: Option<String>,
+    /// Select the cases of a person, by the name that was recorded.
+    #[arg(long)]
+    pub(crate) person: Option<String>,
+    /// Select only cases decided on or after this day.
+    #[arg(long, value_name = "DATE")]
+    pub(crate) since: Option<String>,
+    /// Select only cases decided on or before this day.
+    #[arg(long, value_name = "DATE")]
+    pub(crate) until: Option<String>,
+}
 
 /// The scope and options of a report.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct ReportArgs {
-    /// Report on one case, by its decision ID.
-    #[arg(long, value_name = "ID")]
-    case: Option<String>,
-    /// Report on all cases of a person, by the name that was recorded.
-    #[arg(long)]
-    person: Option<String>,
-    /// Include only cases with a record on or after this day.
-    #[arg(long, value_name = "DATE")]
-    since: Option<String>,
-    /// Include only cases with a record on or before this day.
-    #[arg(long, value_name = "DATE")]
-    until: Option<String>,
+    #[command(flatten)]
+    pub(crate) filter: CaseFilter,
     /// Include contents such as prompts and review reasons. The access is recorded in the ledger.
     #[arg(long)]
-    contents: bool,
-    /// Add the requirements in this TOML file to the built-in ones (repeatable). See
-    /// `client/console/laws` for examples.
-    #[arg(long, value_name = "FILE")]
-    law: Vec<PathBuf>,
+    pub(crate) contents: bool,
+    /// List the evidence for a law (repeatable): `eu-ai-act`, `gdpr`, `pci-dss`, `soc-2`, or a TOML
+    /// file like those in `client/console/laws`.
+    #[arg(long, value_name = "NAME|FILE")]
+    pub(crate) law: Vec<PathBuf>,
     /// Also write each case's evidence to this directory, for `candor-audit verify`.
     #[arg(long, value_name = "DIR")]
     evidence: Option<PathBuf>,
@@ -86,45 +102,101 @@ struct ReportPage {
     tables: Vec<Table>,
     laws: Vec<(Law, Vec<law::DutyResult>)>,
     cases: Vec<Case>,
+    cases_come_first: bool,
 }
 
 struct Case {
     name: String,
     article: String,
+    verdict: Option<CaseVerdict>,
+    /// Whether records about other people are withheld.
+    is_shared: bool,
     file: String,
     evidence: String,
+    /// The records in whose contents an explanation was found.
+    explained: Vec<Seq>,
+}
+
+/// The results of judging all cases of a report.
+#[derive(Default)]
+struct Judged {
+    tally: Tally,
+    violations: Vec<(String, Finding)>,
+    explained: BTreeSet<Seq>,
+}
+
+impl CaseFilter {
+    /// Returns a query for the IDs of the selected cases, and its parameters.
+    pub(crate) fn query(
+        &self,
+        client: &Client,
+    ) -> anyhow::Result<(&'static str, Vec<(String, String)>)> {
+        let params = [
+            ("case", &self.case),
+            ("person", &self.person),
+            ("since", &self.since),
+            ("until", &self.until),
+        ];
+        let params = params.into_iter();
+        let params = params.filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
+        let mut params = CASES.bind(client, &params.collect::<Vec<_>>())?;
+        let unkeyed = self.person(client).map(|person| person.unkeyed);
+        params.push(("unkeyed".to_owned(), unkeyed.unwrap_or_default()));
+        Ok((CASES.sql, params))
+    }
+
+    fn person(&self, client: &Client) -> Option<Person> {
+        self.person.as_ref().map(|name| Person::new(client, name))
+    }
+
+    /// Returns the entries of a case that are not about the selected person.
+    fn withheld(&self, client: &Client, case: &[&Entry]) -> BTreeSet<Seq> {
+        let withheld = self.person(client).map(|person| person.withheld(case));
+        withheld.unwrap_or_default()
+    }
+
+    fn scope(&self, client: &Client) -> anyhow::Result<Scope> {
+        let (cases, params) = self.query(client)?;
+        let disclosed = self
+            .person
+            .as_ref()
+            .map_or("TRUE", |_| person::DISCLOSED_SQL);
+        let condition = format!("decision IN ({cases}) AND {disclosed}");
+        Ok(Scope { condition, params })
+    }
+
+    fn describe(&self) -> String {
+        let mut scope = match (&self.case, &self.person) {
+            (Some(case), _) => format!("case {case}"),
+            (None, Some(person)) => format!("decisions about {person}"),
+            (None, None) => "decisions".to_owned(),
+        };
+        for (word, day) in [(" from ", &self.since), (" through ", &self.until)] {
+            if let Some(day) = day {
+                scope.push_str(word);
+                scope.push_str(day);
+            }
+        }
+        scope
+    }
 }
 
 impl ReportArgs {
-    /// Builds the arguments from the fields of a web form.
-    pub(crate) fn new([case, person, since, until]: [&str; 4], contents: bool) -> Self {
-        let non_empty = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
-        Self {
-            case: non_empty(case),
-            person: non_empty(person),
-            since: non_empty(since),
-            until: non_empty(until),
-            contents,
-            law: Vec::new(),
-            evidence: None,
-        }
-    }
-
-    /// Renders the report as a standalone HTML page.
+    /// Renders the report as a standalone HTML page. `folder` is the console's directory.
     pub(crate) async fn report(
         &self,
         client: &Client,
         engine: &Engine,
         snapshot: &Snapshot,
+        folder: &Path,
     ) -> anyhow::Result<String> {
-        let laws = Law::all(&self.law)?;
-        let scope = Scope {
-            condition: format!("decision IN ({})", CASES.sql),
-            params: CASES.bind(client, &self.query_params())?,
-        };
+        let laws = self.law.iter().map(|name| Law::load(name));
+        let laws = laws.collect::<anyhow::Result<Vec<_>>>()?;
+        let scope = Some(self.filter.scope(client)?);
         let tables = engine
-            .tables(snapshot, Some(client.tenant()), Some(scope))
+            .tables(snapshot, Some(client.tenant()), scope)
             .await?;
+        let judge = Judge::load(&tables, snapshot, folder).await?;
         // With `--evidence`, every case is needed.
         let max_rows = self.evidence.is_none().then_some(COUNTED_MAX);
         let ids = cases(&tables.query(CASE_IDS_SQL, Vec::new(), max_rows).await?)?;
@@ -132,7 +204,7 @@ impl ReportArgs {
             !ids.is_empty(),
             "no records found for {}: check that the names are spelled as recorded and that \
                  the tenant key is the same",
-            self.describe()
+            self.filter.describe()
         );
         let count = ids.len();
         let read = if max_rows.is_none() {
@@ -141,7 +213,7 @@ impl ReportArgs {
             DETAILED_MAX
         };
         let read = futures::stream::iter(ids.into_iter().take(read).enumerate());
-        let read = read.map(|(index, id)| self.case(client, id, index < DETAILED_MAX));
+        let read = read.map(|(index, id)| self.case(client, &judge, id, index < DETAILED_MAX));
         let cases = read
             .buffered(CONCURRENT_FETCHES)
             .try_filter_map(async |case| Ok(case));
@@ -149,17 +221,24 @@ impl ReportArgs {
         let notice = (count > cases.len()).then(|| {
             let detailed = cases.len();
             format!(
-                "The {detailed} most recent cases are detailed below. For the others, request a \
+                "The {detailed} most recent cases are shown in detail. For the others, request a \
                  shorter period or a report per case."
             )
         });
+        let mut judged = self.judge(client, &judge, &tables).await?;
+        judged
+            .explained
+            .extend(cases.iter().flat_map(|case| &case.explained));
+        tables.register("explained", explanations::to_table(judged.explained)?)?;
+        tables.register("verdicts", judged.tally.to_table()?)?;
+        let violations = Table::of("Violations", &[findings_table(&judged.violations)?])?;
         let mut evaluated = Vec::new();
         for law in laws {
             let duties = law.evaluate(&tables).await?;
             evaluated.push((law, duties));
         }
         let page = ReportPage {
-            title: escape(&self.describe()),
+            title: escape(&self.filter.describe()),
             style: [include_str!("../../templates/console.css"), Story::STYLE].concat(),
             origin: client.origin().to_owned(),
             as_of: snapshot.as_of(),
@@ -169,44 +248,68 @@ impl ReportArgs {
                 count => format!("{count} cases"),
             },
             notice,
-            governed: governed(&tables).await?,
-            tables: summary_tables(&tables).await?,
+            governed: governed(&judged.tally),
+            tables: summary_tables(&tables, violations).await?,
             laws: evaluated,
             cases,
+            cases_come_first: self.filter.case.is_some() || self.filter.person.is_some(),
         };
         Ok(page.render()?)
     }
 
-    fn query_params(&self) -> Vec<(String, String)> {
-        let params = [
-            ("case", &self.case),
-            ("person", &self.person),
-            ("since", &self.since),
-            ("until", &self.until),
-        ];
-        let params = params.into_iter();
-        params
-            .filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)))
-            .collect()
+    async fn judge(
+        &self,
+        client: &Client,
+        judge: &Judge,
+        tables: &Tables,
+    ) -> anyhow::Result<Judged> {
+        let mut judged = Judged::default();
+        let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {
+            restrict(&mut judgement, &self.filter.withheld(client, case));
+            if judgement.findings.is_empty() {
+                return;
+            }
+            judged.tally.add(Summary::of(&judgement));
+            judged.explained.extend(explanations::visible(case));
+            let findings = judgement.findings.into_iter();
+            let violations =
+                findings.filter(|one| one.answer == Answer::No && one.question.is_binding());
+            let room = COUNTED_MAX - judged.violations.len();
+            judged
+                .violations
+                .extend(violations.take(room).map(|one| (id.to_owned(), one)));
+        };
+        judge
+            .each_case(tables, self.filter.query(client)?, add)
+            .await?;
+        Ok(judged)
     }
 
-    /// Describes the report's scope.
-    fn describe(&self) -> String {
-        let mut scope = match (&self.case, &self.person) {
-            (Some(case), _) => format!("case {case}"),
-            (None, Some(person)) => format!("decisions about {person}"),
-            (None, None) => "decisions".to_owned(),
-        };
-        if self.since.is_some() || self.until.is_some() {
-            scope.push_str(" in cases with records");
+    /// Fetches a case's timeline and judgement, and returns whether records were withheld.
+    async fn story(
+        &self,
+        client: &Client,
+        judge: &Judge,
+        id: &str,
+    ) -> anyhow::Result<(Story, Judgement, bool)> {
+        let subject = Subject::Decision(id.to_owned());
+        // Contents about other people must not even be read.
+        let reads_all = self.contents && self.filter.person.is_none();
+        let mut story = client.story(&subject, reads_all).await?;
+        let mut judgement = story.judge(&judge.approvers);
+        let entries: Vec<_> = story.trail.entries.iter().map(|one| &one.entry).collect();
+        let withheld = self.filter.withheld(client, &entries);
+        if !withheld.is_empty() {
+            restrict(&mut judgement, &withheld);
+            person::withhold(&mut story, &withheld);
         }
-        for (word, day) in [(" from ", &self.since), (" through ", &self.until)] {
-            if let Some(day) = day {
-                scope.push_str(word);
-                scope.push_str(day);
-            }
+        if self.filter.person.is_some() {
+            person::omit_mandates(&mut story);
         }
-        scope
+        if self.contents && !reads_all {
+            person::read_contents(client, &mut story).await?;
+        }
+        Ok((story, judgement, !withheld.is_empty()))
     }
 
     /// Fetches one case and writes its evidence file if requested. Returns the case only if it is
@@ -214,13 +317,17 @@ impl ReportArgs {
     async fn case(
         &self,
         client: &Client,
+        judge: &Judge,
         id: String,
         is_detailed: bool,
     ) -> anyhow::Result<Option<Case>> {
-        let subject = Subject::Decision(id.clone());
-        let story = client.story(&subject, self.contents).await;
-        let story = story.with_context(|| format!("case `{id}`"))?;
-        let evidence = story.trail.evidence(&[])?.render();
+        let story = self.story(client, judge, &id).await;
+        let (story, judgement, is_shared) = story.with_context(|| format!("case `{id}`"))?;
+        let evidence = if is_shared {
+            person::evidence(&story)?.render()
+        } else {
+            story.trail.evidence(&[])?.render()
+        };
         let sanitize = |char: char| {
             if char.is_ascii_alphanumeric() {
                 char
@@ -246,9 +353,21 @@ impl ReportArgs {
         Ok(Some(Case {
             name: escape(&id),
             article: story.article()?,
+            verdict: CaseVerdict::of(&judgement),
+            is_shared,
+            explained: explanations::read(&story).collect(),
             file,
             evidence: STANDARD.encode(evidence),
         }))
+    }
+}
+
+/// Removes the findings that could rest on withheld records. Their questions become "not evidenced".
+fn restrict(judgement: &mut Judgement, withheld: &BTreeSet<Seq>) {
+    if !withheld.is_empty() {
+        let is_own =
+            |one: &Finding| one.question == Question::Approved && !withheld.contains(&one.entry);
+        judgement.findings.retain(is_own);
     }
 }
 
@@ -257,13 +376,14 @@ fn escape(text: &str) -> String {
 }
 
 /// Builds the report's tables, omitting empty ones.
-async fn summary_tables(tables: &Tables) -> anyhow::Result<Vec<Table>> {
-    let mut all = vec![Table::from_saved_query(tables, &saved::find("counts")?).await?];
+async fn summary_tables(tables: &Tables, violations: Table) -> anyhow::Result<Vec<Table>> {
+    let counts = Table::from_saved_query(tables, &saved::find("counts")?).await?;
+    let mut all = vec![violations, counts];
     let decisions = tables
         .query(DECISIONS_SQL, Vec::new(), Some(COUNTED_MAX))
         .await?;
     all.push(Table::of("Decisions, newest first", &decisions)?);
-    for name in ["overrides", "waiting-for-review", "without-approval"] {
+    for name in ["overrides", "waiting-for-review"] {
         all.push(Table::from_saved_query(tables, &saved::find(name)?).await?);
     }
     all.retain(|table| !table.rows.is_empty());

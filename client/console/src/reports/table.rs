@@ -37,6 +37,8 @@ pub(crate) struct Table {
 pub(crate) struct Cell {
     pub(crate) text: String,
     pub(crate) is_number: bool,
+    /// Whether the cell reports a violation.
+    pub(crate) is_alarming: bool,
     /// The decision ID to link to.
     pub(crate) case: Option<String>,
 }
@@ -58,7 +60,82 @@ struct Bar {
     failed: f64,
 }
 
+impl Cell {
+    pub(crate) fn text(text: &str) -> Self {
+        Self {
+            text: escaped(text).to_string(),
+            is_number: false,
+            is_alarming: false,
+            case: None,
+        }
+    }
+
+    pub(crate) fn number(text: String) -> Self {
+        Self {
+            text,
+            is_number: true,
+            ..Self::text("")
+        }
+    }
+
+    /// Formats `yes`, `no` or `not_evidenced`, and marks the `alarming` one.
+    pub(crate) fn answer(name: &str, alarming: &str) -> Self {
+        Self {
+            is_alarming: name == alarming,
+            ..Self::text(&name.replace('_', " "))
+        }
+    }
+
+    fn of(column: &str, text: String, is_number: bool) -> Self {
+        let is_answer = matches!(text.as_str(), "yes" | "no" | "not_evidenced");
+        match (column, text.as_str()) {
+            ("late", "true") => Self::text("late"),
+            ("late", "false") => Self::text(""),
+            ("answer", _) if is_answer => Self::answer(&text, "no"),
+            ("drifted", _) if is_answer => Self::answer(&text, "yes"),
+            ("psi", _) if is_number => {
+                Self::number(text.parse().map_or(text, |psi: f64| format!("{psi:.4}")))
+            }
+            _ => Self {
+                is_number,
+                case: (column == "decision" && !text.is_empty()).then(|| text.clone()),
+                ..Self::text(&text)
+            },
+        }
+    }
+}
+
+/// Returns a column's heading. Its name is also a key in JSON and CSV, and cannot change.
+fn heading(name: &str, names: &[String]) -> String {
+    let heading = match name {
+        "time" if names.iter().any(|other| other == "occurred") => "recorded",
+        "actor" => "recorded by",
+        "stated_by" => "named in the record",
+        "half" => "p50",
+        "95 of 100" => "p95",
+        "99 of 100" => "p99",
+        name => name,
+    };
+    escaped(&heading.replace('_', " ")).to_string()
+}
+
 impl Table {
+    /// Builds a table from rows of headings and cells. Returns `None` if there are no rows.
+    pub(crate) fn of_cells(title: &str, rows: Vec<Vec<(&str, Cell)>>) -> Option<Self> {
+        let cells = |row: Vec<_>| row.into_iter().map(|(_, cell)| cell).collect();
+        Some(Self {
+            title: title.to_owned(),
+            heading: rows
+                .first()?
+                .iter()
+                .map(|(name, _)| (*name).to_owned())
+                .collect(),
+            count: rows.len(),
+            rows: rows.into_iter().take(DISPLAYED_MAX).map(cells).collect(),
+            csv_url: None,
+        })
+    }
+
     /// Formats the row count, noting if it reached the counting limit.
     pub(crate) fn counted(&self) -> String {
         match self.count {
@@ -94,22 +171,14 @@ impl Table {
                 let cells = columns.iter().zip(batch.columns()).zip(&names);
                 let cells = cells.map(|((column, values), name)| {
                     let text = column.value(row).to_string();
-                    let is_case = name == "decision" && !text.is_empty();
-                    Cell {
-                        text: escaped(&text).to_string(),
-                        is_number: values.data_type().is_numeric(),
-                        case: is_case.then_some(text),
-                    }
+                    Cell::of(name, text, values.data_type().is_numeric())
                 });
                 rows.push(cells.collect());
             }
         }
         Ok(Self {
             title: title.to_owned(),
-            heading: names
-                .iter()
-                .map(|name| escaped(&name.replace('_', " ")).to_string())
-                .collect(),
+            heading: names.iter().map(|name| heading(name, &names)).collect(),
             count: batches.iter().map(RecordBatch::num_rows).sum(),
             rows,
             csv_url: None,

@@ -1,8 +1,9 @@
 //! Summary verdicts on the records, with their reasons.
 
-use crate::reports::table::Table;
-use crate::sql::Tables;
-use crate::sql::saved;
+use askama::Template;
+use candor_records::mandate::{Answer, Finding, Judgement, Question};
+
+use crate::governance::Tally;
 
 /// A yes-or-no question about the records, with its answer and reasons.
 pub(crate) struct Verdict {
@@ -18,60 +19,64 @@ pub(crate) struct Reason {
     pub(crate) link: Option<String>,
 }
 
-/// A governance check: a saved query that should return no rows.
-struct GovernanceCheck {
-    saved_query: &'static str,
-    passed: &'static str,
-    failed: &'static str,
-    link: &'static str,
+/// The answers about one case, each with its findings.
+#[derive(Template)]
+#[template(path = "judgement.html")]
+pub(crate) struct CaseVerdict {
+    governed: Answer,
+    questions: Vec<(Question, Answer, Vec<Finding>)>,
 }
 
-const CHECKS: [GovernanceCheck; 3] = [
-    GovernanceCheck {
-        saved_query: "without-policy",
-        passed: "All decisions reference a policy",
-        failed: "Decisions without a policy",
-        link: "/queries/without-policy",
-    },
-    GovernanceCheck {
-        saved_query: "waiting-for-review",
-        passed: "No decisions are awaiting human review",
-        failed: "Decisions awaiting human review",
-        link: "/dashboards/reviews",
-    },
-    GovernanceCheck {
-        saved_query: "without-approval",
-        passed: "All models were approved when they decided",
-        failed: "Model versions that made decisions while not approved",
-        link: "/dashboards/models",
-    },
-];
+impl CaseVerdict {
+    /// Returns `None` if the case has nothing to judge.
+    pub(crate) fn of(judgement: &Judgement) -> Option<Self> {
+        let answer = |question| {
+            let own = judgement
+                .findings
+                .iter()
+                .filter(|one| one.question == question);
+            (question, judgement.answer(question), own.cloned().collect())
+        };
+        (!judgement.findings.is_empty()).then(|| Self {
+            governed: judgement.governed(),
+            questions: Question::ALL.map(answer).into(),
+        })
+    }
+}
 
-/// Checks that decisions reference a policy, were reviewed where required, and came from approved
-/// models.
-pub(crate) async fn governed(tables: &Tables) -> anyhow::Result<Verdict> {
-    let question = "Governed?";
-    let decisions = tables
-        .query("SELECT 1 FROM decisions", Vec::new(), Some(1))
-        .await?;
-    if decisions.iter().all(|batch| batch.num_rows() == 0) {
-        let mut verdict = Verdict::new(question, None, "Not evidenced.");
-        verdict.add_reason("No decisions are recorded.".to_owned(), None);
-        return Ok(verdict);
+/// Summarizes the judgements of many cases. It is "yes" only if it is for every case.
+pub(crate) fn governed(tally: &Tally) -> Verdict {
+    let counts = |question| Answer::ALL.map(|answer| (answer, tally.count(question, answer)));
+    let worst = |question| counts(question).into_iter().rfind(|(_, count)| *count > 0);
+    let Some((answer, _)) = worst(None) else {
+        let mut verdict = Verdict::new("Governed?", None, "Not evidenced.");
+        verdict.add_reason("No decisions or model calls are recorded.".to_owned(), None);
+        return verdict;
+    };
+    let passed = (answer != Answer::NotEvidenced).then_some(answer == Answer::Yes);
+    let mut verdict = Verdict::new("Governed?", passed, &format!("{answer}."));
+    let cases: u64 = counts(None).iter().map(|(_, count)| count).sum();
+    verdict.add_reason(
+        format!("Cases with a decision or model call: {cases}."),
+        None,
+    );
+    for question in Question::ALL {
+        let present = counts(Some(question)).into_iter().rev();
+        let present = present.filter(|(_, count)| *count > 0);
+        let parts: Vec<_> = present
+            .map(|(one, count)| format!("{one}: {count}."))
+            .collect();
+        let open = worst(Some(question)).filter(|(answer, _)| *answer != Answer::Yes);
+        let link = open.map(|(answer, _)| {
+            format!(
+                "/findings?question={}&answer={}",
+                question.name(),
+                answer.name()
+            )
+        });
+        verdict.add_reason(format!("{question} {}", parts.join(" ")), link);
     }
-    let mut verdict = Verdict::new(question, Some(true), "Yes.");
-    for check in CHECKS {
-        let table = Table::from_saved_query(tables, &saved::find(check.saved_query)?).await?;
-        if table.count == 0 {
-            verdict.add_reason(format!("{}.", check.passed), None);
-        } else {
-            verdict.passed = Some(false);
-            "Not fully.".clone_into(&mut verdict.answer);
-            let text = format!("{}: {}.", check.failed, table.counted());
-            verdict.add_reason(text, Some(check.link.to_owned()));
-        }
-    }
-    Ok(verdict)
+    verdict
 }
 
 impl Verdict {

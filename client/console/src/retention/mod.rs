@@ -154,15 +154,37 @@ impl Rules {
         self.rule.is_empty() && self.replica_days.is_none()
     }
 
+    /// Runs each rule's condition by itself, and returns a warning for each that matches nothing. A
+    /// mistyped minimum would otherwise protect nothing from a shorter rule.
+    pub(crate) async fn check(&self, tables: &Tables) -> anyhow::Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for rule in &self.rule {
+            let (Some(condition), (name, _)) = (&rule.condition, rule.days()?) else {
+                continue;
+            };
+            let sql = format!("SELECT subject FROM entries WHERE {condition}\n");
+            let matches = tables.query(&sql, Vec::new(), Some(1)).await;
+            let matches =
+                matches.with_context(|| format!("invalid `where` in the rule `{name}`"))?;
+            if matches.iter().all(|batch| batch.num_rows() == 0) {
+                warnings.push(format!(
+                    "the rule `{name}` matches no entry: check its `where`"
+                ));
+            }
+        }
+        Ok(warnings)
+    }
+
     /// Lists the records whose contents are due by the given time, earliest first, each with the
-    /// rule that applies.
+    /// rule that applies. Call [`Self::check`] first.
     pub(crate) async fn due(
         &self,
         tables: &Tables,
         by: Micros,
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let columns = "k.until, k.rule, r.decision, r.kind, r.time, h.approver AS held_by";
+        let columns = "k.until, k.rule, r.decision, r.kind, LEAST(r.occurred, r.time) AS occurred, r.time, \
+            CASE WHEN h.subject IS NOT NULL THEN COALESCE(h.approver, h.actor) END AS held_by";
         self.query(tables, columns, by, max_rows).await
     }
 
@@ -197,14 +219,14 @@ impl Rules {
              JOIN entries AS r ON r.seq = k.seq
              LEFT JOIN ({ERASED}) AS e ON e.content = r.content
              LEFT JOIN (
-               SELECT subject, action, approver, ROW_NUMBER() OVER (PARTITION BY subject ORDER BY seq DESC) AS place
+               SELECT subject, action, approver, actor, ROW_NUMBER() OVER (PARTITION BY subject ORDER BY seq DESC) AS place
                FROM holds
-             ) AS h ON h.subject = r.subject AND h.place = 1 AND h.action = 'set'
+             ) AS h ON h.subject = r.subject AND h.place = 1 AND (h.action IS DISTINCT FROM 'lift')
              WHERE k.place = 1 AND e.content IS NULL AND k.until <= CAST($by AS TIMESTAMPTZ)
              ORDER BY k.until, r.seq"
         );
         let by = vec![("by".to_owned(), by.to_string())];
-        tables.query(&sql, by, max_rows).await
+        tables.query_composed(&sql, by, max_rows).await
     }
 
     /// Erases the due contents on all nodes. If interrupted, the next run continues with the
@@ -344,6 +366,15 @@ impl Rule {
         );
         let days = self.days.or(preset.map(|preset| preset.days));
         let days = days.with_context(|| format!("the rule `{name}` needs `days`"))?;
+        if let Some(preset) = preset {
+            ensure!(
+                days >= preset.days,
+                "the rule `{name}` has `days = {days}`, less than the {} days of its preset ({}): \
+                 raise `days`, or replace `preset` with a `name`",
+                preset.days,
+                preset.source
+            );
+        }
         Ok((name, days))
     }
 
@@ -352,7 +383,7 @@ impl Rule {
         let (name, days) = self.days()?;
         let (condition, at_most) = (self.condition.as_deref().unwrap_or("TRUE"), self.at_most);
         Ok(format!(
-            "SELECT seq, time + INTERVAL '{days} days' AS until, '{name}' AS rule, {days} AS days, {at_most} AS at_most
+            "SELECT seq, LEAST(occurred, time) + INTERVAL '{days} days' AS until, '{name}' AS rule, {days} AS days, {at_most} AS at_most
              FROM entries
              WHERE op = 'record.add' AND content IS NOT NULL
                AND subject IN (SELECT subject FROM entries WHERE {condition}\n)"

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use candor_ledger::entry::Entry;
 use datafusion::arrow::array::{Array as _, AsArray as _, RecordBatch};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{
@@ -14,11 +15,13 @@ use datafusion::datasource::MemTable;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::prelude::{
-    ParquetReadOptions, SQLOptions, SessionConfig, SessionContext, col, lit,
+    DataFrame, ParquetReadOptions, SQLOptions, SessionConfig, SessionContext, col, lit,
 };
 use futures::TryStreamExt as _;
 use tokio::sync::Semaphore;
 
+mod field;
+pub(crate) mod guard;
 pub(crate) mod output;
 #[cfg(test)]
 mod reference;
@@ -111,13 +114,17 @@ impl Engine {
             entries = entries.filter(col("tenant").eq(lit(tenant)))?;
         }
         let all = entries.clone();
+        context.register_table("ledger", all.clone().into_view())?;
         if let Some(scope) = scope {
-            context.register_table("ledger", all.clone().into_view())?;
-            let sql = format!("SELECT * FROM ledger WHERE {}", scope.condition);
-            entries = context
+            // Evaluate the condition once, and not in each of a report's queries.
+            let sql = format!("SELECT seq FROM ledger WHERE {}", scope.condition);
+            let seqs = context
                 .sql(&sql)
                 .await?
                 .with_param_values(param_values(scope.params))?;
+            context.register_table("report_scope", seqs.cache().await?.into_view())?;
+            let sql = "SELECT * FROM ledger WHERE seq IN (SELECT seq FROM report_scope)";
+            entries = context.sql(sql).await?;
         }
         for (name, kind, _) in VIEWS {
             let from = if name == "lifecycle" { &all } else { &entries };
@@ -133,6 +140,7 @@ impl Engine {
         );
         context.register_table("copy", context.sql(&first).await?.into_view())?;
         context.register_table("entries", entries.into_view())?;
+        context.register_udf(field::function());
         // The output of these functions is not subject to the memory limit.
         for function in ["lpad", "repeat", "rpad"] {
             context.deregister_udf(function);
@@ -153,16 +161,20 @@ impl Tables {
         params: Vec<(String, String)>,
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let read_only = SQLOptions::new()
-            .with_allow_ddl(false)
-            .with_allow_dml(false)
-            .with_allow_statements(false);
+        guard::check_complexity(sql)?;
+        self.query_composed(sql, params, max_rows).await
+    }
+
+    /// Like [`Self::query`], for a long statement whose parts have passed it separately.
+    pub(crate) async fn query_composed(
+        &self,
+        sql: &str,
+        params: Vec<(String, String)>,
+        max_rows: Option<usize>,
+    ) -> anyhow::Result<Vec<RecordBatch>> {
         let execution = async {
             let _permit = self.permits.acquire().await?;
-            let mut plan = self.context.sql_with_options(sql, read_only).await?;
-            if !params.is_empty() {
-                plan = plan.with_param_values(param_values(params))?;
-            }
+            let mut plan = self.plan(sql, params).await?;
             let can_limit = !matches!(
                 plan.logical_plan(),
                 LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_)
@@ -189,6 +201,61 @@ impl Tables {
         };
         let result = tokio::time::timeout(self.limits.time, execution).await;
         result.with_context(|| format!("the query timed out after {:?}", self.limits.time))?
+    }
+
+    /// Streams the rows of one of the console's own queries as text, without a time limit.
+    pub(crate) async fn each_row<const N: usize>(
+        &self,
+        sql: &str,
+        params: Vec<(String, String)>,
+        mut visit: impl FnMut([Option<&str>; N]) -> anyhow::Result<()> + Send,
+    ) -> anyhow::Result<()> {
+        let _permit = self.permits.acquire().await?;
+        let mut result = self.plan(sql, params).await?.execute_stream().await?;
+        while let Some(batch) = result.try_next().await? {
+            let columns = batch.columns().iter();
+            let columns = columns.map(|column| cast(column, &DataType::Utf8View));
+            let columns = columns.collect::<Result<Vec<_>, _>>()?;
+            for row in 0..batch.num_rows() {
+                visit(std::array::from_fn(|at| {
+                    let column = columns.get(at)?.as_string_view();
+                    column.is_valid(row).then(|| column.value(row))
+                }))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Streams the entries of a query that selects `line`.
+    pub(crate) async fn each_entry(
+        &self,
+        sql: &str,
+        params: Vec<(String, String)>,
+        mut visit: impl FnMut(Entry) + Send,
+    ) -> anyhow::Result<()> {
+        let parse = |[line]: [Option<&str>; 1]| {
+            visit(Entry::parse(line.unwrap_or_default().as_bytes())?);
+            Ok(())
+        };
+        self.each_row(sql, params, parse).await
+    }
+
+    /// Adds a table that was computed outside SQL.
+    pub(crate) fn register(&self, name: &str, rows: RecordBatch) -> anyhow::Result<()> {
+        self.context.register_batch(name, rows)?;
+        Ok(())
+    }
+
+    async fn plan(&self, sql: &str, params: Vec<(String, String)>) -> anyhow::Result<DataFrame> {
+        let read_only = SQLOptions::new()
+            .with_allow_ddl(false)
+            .with_allow_dml(false)
+            .with_allow_statements(false);
+        let plan = self.context.sql_with_options(sql, read_only).await?;
+        if params.is_empty() {
+            return Ok(plan);
+        }
+        Ok(plan.with_param_values(param_values(params))?)
     }
 }
 

@@ -20,13 +20,15 @@ tenant, unless you pass `--all-tenants`.
 | --- | --- |
 | `entries` | One per ledger entry. |
 {views}
-| `ledger` | Only in the queries of a report: all entries of the tenant. There, `entries` and every view except `lifecycle` are restricted to the report's cases. |
+| `ledger` | All entries of the tenant. In the queries of a report, `entries` and every view except `lifecycle` are restricted to the report's cases, and `ledger` is not. |
+| `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). |
+| `explained` | Only in a report: the `seq` of each record for which an explanation was found. |
 | `copy` | One row that describes the replica. `first_entry` (`BIGINT`) is its first sequence number, which is 0 unless it was pruned. `sealed` (`TIMESTAMPTZ`) is the time of its checkpoint. |
 
 ## Columns
 
-All tables and views except `copy` have these columns, as do the Parquet files. A column is null \
-if the entry has no such value. Fields without a column are available in `line`.
+`entries`, `ledger` and the views have these columns, as do the Parquet files. A column is null \
+if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list.
 
 | Column | Type | Description |
 | --- | --- | --- |

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use candor_client::Client;
 use candor_ledger::time::Micros;
 
@@ -57,6 +57,19 @@ pub(crate) fn list() -> String {
     list.trim_end().to_owned()
 }
 
+/// Converts the parameter `since` or `until`. An empty one is unlimited.
+pub(crate) fn time_bound(name: &str, time: &str) -> anyhow::Result<String> {
+    let parsed = match (name, time) {
+        ("since", "") => Ok(Micros(0)),
+        ("since", time) => Micros::parse_typed(time),
+        (_, "") => Micros::parse_typed("2200-01-01"),
+        (_, time) => Micros::parse_typed_end(time),
+    };
+    let expected = "expected a date or time, such as 2026-05-14 or 2026-05-14T10:00:00Z";
+    let invalid = |_| anyhow!("invalid `{name}` `{time}`: {expected}");
+    Ok(parsed.map_err(invalid)?.to_string())
+}
+
 impl SavedQuery {
     pub(crate) fn title(&self) -> &'static str {
         self.header_lines().next().unwrap_or_default()
@@ -86,10 +99,7 @@ impl SavedQuery {
             let value = params.iter().find(|(params, _)| params == name);
             let value = value.map_or("", |(_, value)| value.trim());
             let value = match (name, value) {
-                ("since", "") => "1970-01-01T00:00:00Z".to_owned(),
-                ("until", "") => "2200-01-01T00:00:00Z".to_owned(),
-                ("since", time) => Micros::parse_typed(time)?.to_string(),
-                ("until", time) => Micros::parse_typed_end(time)?.to_string(),
+                ("since" | "until", time) => time_bound(name, time)?,
                 (_, "") if description.contains("(optional)") => String::new(),
                 (_, "") => bail!("missing parameter `{name}`: {description}"),
                 ("input" | "output", price) if price.parse::<f64>().is_err() => {

@@ -14,7 +14,9 @@ use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::queries::file;
 use super::session::{User, new_secret};
+use crate::governance::approvers;
 use crate::replica::as_of;
+use crate::reports::verdict::CaseVerdict;
 
 #[derive(Template)]
 #[template(path = "case.html")]
@@ -22,7 +24,9 @@ struct CasePage {
     id: String,
     name: String,
     story: String,
+    verdict: Option<CaseVerdict>,
     has_contents: bool,
+    token: String,
     /// A random ID that detects duplicate submissions of the form.
     form: String,
     as_of: String,
@@ -42,6 +46,8 @@ pub(super) struct ReviewForm {
     prediction: String,
     reason: String,
     form: String,
+    #[serde(default)]
+    token: String,
 }
 
 async fn story(client: &Client, params: &CaseParams) -> Result<Story, PageError> {
@@ -49,7 +55,11 @@ async fn story(client: &Client, params: &CaseParams) -> Result<Story, PageError>
     Ok(client.story(&subject, params.contents.is_some()).await?)
 }
 
-pub(super) async fn timeline(user: User, Query(params): Query<CaseParams>) -> PageResult {
+pub(super) async fn timeline(
+    State(console): Shared,
+    user: User,
+    Query(params): Query<CaseParams>,
+) -> PageResult {
     let story = story(&user.client, &params).await?;
     let checkpoint = story.trail.checkpoint.as_ref();
     let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));
@@ -57,6 +67,8 @@ pub(super) async fn timeline(user: User, Query(params): Query<CaseParams>) -> Pa
         name: escaped(&params.id).to_string(),
         id: params.id,
         story: story.article()?,
+        verdict: CaseVerdict::of(&story.judge(&approvers(&console.folder)?)),
+        token: user.form_token,
         has_contents: params.contents.is_some(),
         form: new_secret(),
         as_of: as_of.unwrap_or_default(),
@@ -94,6 +106,7 @@ pub(super) async fn review(
     user: User,
     Form(form): Form<ReviewForm>,
 ) -> Result<Response, PageError> {
+    user.check_form(&form.token)?;
     let id = askama::filters::urlencode_strict(&form.id)?;
     let story = Redirect::to(&format!("/case?id={id}")).into_response();
     if form.reason.trim().is_empty() && !["confirm", "use"].contains(&form.action.as_str()) {

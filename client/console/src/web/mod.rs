@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
-use axum::middleware::map_response;
+use axum::middleware::{from_fn, map_response};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use candor_client::Story;
@@ -20,14 +20,18 @@ use tokio::net::TcpListener;
 mod case;
 mod checks;
 mod error;
+mod findings;
+mod monitoring;
 mod oidc;
+mod origin;
 mod overview;
 mod queries;
 mod report;
 mod retention;
 mod session;
 
-use crate::bucket::Bucket;
+use crate::bucket::recent::Uploader;
+use crate::governance::Summaries;
 use crate::replica::{CheckResult, POLL_INTERVAL, Replica, now};
 use crate::sql::{Engine, Limits};
 use error::PageError;
@@ -69,6 +73,7 @@ struct Console {
     /// The OIDC provider, if single sign-on is enabled.
     provider: Option<Provider>,
     health: Mutex<Health>,
+    summaries: tokio::sync::Mutex<Summaries>,
     /// The IDs of the submitted review forms, so that a duplicate records nothing.
     submitted_forms: tokio::sync::Mutex<BTreeSet<String>>,
 }
@@ -91,7 +96,7 @@ pub(crate) struct ServerOptions {
     pub(crate) folder: PathBuf,
     /// The path of the cluster's `client.toml`.
     pub(crate) config: PathBuf,
-    pub(crate) bucket: Option<Bucket>,
+    pub(crate) bucket: Option<Uploader>,
     pub(crate) provider: Option<Provider>,
 }
 
@@ -123,6 +128,7 @@ pub(crate) async fn serve(
         sessions,
         provider,
         health: Mutex::default(),
+        summaries: tokio::sync::Mutex::default(),
         submitted_forms: tokio::sync::Mutex::default(),
     });
     let served = axum::serve(listener, app(&console));
@@ -130,8 +136,11 @@ pub(crate) async fn serve(
     tokio::spawn(async move { follow.follow().await });
     if let Some(bucket) = bucket {
         let upload = Arc::clone(&console);
-        tokio::spawn(async move { upload.upload(&bucket).await });
+        tokio::spawn(async move { upload.upload(bucket).await });
     }
+    // Judge the existing cases before the first page asks. That page reports any error.
+    let judge = Arc::clone(&console);
+    tokio::spawn(async move { drop(judge.judged(|_| ()).await) });
     tokio::spawn(async move { console.check().await });
     tokio::select! {
         served = served.into_future() => served.context("cannot serve"),
@@ -153,6 +162,12 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/case", get(case::timeline).post(case::review))
         .route("/case/evidence", get(case::evidence))
         .route("/case/page", get(case::page))
+        .route("/findings", get(findings::page))
+        .route(
+            "/fairness",
+            get(monitoring::fairness_form).post(monitoring::fairness),
+        )
+        .route("/drift", get(monitoring::drift))
         .route("/queries", get(queries::list))
         .route("/queries/{name}", get(queries::run_saved))
         .route("/dashboards/{name}", get(queries::dashboard))
@@ -168,6 +183,7 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/questions/{name}", get(queries::run_saved))
         .route("/sheets/{name}", get(queries::dashboard))
         .fallback(not_found)
+        .layer(from_fn(origin::refuse_foreign))
         .layer(map_response(add_security_headers))
         .with_state(Arc::clone(console))
 }
@@ -209,7 +225,7 @@ impl Console {
     }
 
     /// Uploads in a task of its own, so that a slow bucket does not delay replication.
-    async fn upload(&self, bucket: &Bucket) {
+    async fn upload(&self, mut bucket: Uploader) {
         loop {
             let upload_error = bucket.upload(&self.replica).await.err();
             if let Ok(mut health) = self.health.lock() {

@@ -25,6 +25,7 @@ use serde_json::Value;
 
 use super::Shared;
 use super::error::{PageError, render};
+use super::origin::secure_attribute_at;
 use super::session::{client, cookie, new_secret};
 
 /// The cookie that binds the provider's callback to the browser that started the sign-in.
@@ -63,6 +64,9 @@ struct Settings {
     /// The claim that identifies a user.
     #[serde(default = "email")]
     claim: String,
+    /// Whether to accept an email address if the provider omits `email_verified`.
+    #[serde(default)]
+    assume_email_verified: bool,
 }
 
 /// An identity provider.
@@ -148,7 +152,8 @@ pub(super) async fn start(State(console): Shared) -> Result<Response, PageError>
         );
     }
     // `Lax`, because the browser returns from another site.
-    let cookie = format!("{COOKIE}={state}; HttpOnly; SameSite=Lax; Path=/sign-in");
+    let secure = secure_attribute_at(&provider.settings.address);
+    let cookie = format!("{COOKIE}={state}; HttpOnly; SameSite=Lax; Path=/sign-in{secure}");
     Ok((
         [(header::SET_COOKIE, cookie)],
         Redirect::to(authorization_url.as_str()),
@@ -175,7 +180,10 @@ pub(super) async fn callback(
         pending.context("the sign-in expired or was not started in this browser: try again")?;
     let person = provider.person(params, &pending).await?;
     let token = provider.token(&person)?;
-    let session = console.sessions.open(client(&console, token.trim()).await?);
+    let secure = secure_attribute_at(&provider.settings.address);
+    let session = console
+        .sessions
+        .open(client(&console, token.trim()).await?, secure);
     // A redirect would still count as cross-site, so the browser would omit the session cookie.
     let cookies = session.headers().get(header::SET_COOKIE).cloned();
     let mut page = render(&SignedIn {})?.into_response();
@@ -283,9 +291,13 @@ impl Provider {
             string_claim(&claims, "nonce") == Some(&pending.nonce),
             "the ID token's nonce does not match this sign-in"
         );
+        check_authorized_party(&claims, id)?;
         let claim = &self.settings.claim;
+        let lacks_verification = claim == "email"
+            && claims.get("email_verified").is_none()
+            && !self.settings.assume_email_verified;
         // Many providers return further claims only from the userinfo endpoint.
-        if claims.get(claim).is_none()
+        if (claims.get(claim).is_none() || lacks_verification)
             && let (Some(url), Some(token)) = (discovery.userinfo_endpoint, tokens.access_token)
         {
             let userinfo: Value = fetch_json(self.http.get(url).bearer_auth(token)).await?;
@@ -300,10 +312,7 @@ impl Provider {
         if claim != "email" {
             return Ok(person.to_owned());
         }
-        ensure!(
-            claims.get("email_verified") == Some(&Value::Bool(true)),
-            "the identity provider has not verified your email address"
-        );
+        check_email_verified(&claims, self.settings.assume_email_verified)?;
         Ok(person.to_lowercase())
     }
 
@@ -343,6 +352,39 @@ impl Provider {
     }
 }
 
+/// A token that another client requested may also list this console as an audience.
+fn check_authorized_party(claims: &Value, client_id: &str) -> anyhow::Result<()> {
+    let audiences = claims
+        .get("aud")
+        .and_then(Value::as_array)
+        .map_or(1, Vec::len);
+    let is_ours = claims
+        .get("azp")
+        .map_or(audiences == 1, |party| party == client_id);
+    ensure!(
+        is_ours,
+        "the ID token was issued to another client than `{client_id}` (`azp`)"
+    );
+    Ok(())
+}
+
+fn check_email_verified(claims: &Value, is_assumed: bool) -> anyhow::Result<()> {
+    match claims.get("email_verified") {
+        // Some providers send the boolean as a string.
+        Some(stated) => ensure!(
+            *stated == true || stated == "true",
+            "the identity provider has not verified your email address"
+        ),
+        None => ensure!(
+            is_assumed,
+            "the identity provider does not state whether your email address is verified: if users \
+             cannot choose their address there, set `assume_email_verified = true`; otherwise set \
+             `claim` to an identifier that they cannot change"
+        ),
+    }
+    Ok(())
+}
+
 fn string_claim<'v>(claims: &'v Value, name: &str) -> Option<&'v str> {
     claims.get(name).and_then(Value::as_str)
 }
@@ -363,4 +405,39 @@ async fn fetch_json<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> an
             .collect::<String>()
     );
     Ok(serde_json::from_slice(&body)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_token_for_another_client_or_an_unverified_address_is_refused() {
+        for (claims, is_accepted) in [
+            (json!({"aud": "us"}), true),
+            (json!({"aud": ["us", "them"], "azp": "us"}), true),
+            (json!({"aud": ["us", "them"]}), false),
+            (json!({"aud": "us", "azp": "them"}), false),
+        ] {
+            assert_eq!(
+                check_authorized_party(&claims, "us").is_ok(),
+                is_accepted,
+                "{claims}"
+            );
+        }
+        for (claims, is_assumed, is_accepted) in [
+            (json!({"email_verified": "true"}), false, true),
+            (json!({"email_verified": false}), true, false),
+            (json!({}), false, false),
+            (json!({}), true, true),
+        ] {
+            assert_eq!(
+                check_email_verified(&claims, is_assumed).is_ok(),
+                is_accepted,
+                "{claims}"
+            );
+        }
+    }
 }

@@ -10,9 +10,13 @@ use super::{Console, Shared};
 use crate::replica::{CheckResult, format_time};
 use crate::reports::table::{Chart, Table};
 use crate::reports::verdict::{Verdict, governed};
+use crate::sql::number;
 
 /// The columns of the `completeness` query that are summed over all gateways.
 const COMPLETENESS_COLUMNS: [&str; 4] = ["recorded", "numbered", "missing", "without_outcome"];
+
+/// Counts the decisions and calls that have no sequence number, so that no gap could show a loss.
+const UNCOUNTED_SQL: &str = "SELECT COUNT(*) AS records FROM entries WHERE kind IN ('decision', 'inference') AND source_seq IS NULL";
 
 #[derive(Template)]
 #[template(path = "overview.html")]
@@ -25,28 +29,31 @@ struct Page {
 
 pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
     let mut unaltered = unaltered(&console);
-    let view = match console.view().await {
-        Ok(view) => view,
+    if let Err(error) = console.replica.snapshot() {
         // A corrupt segment yields no statistics, so show only the error.
-        Err(error) => {
-            unaltered.passed = Some(false);
-            "No.".clone_into(&mut unaltered.answer);
-            unaltered.add_reason(format!("{error:#}."), None);
-            let counts = Table::of("Statistics are unavailable until this is repaired", &[])?;
-            return render(&Page {
-                verdicts: vec![unaltered],
-                chart: None,
-                counts,
-                as_of: String::new(),
-            });
-        }
-    };
+        unaltered.passed = Some(false);
+        "No.".clone_into(&mut unaltered.answer);
+        unaltered.add_reason(format!("{error:#}."), None);
+        let counts = Table::of("Statistics are unavailable until this is repaired", &[])?;
+        return render(&Page {
+            verdicts: vec![unaltered],
+            chart: None,
+            counts,
+            as_of: String::new(),
+        });
+    }
+    let (view, _, governed) = console.judged(|all| governed(&all.tally)).await?;
+    let uncounted = view.tables.query(UNCOUNTED_SQL, Vec::new(), None).await?;
+    let uncounted = number(&uncounted, "records")?.unwrap_or(0);
     let counts = view.table("counts").await?;
     let page = Page {
         verdicts: vec![
             unaltered,
-            complete(&view.sums("completeness", &COMPLETENESS_COLUMNS).await?),
-            governed(&view.tables).await?,
+            complete(
+                &view.sums("completeness", &COMPLETENESS_COLUMNS).await?,
+                uncounted,
+            ),
+            governed,
         ],
         chart: Chart::of(&view.table("calls-by-hour").await?),
         counts,
@@ -107,8 +114,25 @@ fn unaltered(console: &Console) -> Verdict {
     verdict
 }
 
+/// Is "yes" only if every decision and call has a sequence number, and none is missing.
+fn complete(sums: &Table, uncounted: i64) -> Verdict {
+    let mut verdict = gateway_calls_complete(sums);
+    if uncounted > 0 {
+        if verdict.passed == Some(true) {
+            verdict.passed = None;
+            "Only for gateway calls.".clone_into(&mut verdict.answer);
+        }
+        let text = format!(
+            "Decisions and calls recorded in other ways: {uncounted}. They have no sequence \
+             numbers, so the ledger cannot show whether any are missing."
+        );
+        verdict.add_reason(text, None);
+    }
+    verdict
+}
+
 /// Checks that the sequence numbers of the gateways' calls have no gaps.
-fn complete(sums: &Table) -> Verdict {
+fn gateway_calls_complete(sums: &Table) -> Verdict {
     let number = |index: usize| {
         let cell = sums.rows.first().and_then(|row| row.get(index));
         cell.and_then(|cell| cell.text.parse::<f64>().ok())
@@ -125,7 +149,11 @@ fn complete(sums: &Table) -> Verdict {
         return verdict;
     }
     let passed = missing <= 0.0 && without_outcome <= 0.0;
-    let answer = if passed { "Yes." } else { "No." };
+    let answer = if passed {
+        "Yes, for gateway calls."
+    } else {
+        "No."
+    };
     let mut verdict = Verdict::new("Complete?", Some(passed), answer);
     // Round down, so that a missing call never shows as 100 %.
     let share = (10_000.0 * recorded / numbered).floor() / 100.0;

@@ -94,11 +94,18 @@ pub(super) async fn dashboard(
         parts.push((chart, table));
     }
     let as_of = view.snapshot.as_of();
-    let savings = ("/queries/savings", "Calculate savings at your own prices");
+    let related = match name.as_str() {
+        "cache" => Some(("/queries/savings", "Calculate savings at your own prices")),
+        "models" => Some((
+            "/findings",
+            "See expired approvals, failed evaluations and other findings",
+        )),
+        _ => None,
+    };
     render(&DashboardPage {
         title,
         parts,
-        related: (name == "cache").then_some(savings),
+        related,
         as_of,
     })
 }

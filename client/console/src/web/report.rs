@@ -1,48 +1,52 @@
 //! The report form and the report download.
 
+use anyhow::anyhow;
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Response;
-use serde::Deserialize;
 
 use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::queries::file;
 use super::session::User;
 use crate::reports::ReportArgs;
+use crate::reports::law::Law;
 
 #[derive(Template)]
 #[template(path = "reports.html")]
-struct Page {}
-
-#[derive(Deserialize)]
-pub(super) struct ReportForm {
-    #[serde(default)]
-    case: String,
-    #[serde(default)]
-    person: String,
-    #[serde(default)]
-    since: String,
-    #[serde(default)]
-    until: String,
-    contents: Option<String>,
+struct Page {
+    laws: Vec<(&'static str, String)>,
 }
 
 pub(super) async fn form_page(_: User) -> PageResult {
-    render(&Page {})
+    render(&Page {
+        laws: Law::built_in()?,
+    })
 }
 
 pub(super) async fn report(
     State(console): Shared,
     user: User,
-    Query(form): Query<ReportForm>,
+    Query(form): Query<Vec<(String, String)>>,
 ) -> Result<Response, PageError> {
-    let contents = form.contents.is_some();
-    let scope = [&form.case, &form.person, &form.since, &form.until];
-    let args = ReportArgs::new(scope.map(String::as_str), contents);
+    let (mut args, laws) = (ReportArgs::default(), Law::built_in()?);
+    for (name, value) in form {
+        let text = Some(value.trim().to_owned()).filter(|text| !text.is_empty());
+        match name.as_str() {
+            "case" => args.filter.case = text,
+            "person" => args.filter.person = text,
+            "since" => args.filter.since = text,
+            "until" => args.filter.until = text,
+            "contents" => args.contents = true,
+            // Any other name would be read as a file on the server.
+            "law" if laws.iter().any(|(law, _)| *law == value) => args.law.push(value.into()),
+            "law" => return Err(anyhow!("unknown law `{value}`").into()),
+            _ => {}
+        }
+    }
     let snapshot = console.replica.snapshot()?;
     let report = args
-        .report(&user.client, &console.engine, &snapshot)
+        .report(&user.client, &console.engine, &snapshot, &console.folder)
         .await?;
     Ok(file(
         report.into(),

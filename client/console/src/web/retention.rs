@@ -23,6 +23,8 @@ const LOOKAHEAD_MICROS: u64 = 90 * 86_400 * 1_000_000;
 struct Page {
     /// The path of the rules file, if there are no rules.
     rules_path: Option<String>,
+    warnings: Vec<String>,
+    token: String,
     due: Table,
     soon: Table,
     tables: Vec<Table>,
@@ -35,9 +37,11 @@ pub(super) struct HoldForm {
     action: String,
     approver: String,
     reason: String,
+    #[serde(default)]
+    token: String,
 }
 
-pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
+pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
     let rules = Rules::read(&console.folder)?;
     let view = console.view().await?;
     let due = async |title: &str, by| {
@@ -49,6 +53,8 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
         rules_path: rules
             .is_empty()
             .then(|| console.folder.join(FILE).display().to_string()),
+        warnings: rules.check(&view.tables).await?,
+        token: user.form_token,
         due: due("Due for erasure", now()).await?,
         soon: due("Due now or within 90 days", soon).await?,
         tables: vec![view.table("holds").await?, view.table("erased").await?],
@@ -58,6 +64,7 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
 
 /// Sets or lifts a legal hold.
 pub(super) async fn hold(user: User, Form(form): Form<HoldForm>) -> Result<Redirect, PageError> {
+    user.check_form(&form.token)?;
     let reason = Some(form.reason.trim()).filter(|reason| !reason.is_empty());
     let fields = serde_json::json!({
         "action": form.action, "approver": form.approver.trim(), "reason_code": reason,

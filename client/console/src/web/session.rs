@@ -12,9 +12,11 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::{Client, ClientBuilder, Config, Connection};
+use candor_ledger::digest::sha256_parts;
 use serde::Deserialize;
 
 use super::error::{PageError, PageResult, render};
+use super::origin::secure_attribute;
 use super::{Console, Shared};
 
 const COOKIE: &str = "candor-console";
@@ -33,6 +35,7 @@ pub(super) struct Sessions {
 #[derive(Clone)]
 struct Session {
     client: Client,
+    form_token: String,
     since: Instant,
     /// The time of the last access check.
     allowed: Instant,
@@ -41,6 +44,8 @@ struct Session {
 /// The signed-in user of a request.
 pub(super) struct User {
     pub(super) client: Client,
+    /// The session's secret for forms, which other pages cannot read.
+    pub(super) form_token: String,
 }
 
 #[derive(Template)]
@@ -63,11 +68,14 @@ pub(super) struct TokenForm {
 
 pub(super) async fn sign_in_page(
     State(console): Shared,
+    headers: HeaderMap,
     Query(params): Query<LinkParams>,
 ) -> Result<Response, PageError> {
     let is_valid = console.sessions.link.is_some() && params.code == console.sessions.link;
     if is_valid {
-        return Ok(console.sessions.open(console.replica.client.clone()));
+        return Ok(console
+            .sessions
+            .open(console.replica.client.clone(), secure_attribute(&headers)));
     }
     let error = params
         .code
@@ -82,10 +90,11 @@ pub(super) async fn sign_in_page(
 
 pub(super) async fn sign_in(
     State(console): Shared,
+    headers: HeaderMap,
     Form(params): Form<TokenForm>,
 ) -> Result<Response, PageError> {
     match client(&console, params.token.trim()).await {
-        Ok(client) => Ok(console.sessions.open(client)),
+        Ok(client) => Ok(console.sessions.open(client, secure_attribute(&headers))),
         Err(error) => {
             let page: PageResult = render(&Page {
                 error: Some(format!("{error:#}")),
@@ -139,19 +148,21 @@ impl Sessions {
         self.link.as_deref()
     }
 
-    pub(super) fn open(&self, client: Client) -> Response {
+    /// Starts a session. `secure` is the last attribute of its cookie.
+    pub(super) fn open(&self, client: Client, secure: &str) -> Response {
         let secret = new_secret();
         if let Ok(mut open) = self.open.lock() {
             open.retain(|_, session| session.since.elapsed() < SESSION_LIFETIME);
             let now = Instant::now();
             let session = Session {
                 client,
+                form_token: new_secret(),
                 since: now,
                 allowed: now,
             };
             open.insert(secret.clone(), session);
         }
-        let cookie = format!("{COOKIE}={secret}; HttpOnly; SameSite=Strict; Path=/");
+        let cookie = format!("{COOKIE}={secret}; HttpOnly; SameSite=Strict; Path=/{secure}");
         ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response()
     }
 
@@ -172,6 +183,18 @@ impl Sessions {
     }
 }
 
+impl User {
+    /// Checks that a form was issued to this session.
+    pub(super) fn check_form(&self, token: &str) -> Result<(), PageError> {
+        // Comparing digests takes no time that depends on the secret.
+        if sha256_parts(&[token.as_bytes()]) == sha256_parts(&[self.form_token.as_bytes()]) {
+            return Ok(());
+        }
+        let error = "This form is from another session. Reload the page and submit it again.";
+        Err(PageError::Status(StatusCode::FORBIDDEN, error.to_owned()))
+    }
+}
+
 impl FromRequestParts<Arc<Console>> for User {
     type Rejection = PageError;
 
@@ -182,7 +205,10 @@ impl FromRequestParts<Arc<Console>> for User {
         let secret = secret(&parts.headers).ok_or(PageError::SignIn)?;
         let sessions = &console.sessions;
         let Session {
-            client, allowed, ..
+            client,
+            form_token,
+            allowed,
+            ..
         } = sessions.session(&secret).ok_or(PageError::SignIn)?;
         if allowed.elapsed() > RECHECK_INTERVAL || !console.replica.has_entries_of(&client) {
             let is_allowed = match console.replica.is_readable_by(&client).await {
@@ -196,7 +222,7 @@ impl FromRequestParts<Arc<Console>> for User {
                 return Err(PageError::SignIn);
             }
         }
-        Ok(Self { client })
+        Ok(Self { client, form_token })
     }
 }
 

@@ -1,0 +1,58 @@
+//! Uploads the entries that do not fill a segment yet, as `v2/recent/FIRST-END.parquet`.
+//!
+//! Objects are never overwritten, so each upload holds only the entries after the previous one.
+
+use std::time::{Duration, Instant};
+
+use super::{Bucket, VERSION};
+use crate::replica::Replica;
+use crate::replica::store::encode;
+
+/// An idle ledger still grows, and a locked bucket keeps every object.
+const INTERVAL: Duration = Duration::from_mins(5);
+
+/// Uploads segments as they fill, and newer entries at intervals.
+pub(crate) struct Uploader {
+    bucket: Bucket,
+    last: Option<Instant>,
+}
+
+impl Uploader {
+    pub(crate) fn new(bucket: Bucket) -> Self {
+        Self { bucket, last: None }
+    }
+
+    pub(crate) async fn upload(&mut self, replica: &Replica) -> anyhow::Result<()> {
+        self.bucket.upload(replica).await?;
+        if self.last.is_none_or(|last| last.elapsed() >= INTERVAL) {
+            self.upload_recent(replica).await?;
+            self.last = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    async fn upload_recent(&self, replica: &Replica) -> anyhow::Result<()> {
+        let mut state = self.bucket.state.lock().await;
+        let Some(state) = state.as_mut() else {
+            return Ok(());
+        };
+        let (start, rows) = replica.tail()?;
+        let (prefix, end) = (
+            format!("{VERSION}/recent/"),
+            start.0 + u64::try_from(rows.num_rows())?,
+        );
+        let ends = state.names.iter().filter_map(|name| {
+            let range = name.strip_prefix(&prefix)?.strip_suffix(".parquet")?;
+            range.split_once('-')?.1.parse::<u64>().ok()
+        });
+        let first = ends.filter(|other| *other <= end).fold(start.0, u64::max);
+        if first == end {
+            return Ok(());
+        }
+        let rows = rows.slice((first - start.0).try_into()?, (end - first).try_into()?);
+        let name = format!("{prefix}{first:012}-{end:012}.parquet");
+        self.bucket
+            .put(&mut state.names, &name, encode(&rows)?)
+            .await
+    }
+}

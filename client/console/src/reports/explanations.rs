@@ -1,0 +1,50 @@
+//! Finds the decisions that have an explanation, for the table `explained`.
+
+use std::sync::Arc;
+
+use candor_client::Story;
+use candor_ledger::canonical;
+use candor_ledger::entry::{Body, Entry};
+use candor_ledger::ids::Seq;
+use candor_records::privacy::ERASABLE_FIELDS_ROLE;
+use candor_records::view::{Record, value_at};
+use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
+
+const EXPLANATION: &str = "explanation";
+
+/// Returns the records that refer to an explanation, or have one as a content that is not erased.
+pub(super) fn visible<'c>(case: &'c [&Entry]) -> impl Iterator<Item = Seq> + 'c {
+    let is_erased = |digest: [u8; 32]| {
+        let mut bodies = case.iter().map(|entry| &entry.body);
+        bodies.any(|body| matches!(body, Body::Erase(erase) if erase.digest == digest))
+    };
+    let records = case.iter().filter_map(|entry| Record::of(entry));
+    let explained = records.filter(move |record| {
+        let exists = |role| {
+            record
+                .body
+                .content
+                .get(role)
+                .is_some_and(|one| !is_erased(one.digest))
+        };
+        record.field(EXPLANATION).is_some()
+            || record.field("explanation_ref").is_some()
+            || (exists(EXPLANATION) && exists("key"))
+    });
+    explained.map(|record| record.entry.seq)
+}
+
+/// Returns the records whose erasable fields were read and include an explanation.
+pub(super) fn read(story: &Story) -> impl Iterator<Item = Seq> {
+    story.contents.iter().filter_map(|((seq, role), content)| {
+        (role == ERASABLE_FIELDS_ROLE).then_some(())?;
+        let fields = canonical::parse(&content.value).ok()?;
+        value_at(fields.as_object()?, EXPLANATION).map(|_| *seq)
+    })
+}
+
+pub(super) fn to_table(seqs: impl IntoIterator<Item = Seq>) -> anyhow::Result<RecordBatch> {
+    let seqs = seqs.into_iter().map(|seq| seq.0);
+    let seqs: ArrayRef = Arc::new(UInt64Array::from_iter_values(seqs));
+    Ok(RecordBatch::try_from_iter([("seq", seqs)])?)
+}

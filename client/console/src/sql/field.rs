@@ -1,0 +1,37 @@
+//! The SQL function `field(line, path)`, which returns any permanent field of a record as text.
+
+use std::sync::Arc;
+
+use candor_ledger::entry::Entry;
+use candor_records::view::{Record, value_text};
+use datafusion::arrow::array::{AsArray as _, StringArray};
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{Result, exec_err};
+use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
+
+pub(super) fn function() -> ScalarUDF {
+    let inputs = vec![DataType::Utf8View, DataType::Utf8View];
+    let evaluate = Arc::new(evaluate);
+    create_udf(
+        "field",
+        inputs,
+        DataType::Utf8,
+        Volatility::Immutable,
+        evaluate,
+    )
+}
+
+fn evaluate(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
+    let arrays = ColumnarValue::values_to_arrays(arguments)?;
+    let [lines, paths] = arrays.as_slice() else {
+        return exec_err!("expected `field(line, path)`");
+    };
+    let rows = lines.as_string_view().iter().zip(paths.as_string_view());
+    let values: StringArray = rows.map(|(line, path)| field(line?, path?)).collect();
+    Ok(ColumnarValue::Array(Arc::new(values)))
+}
+
+fn field(line: &str, path: &str) -> Option<String> {
+    let entry = Entry::parse(line.as_bytes()).ok()?;
+    Some(value_text(Record::of(&entry)?.field(path)?).into_owned())
+}

@@ -1,0 +1,63 @@
+//! Refuses requests with side effects that another page has made the browser send.
+//!
+//! `SameSite` cookies are not enough: another port or subdomain counts as the same site.
+
+use axum::extract::{Query, Request};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+
+use super::error::PageError;
+
+pub(super) async fn refuse_foreign(request: Request, next: Next) -> Response {
+    if has_effect(&request) && is_foreign(request.headers()) {
+        let error = "This request came from another page, and was refused. Open the console and \
+                     repeat it there.";
+        return PageError::Status(StatusCode::FORBIDDEN, error.to_owned()).into_response();
+    }
+    next.run(request).await
+}
+
+/// Reading contents is recorded in the ledger under the user's name.
+fn has_effect(request: &Request) -> bool {
+    let query = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
+    let reads_contents = query.is_ok_and(|query| query.iter().any(|(name, _)| name == "contents"));
+    reads_contents || !request.method().is_safe()
+}
+
+fn is_foreign(headers: &HeaderMap) -> bool {
+    match (text(headers, "sec-fetch-site"), text(headers, "origin")) {
+        (Some(site), _) => !matches!(site, "same-origin" | "none"),
+        // An older browser.
+        (None, Some(origin)) => {
+            let host = origin.split_once("://").map(|(_, host)| host);
+            host.is_none() || host != text(headers, "host")
+        }
+        (None, None) => false,
+    }
+}
+
+/// Returns `Secure` as a cookie attribute, unless the browser uses plain HTTP on loopback. Some
+/// clients would never send the cookie back there.
+pub(super) fn secure_attribute(headers: &HeaderMap) -> &'static str {
+    let host = text(headers, "host").map(|host| format!("http://{host}"));
+    let address = text(headers, "origin").or(host.as_deref());
+    let is_proxied = text(headers, "x-forwarded-proto").is_some_and(|scheme| scheme != "http");
+    if is_proxied {
+        return "; Secure";
+    }
+    secure_attribute_at(address.unwrap_or_default())
+}
+
+/// Like [`secure_attribute`], for a console with a known address.
+pub(super) fn secure_attribute_at(address: &str) -> &'static str {
+    let is_local = address.parse::<Uri>().is_ok_and(|address| {
+        address.scheme_str() == Some("http")
+            && matches!(address.host(), Some("127.0.0.1" | "localhost" | "[::1]"))
+    });
+    if is_local { "" } else { "; Secure" }
+}
+
+fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    Some(headers.get(name)?.to_str().unwrap_or_default())
+}

@@ -1,0 +1,367 @@
+"""Tests that the console's verdicts and figures are true, on records with known answers.
+
+It needs the same cluster and programs as `test_pages.py`, but no browser.
+"""
+
+from __future__ import annotations
+
+import html
+import json
+import math
+import os
+import re
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+import unittest
+import urllib.error
+import urllib.parse
+import urllib.request
+import uuid
+from pathlib import Path
+
+import duckdb
+from test_pages import CANDOR, CONSOLE, TIMEOUT_S, run, serve
+
+MANDATE = {
+    "category": "loan",
+    "requires": {"fields": ["policy"]},
+    "bounds": [
+        {"field": "prediction", "one_of": ["approved", "declined"]},
+        {"guardrail": "bias", "one_of": ["passed"]},
+    ],
+    "authorities": [{"name": "desk", "decide": ["service"], "review": ["anna@example.com"]}],
+}
+
+GOOD = {
+    "model": "credit",
+    "model_version": "1",
+    "category": "loan",
+    "policy": "p1",
+    "prediction": "approved",
+    "confidence": 0.9,
+    "guardrails": [{"name": "bias", "verdict": "passed"}],
+}
+
+PLANTED = {
+    "unapproved": ("approved", {"model_version": "unapproved"}),
+    "approved-late": ("approved", {"timestamp": "2013-03-01T12:00:00Z"}),
+    "failed-evaluation": ("approved", {"model_version": "failed"}),
+    "self-approved": ("authorised", {"model_version": "own"}),
+    "unlisted-approver": ("authorised", {"model_version": "unlisted"}),
+    "no-policy": ("reconstructable", {"policy": None}),
+    "out-of-bounds": ("within_bounds", {"prediction": "deported"}),
+    "violated-policy": ("within_bounds", {"policy": {"id": "p1", "outcome": "violated"}}),
+    "failed-guardrail": ("within_bounds", {"guardrails": [{"name": "bias", "verdict": "failed"}]}),
+    "unusual": ("usual", {"confidence": 0.01}),
+}
+"""Each case, with the question that it fails and how it differs from a good one."""
+
+
+def text(page: str) -> str:
+    """Returns the visible text of a page."""
+    return " ".join(html.unescape(re.sub(r"(?s)<style>.*?</style>|<[^>]*>", " ", page)).split())
+
+
+def output(*command: str, code: int = 0) -> str:
+    """Runs a command, checks its exit status, and returns its standard output."""
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == code, (command, done.returncode, done.stdout, done.stderr)
+    return done.stdout
+
+
+class Verdicts(unittest.TestCase):
+    """Tests that share a tenant of their own, and one console."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.folder = Path(tempfile.mkdtemp())
+        cls.addClassCleanup(shutil.rmtree, cls.folder)
+        cls.cluster = Path(os.environ["CANDOR_CONFIG"]).parent
+        cls.tenant = f"t-{uuid.uuid4().hex}"
+        cls.service, cls.risk, anna = map(cls.issue, ["service", "risk", "anna@example.com"])
+        cls.await_token(Path(anna[1]).read_text())
+
+        rows = (f"{'approved' if at < 70 else 'declined'},0.{at:02}\r\n" for at in range(100))
+        evaluation = cls.write("evaluation.csv", "\ufeffprediction,score\r\n" + "".join(rows))
+        derive = ["reference", evaluation, "--bins", "prediction", "--low", "confidence=score"]
+        reference = output(CANDOR, "mandate", *derive)
+        terms = [cls.write("mandate.json", json.dumps(MANDATE))]
+        terms += ["--reference", cls.write("reference.json", reference)]
+        run(CANDOR, "mandate", "approve", "credit/1", *terms, *cls.risk)
+        approval = {"model": "credit", "event": "deployment_approved", "mandate": MANDATE}
+        failed = [{"metric": "auc", "value": 0.5, "passed": False}]
+        cls.add([{**approval, "model_version": "failed", "evaluations": failed}], cls.risk)
+        cls.add([{**approval, "model_version": "unlisted", "approver": "board"}], anna)
+        cls.add([{**approval, "model_version": "own"}], cls.service)
+        call = {"kind": "inference", "model": "llm", "tokens": {"input": 1000, "output": 100}}
+        shared = {**GOOD, "decision": "shared"}
+        cls.add(
+            [
+                {**GOOD, "decision": "good"},
+                *({**GOOD, "decision": case, **change} for case, (_, change) in PLANTED.items()),
+                *({**call, "decision": "calls", "served_from": how} for how in ("fresh", "exact")),
+                {**shared, "person": "ada", "explanation": "Her income suffices."},
+                {**shared, "person": "bo", "prediction": "refused", "explanation": "His debts."},
+                {"decision": "shared", "kind": "outcome", "action": "bankruptcy-noted"},
+                {"decision": "shared", "kind": "outcome", "action": "paid", "person": "ada"},
+                {**GOOD, "decision": "approved-late", "timestamp": "2013-03-01T12:00:00Z", "n": 2},
+                {"decision": "approved-late", "kind": "outcome", "action": "repaid"},
+            ],
+            cls.service,
+        )
+        cls.replica = cls.folder / "replica"
+        cls.replica.mkdir()
+        (cls.replica / "approvers").write_text("\ufeff# Model risk\r\nrisk\r\nservice\r\n")
+        cls.console = [CONSOLE, "--folder", str(cls.replica), "--entries", "512", *cls.service]
+        served, cls.url, link = serve(cls.replica, *cls.service, entries=512)
+        cls.addClassCleanup(served.wait)
+        cls.addClassCleanup(served.send_signal, signal.SIGINT)
+        cls.browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+        cls.link = link
+        cls.get(link)
+
+    @classmethod
+    def write(cls, name: str, content: str) -> str:
+        """Writes a file, and returns its path."""
+        (cls.folder / name).write_text(content)
+        return str(cls.folder / name)
+
+    @classmethod
+    def issue(cls, actor: str) -> list[str]:
+        """Issues a token, and returns the options that use it."""
+        token = cls.folder / f"{actor}.token"
+        options = ["--tenant", cls.tenant, "--actor", actor, "--rights", "audit,read,write"]
+        tokens = str(cls.cluster / "tokens")
+        run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
+        config = (cls.cluster / "client.toml").read_text().replace('"acme"', f'"{cls.tenant}"')
+        config = re.sub("token_file.*", f'token_file = "{token}"', config)
+        config = re.sub("(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", config)
+        config = config.replace('"policy"', f'"{cls.cluster}/policy"')
+        return ["--config", cls.write(f"{actor}.toml", config)]
+
+    @classmethod
+    def await_token(cls, config: str) -> None:
+        """Waits until every node has loaded a configuration's token."""
+        until = time.monotonic() + TIMEOUT_S
+        for endpoint in re.findall(r'"http://[^"]*"', config):
+            single = re.sub("endpoints = .*", f"endpoints = [{endpoint}]", config)
+            find = ["record", "find", "--kind", "model", "--config", cls.write("one.toml", single)]
+            while (
+                done := subprocess.run([CANDOR, *find], capture_output=True, check=False)
+            ).returncode:
+                assert time.monotonic() < until, done.stderr
+                time.sleep(0.2)
+
+    @classmethod
+    def add(cls, records: list[dict], config: list[str]) -> None:
+        """Imports records."""
+        lines = "".join(json.dumps(record) + "\n" for record in records)
+        run(CANDOR, "record", "import", cls.write("records.jsonl", lines), *config)
+
+    @classmethod
+    def get(cls, path: str, form: dict | None = None, headers: dict | None = None) -> str:
+        """Fetches a page, or submits a form."""
+        data = urllib.parse.urlencode(form).encode() if form else None
+        with cls.browser.open(urllib.request.Request(cls.url + path, data, headers or {})) as page:
+            return page.read().decode()
+
+    def token(self) -> str:
+        """Returns the session's form token."""
+        return re.search(r'name="token" value="(\w+)"', self.get("/retention"))[1]
+
+    def await_text(self, path: str, expected: str) -> None:
+        """Waits until the served replica has caught up."""
+        until = time.monotonic() + TIMEOUT_S
+        while expected not in (page := text(self.get(path))):
+            self.assertLess(time.monotonic(), until, page)
+            time.sleep(0.2)
+
+    def rows(self, *arguments: str) -> list[dict]:
+        """Runs a command of the console, and returns its rows."""
+        lines = output(*self.console, *arguments, "--format", "json").splitlines()
+        return [json.loads(line) for line in lines]
+
+    def report(self, *arguments: str) -> str:
+        """Returns a report's text."""
+        run(*self.console, "report", *arguments, "--out", str(self.folder / "report.html"))
+        return text((self.folder / "report.html").read_text())
+
+    def test_timeline_console_and_auditor_name_the_same_violations(self) -> None:
+        approvers = ["--approver", "risk", "--approver", "service"]
+        export = str(self.folder / "export")
+        run(CANDOR, "export", "--out", export, *self.service)
+        audit = [str(Path(CANDOR).with_name("candor-audit")), "mandates", export, *approvers]
+        audit += ["--trust", str(self.cluster / "policy"), "--output", "json"]
+        audited = json.loads(output(*audit, code=4))["cases"]
+        audited = {case["decision"]: case["judgement"] for case in audited}
+        found = self.rows("findings", "--all")
+        for case, question in [("good", None), *((c, q) for c, (q, _) in PLANTED.items())]:
+            with self.subTest(case):
+                show = [CANDOR, "record", "show", case, *approvers, "--output", "json"]
+                judgement = json.loads(output(*show, *self.service))["judgement"]
+                self.assertEqual(judgement, audited[case])
+                keys = ("entry", "question", "answer", "reason")
+                self.assertCountEqual(
+                    [[row[key] for key in keys] for row in found if row["decision"] == case],
+                    [[one[key] for key in keys] for one in judgement["findings"]],
+                )
+                failed = {one["question"] for one in judgement["findings"] if one["answer"] == "no"}
+                self.assertEqual(failed, {question} - {None})
+                verdict = "Governed? Yes." if question in (None, "usual") else "Governed? No."
+                self.assertIn(verdict, text(self.get(f"/case?id={case}")))
+                if question:
+                    self.assertIn(f"id={case}", self.get(f"/findings?question={question}"))
+        self.assertIn("Governed? No.", text(self.get("/")))
+        self.assertIn("1 case. Governed? Yes.", self.report("--case", "good"))
+
+        # A tampered export is not judged.
+        entries = next(Path(export).glob("entries*"))
+        entries.write_text(entries.read_text().replace("deported", "approved"))
+        self.assertEqual(json.loads(output(*audit, code=1))["cases"], [])
+
+    def test_a_later_record_changes_the_verdict_on_a_case_that_was_already_judged(self) -> None:
+        self.add([{**GOOD, "decision": "reviewed"}], self.service)
+        self.await_text("/findings?answer=yes", "reviewed")
+        form = {"id": "reviewed", "reviewer": "anna", "action": "confirm", "form": "1"}
+        page = self.get("/case", {**form, "prediction": "", "reason": "", "token": self.token()})
+        self.assertRegex(text(page), "anna confirmed the decision recorded by service")
+        self.await_text("/findings", "`service` may not review")
+
+    def test_periods_and_retention_go_by_when_a_decision_occurred(self) -> None:
+        report = self.report("--since", "2013-01-01", "--until", "2013-12-31", "--law", "soc-2")
+        for expected in ("1 case. Governed? No.", "recorded late", "is not evidenced: 1."):
+            self.assertIn(expected, report)
+        # The outcome is from today, but the decision is not.
+        found = self.rows("findings", "--since", "2014-01-01")
+        self.assertNotIn("approved-late", {row["decision"] for row in found})
+        [drilled] = self.rows("query", "drill", "--param", "until=2014-01-01")
+        self.assertEqual((drilled["occurred"], drilled["late"]), ("2013-03-01T12:00:00Z", True))
+
+        rules = self.replica / "retention.toml"
+        self.addCleanup(rules.unlink)
+        rules.write_text("[[rule]]\npreset = 'fca'\ndays = 30\n")
+        self.assertIn("less than the 1827 days", run(*self.console, "retention", "due", code=1))
+        rules.write_text(
+            "[[rule]]\npreset = 'fca'\n[[rule]]\npreset = 'nhs'\nwhere = \"category = 'laon'\"\n"
+        )
+        # Nodes take any action but `lift` for a hold.
+        hold = ["--kind", "hold", "--schema", "own/1", "--field", "action=place"]
+        run(CANDOR, "record", "add", "approved-late", *hold, *self.service)
+        [due] = self.rows("retention", "due")
+        self.assertEqual((due["decision"], due["held_by"]), ("approved-late", "service"))
+        self.await_text("/queries/holds", "approved-late")
+        self.assertIn("the rule `nhs` matches no entry", text(self.get("/retention")))
+
+    def test_a_report_on_a_person_withholds_the_records_of_others(self) -> None:
+        evidence = self.folder / "evidence"
+        options = ["--contents", "--law", "gdpr", "--evidence", str(evidence)]
+        report = self.report("--person", "ada", *options)
+        self.assertLess(report.index("Her income suffices."), report.index("Summary"))
+        self.assertIn("one of explanation, policy and consequence was not found: 1.", report)
+        [file] = evidence.iterdir()
+        for withheld in ("His debts", "refused", "anna@", "bankruptcy", "SOC 2", "without gaps"):
+            self.assertNotIn(withheld, report + file.read_text())
+        run(CANDOR, "audit", "verify", str(file), "--trust", str(self.cluster / "policy"))
+        report = text(self.get("/report?person=ada&contents=1&law=eu-ai-act"))
+        self.assertIn("Decisions with the model's result and an explanation: 1.", report)
+
+    def test_rates_and_drift_match_the_counts(self) -> None:
+        # Group, prediction, truth and the number of such decisions.
+        cells = [("a", 1, 1, 100), ("a", 1, 0, 50), ("a", 0, 1, 25), ("a", 0, 0, 75)]
+        cells += [("b", 1, 1, 40), ("b", 1, 0, 10), ("b", 0, 1, 60), ("b", 0, 0, 140)]
+        cells += [("tiny", 1, 1, 3)]
+        cases = [cell[:3] for cell in cells for _ in range(cell[3])]
+        derived = ["--reference", str(self.folder / "reference.json"), *self.risk]
+        run(CANDOR, "mandate", "approve", "rates/1", self.write("open.json", "{}"), *derived)
+        rows = [
+            f"r{at},{'approved' if prediction else 'declined'},{truth},{group}\n"
+            for at, (group, prediction, truth) in enumerate(cases)
+        ]
+        file = self.write("rates.csv", "decision,prediction,repaid,ethnicity\n" + "".join(rows))
+        options = ["--set", "model=rates", "--set", "model_version=1", "--ignore", "ethnicity"]
+        options += ["--map", "outcome.truth=repaid"]
+        run(CANDOR, "record", "import", file, *options, *self.service)
+        options = ["--positive", "Approved", "--attribute", "ethnicity", "--groups", file]
+        found = self.rows("fairness", "--model", "rates", *options)
+        found = {row.get("group"): row for row in found if "month" not in row}
+        self.assertEqual(set(found), {None, "a", "b"})
+        keys = ("selection_rate", "accuracy", "false_positive_rate", "false_negative_rate")
+        self.assertEqual([found["a"][key] for key in keys], [0.6, 0.7, 0.4, 0.2])
+        self.assertEqual([found["b"][key] for key in keys], [0.2, 0.72, 10 / 150, 0.6])
+        keys = ("ratio", "four_fifths", "not_compared")
+        self.assertEqual([found[None][key] for key in keys], [0.2 / 0.6, "no", 3])
+        (self.replica / "groups").mkdir()
+        shutil.copy(file, self.replica / "groups")
+        self.await_text(
+            "/sql?sql=SELECT+COUNT(*)*1001+FROM+outcomes+WHERE+decision+LIKE+'r%25'", "503503"
+        )
+        form = {"positive": "approved", "attribute": "ethnicity", "token": self.token()}
+        page = text(self.get("/fairness", {**form, "groups": "rates.csv"}))
+        self.assertIn("rates 1 a 250 60.00% 250 70.00% 40.00% 20.00%", page)
+        with self.assertRaisesRegex(urllib.error.HTTPError, "422"):
+            self.get("/fairness", {**form, "groups": file})
+        [drift] = self.rows("drift", "--model", "rates")
+        psi = sum((p - q) * math.log(p / q) for p, q in [(203 / 503, 0.7), (300 / 503, 0.3)])
+        self.assertAlmostEqual(drift["psi"], psi)
+        self.assertEqual(drift["drifted"], "yes")
+
+    def test_protected_attributes_are_read_on_the_record_and_never_stored(self) -> None:
+        people = [{"model": "m", "prediction": at % 4, "religion": "Jedi"} for at in range(20)]
+        self.add([{**one, "decision": f"p{at}"} for at, one in enumerate(people)], self.service)
+        self.await_text("/sql?sql=SELECT+COUNT(*)*1001+FROM+decisions+WHERE+model='m'", "20020")
+        form = {"positive": "3", "attribute": "religion", "model": "m", "token": self.token()}
+        self.assertIn("m Jedi 20 25.00%", text(self.get("/fairness", form)))
+        reads = "SELECT COUNT(*) AS n FROM entries WHERE op = 'record.read' AND decision LIKE 'p%'"
+        until = time.monotonic() + TIMEOUT_S
+        while (count := self.rows("sql", reads)[0]["n"]) < 40 and time.monotonic() < until:
+            time.sleep(0.2)
+        self.assertEqual(count, 40)
+        # The files have every entry up to the newest once, and no attribute.
+        stored = f"""SELECT COUNT(*) - MAX(seq), COUNT(*) FILTER (line LIKE '%Jedi%'),
+            COUNT(*) FILTER (op = 'record.read' AND decision LIKE 'p%' AND tenant = '{self.tenant}')
+            FROM '{self.folder}/copy/segments/*.parquet'"""
+        copy = ["--folder", str(self.folder / "copy"), "--entries", "512"]
+        run(CONSOLE, *copy, *self.service, "follow", "--once")
+        self.assertEqual(duckdb.sql(stored).fetchall(), [(1, 0, 40)])
+
+    def test_saved_queries_count_hits_and_name_approvers_correctly(self) -> None:
+        self.assertIn("llm 2 1 2000 200", text(self.get("/dashboards/cache")))
+        savings = text(self.get("/queries/savings?input=1000&output=10000"))
+        self.assertIn("llm 2 1 50.0 2.0 2.0", savings)
+        models = text(self.get("/dashboards/models"))
+        self.assertIn("unlisted deployment_approved board anna@example.com", models)
+        sql = "SELECT field(line, 'guardrails.0.verdict') AS v FROM decisions WHERE decision = $id"
+        self.assertEqual(self.rows("sql", sql, "--param", "id=failed-guardrail"), [{"v": "failed"}])
+
+    def test_a_form_needs_its_token_and_the_consoles_own_origin(self) -> None:
+        form = {"id": "good", "action": "lift", "approver": "legal", "reason": ""}
+        signed = {**form, "token": self.token()}
+        for path, fields, headers in [
+            ("/retention", form, {}),
+            ("/retention", signed, {"Origin": "http://127.0.0.1:1"}),
+            ("/retention", signed, {"Sec-Fetch-Site": "same-site"}),
+            ("/case?id=good&contents=1", None, {"Sec-Fetch-Site": "same-site"}),
+        ]:
+            with self.subTest(headers), self.assertRaisesRegex(urllib.error.HTTPError, "403"):
+                self.get(path, fields, headers)
+        self.assertNotIn("legal hold", run(CANDOR, "record", "show", "good", *self.service))
+        self.get("/retention", signed, {"Origin": self.url})
+        cookies = urllib.request.HTTPCookieProcessor()
+        proxied = urllib.request.Request(self.url + self.link, None, {"X-Forwarded-Proto": "https"})
+        urllib.request.build_opener(cookies).open(proxied).close()
+        self.assertEqual([cookie.secure for cookie in cookies.cookiejar], [True])
+
+    def test_a_deeply_nested_query_is_answered_or_refused(self) -> None:
+        def answer(sql: str) -> str:
+            return text(self.get("/sql?" + urllib.parse.urlencode({"sql": sql})))
+
+        terms = " OR ".join(f"first_entry = {at}" for at in range(400))
+        self.assertIn("Result n 1 ", answer(f"SELECT COUNT(*) AS n FROM copy WHERE {terms}"))
+        self.assertIn("more than the limit", answer("SELECT 1" + " + 1" * 3_000))
+
+
+if __name__ == "__main__":
+    unittest.main()
