@@ -7,7 +7,7 @@ use candor_ledger::export::check::Bound;
 use candor_ledger::signature::Algorithm;
 use clap::{Subcommand, ValueEnum};
 
-use crate::index::args::IndexArgs;
+use crate::index_args::IndexArgs;
 
 pub(crate) mod misbehaviour;
 #[cfg(feature = "watch")]

@@ -15,8 +15,8 @@ use clap::{Args as _, FromArgMatches as _};
 use serde_json::{Value, json};
 
 use crate::args::{LedgerArgs, Output, VerifyArgs};
-use crate::index::recompute::Recomputation;
 use crate::read::{self, ReadError};
+use crate::recompute::Recomputation;
 use crate::records::{Checked, Records};
 use crate::report::{self, TextReport};
 use crate::trust::TrustSummary;

@@ -20,10 +20,10 @@ use crate::directory::{
     DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, tree_file,
 };
 use crate::entries::{Chunk, End, Entries, Next};
-use crate::index::recompute::Recomputation;
 use crate::outside;
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
+use crate::recompute::Recomputation;
 use crate::records::Records;
 use crate::report;
 use crate::trust::TrustSummary;

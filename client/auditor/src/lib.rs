@@ -13,7 +13,7 @@ mod entries;
 mod export;
 #[cfg(feature = "online")]
 mod grpc;
-mod index;
+mod index_args;
 mod ledger;
 mod mandates;
 mod misbehaviour;
@@ -22,6 +22,7 @@ mod parallel;
 mod policy;
 mod progress;
 mod read;
+mod recompute;
 mod records;
 mod report;
 #[cfg(feature = "online")]
