@@ -26,16 +26,14 @@ pub(super) fn bind(address: SocketAddr, settings: &Settings) -> anyhow::Result<I
         settings.certificate_file.clone(),
         settings.key_file.clone(),
     )?;
-    let tls = files
-        .map(|files| Tls::member(files, Vec::new()))
-        .transpose()?
-        .map(Arc::new);
-    if tls.is_none() && !address.ip().is_loopback() {
-        bail!(
-            "`index.listen` is `{address}`, and callers send their tokens there: set `ca_file`, \
-             `certificate_file` and `key_file` in `[index]`, or use a loopback address"
-        );
-    }
+    let tls = match (files, &settings.host) {
+        (Some(files), Some(host)) => Some(Arc::new(Tls::member(files, vec![host.clone()])?)),
+        (None, None) if address.ip().is_loopback() => None,
+        _ => bail!(
+            "`index.listen` is `{address}`, and callers send their tokens there: set all of `host`, \
+             `ca_file`, `certificate_file` and `key_file` in `[index]`, or none with a loopback address"
+        ),
+    };
     let listener = std::net::TcpListener::bind(address)
         .with_context(|| format!("cannot listen on `{address}` (`index.listen`)"))?;
     listener.set_nonblocking(true)?;

@@ -21,6 +21,8 @@ use follower::{Follower, Freshness};
 pub(crate) struct Settings {
     /// The address on which clients get proofs. Any but a loopback address requires TLS.
     listen: Option<SocketAddr>,
+    /// The host name or IP address by which clients reach the service over TLS.
+    host: Option<String>,
     /// The certificate of the CA that signed `certificate_file`.
     ca_file: Option<PathBuf>,
     /// The service's certificate.

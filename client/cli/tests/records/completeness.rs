@@ -60,6 +60,26 @@ async fn cluster() -> (Cluster, u16) {
     (cluster, port)
 }
 
+fn switch_to_tls(root: &Path, port: u16) {
+    run(root, "certs init localhost");
+    let edit = |name: &str, old: &str, new: &str| {
+        let text = fs::read_to_string(root.join(name)).unwrap();
+        fs::write(root.join(name), text.replace(old, new)).unwrap();
+    };
+    let ca = "ca_file = \"certs/ca.crt\"";
+    let own =
+        "certificate_file = \"certs/localhost/node.crt\"\nkey_file = \"certs/localhost/node.key\"";
+    edit(
+        "anchor.toml",
+        "[index]",
+        &format!("[index]\nhost = \"localhost\"\n{ca}\n{own}"),
+    );
+    for name in ["client.toml", "keyed.toml"] {
+        let secured = format!("https://localhost:{port}\"\n{ca}");
+        edit(name, &format!("http://127.0.0.1:{port}\""), &secured);
+    }
+}
+
 fn start_anchor(root: &Path, port: u16) -> KillOnDrop {
     let mut anchor = candor(root);
     let anchor = anchor.arg("anchor").stderr(log(root, "anchor.log")).spawn();
@@ -144,6 +164,7 @@ async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
     );
     verify(root, "--person bob", 4, &["other-name"]);
     other_names_are_found(root);
+    strangers_are_refused(&cluster, port).await;
 
     // The index is rebuilt from the ledger, and then also knows the keyed pseudonym.
     drop(anchor);
@@ -157,6 +178,7 @@ async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
         root,
         &format!("erase {person} --reason gdpr-17 --approver dpo --config keyed.toml"),
     );
+    switch_to_tls(root, port);
     let _anchor = start_anchor(root, port);
     let keyless = run_failing(root, &format!("record find {person} --evidence proof.json"));
     assert_contains(&keyless, &["tenant_key_file"]);
@@ -168,7 +190,6 @@ async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
     let keyed = format!("{person} --tenant-key tenant.key {replay}");
     verify(root, &keyed, 0, &["exactly 2 entries", "gdpr-17"]);
 
-    strangers_are_refused(&cluster, port).await;
     record_a_false_run(&cluster).await;
     verify(root, &keyed, 1, &["index-false"]);
     let ledger = replay.replace("--replay", "audit ledger --trust policy");
