@@ -1,20 +1,69 @@
-//! Splits a stream of server-sent events into complete events, without changing any byte.
+//! Splits a response stream into complete events, without changing any byte.
+
+use std::borrow::Cow;
 
 use bytes::{Bytes, BytesMut};
 
 /// The size above which an unfinished event is emitted in parts.
 const MAX_EVENT_BYTES: usize = 16 << 20;
 
-/// An incremental splitter for server-sent events.
+/// The way in which a stream separates its events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Framing {
+    /// Server-sent events, each ended by a blank line.
+    #[default]
+    Sse,
+    /// One JSON value on each line.
+    Lines,
+    /// The objects of one JSON array. The punctuation before an object belongs to its event.
+    Array,
+}
+
+/// An incremental splitter for a stream of events.
 #[derive(Debug, Default)]
 pub(crate) struct Events {
+    framing: Framing,
     rest: BytesMut,
     /// The length of the prefix of `rest` that is known to contain no event boundary.
     scanned: usize,
+    nesting: Nesting,
+}
+
+/// The position of a scan within JSON text.
+#[derive(Debug, Default)]
+struct Nesting {
+    open_objects: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Nesting {
+    /// Advances by one byte, and returns whether that byte closes an outermost object.
+    fn closes_object(&mut self, byte: u8) -> bool {
+        match byte {
+            _ if self.is_escaped => self.is_escaped = false,
+            b'"' => self.is_in_string = !self.is_in_string,
+            _ if self.is_in_string => self.is_escaped = byte == b'\\',
+            b'{' => self.open_objects += 1,
+            b'}' if self.open_objects > 0 => {
+                self.open_objects -= 1;
+                return self.open_objects == 0;
+            }
+            _ => {}
+        }
+        false
+    }
 }
 
 impl Events {
-    /// Appends a chunk and returns the events that it completes, each with its trailing blank line.
+    pub(crate) fn new(framing: Framing) -> Self {
+        Self {
+            framing,
+            ..Self::default()
+        }
+    }
+
+    /// Appends a chunk and returns the events that it completes, each with its separator.
     pub(crate) fn take(&mut self, chunk: &[u8]) -> Vec<Bytes> {
         self.rest.extend_from_slice(chunk);
         let mut complete = Vec::new();
@@ -36,6 +85,18 @@ impl Events {
 
     /// Finds the end of the first buffered event.
     fn end(&mut self) -> Option<usize> {
+        let mut unscanned = self.rest.get(self.scanned..)?.iter();
+        let last = match self.framing {
+            Framing::Sse => return self.end_of_blank_line(),
+            Framing::Lines => unscanned.position(|byte| *byte == b'\n'),
+            Framing::Array => unscanned.position(|byte| self.nesting.closes_object(*byte)),
+        };
+        let end = last.map(|last| self.scanned + last + 1);
+        self.scanned = self.rest.len();
+        end
+    }
+
+    fn end_of_blank_line(&mut self) -> Option<usize> {
         let mut from = self.scanned;
         while let Some(at) = self
             .rest
@@ -60,16 +121,24 @@ impl Events {
     }
 }
 
-/// Returns the first non-empty `data:` line of an event. No provider sends more than one.
-pub(crate) fn data(event: &[u8]) -> Option<&str> {
-    let mut lines = event.split(|byte| *byte == b'\n');
-    lines.find_map(|line| {
-        let data = std::str::from_utf8(line)
-            .ok()?
-            .strip_prefix("data:")?
-            .trim();
-        (!data.is_empty()).then_some(data)
+/// Returns the non-empty values of the field `name` in a server-sent event.
+pub(crate) fn field<'e>(event: &'e [u8], name: &str) -> impl Iterator<Item = &'e [u8]> {
+    let event = event.strip_prefix(b"\xef\xbb\xbf").unwrap_or(event);
+    event.split(|byte| *byte == b'\n').filter_map(move |line| {
+        let value = line.strip_prefix(name.as_bytes())?.strip_prefix(b":")?;
+        Some(value.trim_ascii()).filter(|value| !value.is_empty())
     })
+}
+
+/// Returns the data of a server-sent event, which may be spread over several lines.
+pub(crate) fn data(event: &[u8]) -> Option<Cow<'_, [u8]>> {
+    let mut lines = field(event, "data");
+    let mut data = Cow::Borrowed(lines.next()?);
+    for line in lines {
+        data.to_mut().push(b'\n');
+        data.to_mut().extend_from_slice(line);
+    }
+    Some(data)
 }
 
 /// Checks whether an event has an `id:` line. After one, clients misread a comment as an empty
@@ -103,18 +172,26 @@ mod tests {
             assert_eq!(split, expected, "{len} bytes at a time");
             assert_eq!(events.rest(), "data: cut");
         }
-        let parsed: Vec<_> = complete
-            .iter()
-            .map(|event| (data(event), has_id(event)))
-            .collect();
-        assert_eq!(
-            parsed,
-            [
-                (Some("a"), false),
-                (None, false),
-                (Some("b"), true),
-                (Some("[DONE]"), false)
-            ]
-        );
+        let ids: Vec<_> = complete.iter().map(|event| has_id(event)).collect();
+        assert_eq!(ids, [false, false, true, false]);
+        assert_eq!(data(b":\n\n"), None);
+        let joined = data(b"\xef\xbb\xbfdata: a\r\nid: 1\r\ndata:b\r\n\r\n");
+        assert_eq!(joined.as_deref(), Some(b"a\nb".as_slice()));
+    }
+
+    #[test]
+    fn lines_and_array_elements_are_split_the_same_way_for_any_chunk_size() {
+        let lines = ["{\"a\": 1}\n", "{}\r\n", "{\"cut"];
+        let array = [r#"[{"a": "}\"}\\", "b": [{}]}"#, "\n,\r\n{}", "\n]"];
+        for (framing, parts) in [(Framing::Lines, lines), (Framing::Array, array)] {
+            let stream = parts.concat();
+            for len in 1..=stream.len() {
+                let mut events = Events::new(framing);
+                let chunks = stream.as_bytes().chunks(len);
+                let mut split: Vec<Bytes> = chunks.flat_map(|chunk| events.take(chunk)).collect();
+                split.push(events.rest());
+                assert_eq!(split, parts, "{len} bytes at a time");
+            }
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Token prices and costs, held in integer millionths to avoid floating-point rounding.
+//! Token prices and costs, held as integers to avoid floating-point rounding.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,15 +20,33 @@ pub struct ModelPrice {
     pub output: Price,
 }
 
+/// A `[[prices]]` table of the configuration: a [`ModelPrice`] with the prices of cache writes.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PriceRule {
+    model: String,
+    input: Price,
+    cached_input: Option<Price>,
+    /// Defaults to `input`.
+    cache_write: Option<Price>,
+    /// Defaults to `cache_write`.
+    cache_write_1h: Option<Price>,
+    output: Price,
+}
+
 /// The token counts of one call, as reported by the provider.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TokenUsage {
+    /// All input tokens, including those read from or written to the provider's prompt cache.
     pub(crate) input: Option<u64>,
+    /// All output tokens, including those spent on reasoning.
     pub(crate) output: Option<u64>,
     /// Input tokens read from the provider's prompt cache.
     pub(crate) provider_cached: Option<u64>,
     /// Input tokens written to the provider's prompt cache.
     pub(crate) cache_written: Option<u64>,
+    /// The part of `cache_written` that the provider retains for an hour.
+    pub(crate) cache_written_1h: Option<u64>,
     /// Output tokens spent on hidden reasoning.
     pub(crate) reasoning: Option<u64>,
 }
@@ -43,7 +61,8 @@ pub struct Price {
 /// An amount of money, in the currency of the configured prices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Money {
-    micros: u128,
+    /// Millionths of millionths, in which the cost of any number of tokens is exact.
+    picos: u128,
 }
 
 /// Decimal places of a price.
@@ -54,12 +73,41 @@ impl Price {
     /// Returns the cost of `tokens` tokens, rounded down to a millionth.
     pub fn cost(self, tokens: u64) -> Money {
         Money {
-            micros: u128::from(self.micros) * u128::from(tokens) / MILLION,
+            picos: self.exact_cost(tokens).picos / MILLION * MILLION,
+        }
+    }
+
+    fn exact_cost(self, tokens: u64) -> Money {
+        Money {
+            picos: u128::from(self.micros) * u128::from(tokens),
         }
     }
 }
 
-impl ModelPrice {
+impl From<ModelPrice> for PriceRule {
+    fn from(price: ModelPrice) -> Self {
+        Self {
+            model: price.model,
+            input: price.input,
+            cached_input: price.cached_input,
+            cache_write: None,
+            cache_write_1h: None,
+            output: price.output,
+        }
+    }
+}
+
+impl PriceRule {
+    /// Returns the part of this rule that the public [`ModelPrice`] can hold.
+    pub(crate) fn released(&self) -> ModelPrice {
+        ModelPrice {
+            model: self.model.clone(),
+            input: self.input,
+            cached_input: self.cached_input,
+            output: self.output,
+        }
+    }
+
     /// Finds the first price that matches a name, trying the names in order.
     pub(crate) fn find<'p>(prices: &'p [Self], names: [Option<&str>; 2]) -> Option<&'p Self> {
         let matches = |price: &&Self, name: &str| match price.model.strip_suffix('*') {
@@ -70,16 +118,23 @@ impl ModelPrice {
         names.find_map(|name| prices.iter().find(|price| matches(price, name)))
     }
 
+    /// Returns the exact cost of a call. Each token is charged once, even if the provider's counts
+    /// contradict each other.
     pub(crate) fn cost(&self, tokens: &TokenUsage) -> Money {
         let input = tokens.input.unwrap_or(0);
-        let cached = tokens.provider_cached.unwrap_or(0).min(input);
-        let output = self.output.cost(tokens.output.unwrap_or(0));
-        let cached_price = self.cached_input.unwrap_or(self.input);
-        let input = self
-            .input
-            .cost(input - cached)
-            .plus(cached_price.cost(cached));
-        input.plus(output)
+        let read = tokens.provider_cached.unwrap_or(0).min(input);
+        let written = tokens.cache_written.unwrap_or(0).min(input - read);
+        let written_1h = tokens.cache_written_1h.unwrap_or(0).min(written);
+        let write_price = self.cache_write.unwrap_or(self.input);
+        let items = [
+            (self.input, input - read - written),
+            (self.cached_input.unwrap_or(self.input), read),
+            (write_price, written - written_1h),
+            (self.cache_write_1h.unwrap_or(write_price), written_1h),
+            (self.output, tokens.output.unwrap_or(0)),
+        ];
+        let costs = items.map(|(price, count)| price.exact_cost(count));
+        costs.into_iter().fold(Money { picos: 0 }, Money::plus)
     }
 }
 
@@ -88,7 +143,7 @@ impl Money {
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
-            micros: self.micros.saturating_add(other.micros),
+            picos: self.picos.saturating_add(other.picos),
         }
     }
 }
@@ -135,20 +190,14 @@ impl<'de> Deserialize<'de> for Price {
 
 impl fmt::Display for Price {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Money {
-            micros: self.micros.into(),
-        }
-        .fmt(f)
+        self.exact_cost(1_000_000).fmt(f)
     }
 }
 
 impl fmt::Display for Money {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = format!(
-            "{}.{:0>PLACES$}",
-            self.micros / MILLION,
-            self.micros % MILLION
-        );
+        const UNIT: u128 = MILLION * MILLION;
+        let text = format!("{}.{:012}", self.picos / UNIT, self.picos % UNIT);
         let min_len = text.find('.').map_or(text.len(), |point| point + 3);
         let len = text.trim_end_matches('0').len().max(min_len);
         f.write_str(text.get(..len).unwrap_or(&text))
@@ -168,8 +217,8 @@ mod tests {
             cached_input: Some("0.5".parse().unwrap()),
             output: "4".parse().unwrap(),
         };
-        let prices = [price("gpt-5-mini", "1"), price("gpt-5*", "2")];
-        let find = |names| ModelPrice::find(&prices, names).map(|price| price.input.to_string());
+        let prices = [price("gpt-5-mini", "1"), price("gpt-5*", "2")].map(PriceRule::from);
+        let find = |names| PriceRule::find(&prices, names).map(|price| price.input.to_string());
         assert_eq!(find([Some("gpt-5-mini"), None]).as_deref(), Some("1.00"));
         assert_eq!(find([Some("gpt-5.2"), None]).as_deref(), Some("2.00"));
         assert_eq!(
@@ -185,6 +234,30 @@ mod tests {
         };
         // 0.6 for uncached input, 0.2 for cached input, 2 for output.
         assert_eq!(prices[0].cost(&tokens).to_string(), "2.80");
+    }
+
+    #[test]
+    fn cache_writes_have_their_own_prices_and_small_costs_are_exact() {
+        let rule =
+            |keys: &str| toml::from_str::<PriceRule>(&format!("model = 'm'\n{keys}")).unwrap();
+        let tokens = TokenUsage {
+            input: Some(1_111),
+            provider_cached: Some(1_000),
+            cache_written: Some(110),
+            cache_written_1h: Some(10),
+            ..TokenUsage::default()
+        };
+        let base = "input = 3\noutput = 15\ncached_input = 0.3";
+        let cost = |keys: &str| rule(&format!("{base}\n{keys}")).cost(&tokens).to_string();
+        assert_eq!(cost(""), "0.000633");
+        assert_eq!(cost("cache_write = 3.75"), "0.0007155");
+        assert_eq!(cost("cache_write = 3.75\ncache_write_1h = 6"), "0.000738");
+        let small = TokenUsage {
+            input: Some(8),
+            ..TokenUsage::default()
+        };
+        let embedding = rule("input = 0.02\noutput = 0");
+        assert_eq!(embedding.cost(&small).to_string(), "0.00000016");
     }
 
     #[test]

@@ -1,6 +1,31 @@
-//! Parsers for the `OpenAI` and Anthropic APIs.
+//! Parsers for the providers' APIs.
 //!
-//! They read a copy of each request and response. The proxy forwards the original bytes.
+//! They read a copy of each request and response; the proxy forwards the original bytes. Every
+//! name and count that they return fits the record schemas, whatever the provider sent.
+//!
+//! To add a provider, implement `provider::Provider` in a new module and list it in `api`.
 
-pub(crate) mod request;
-pub(crate) mod response;
+mod anthropic;
+mod api;
+mod azure;
+mod endpoint;
+mod fields;
+mod gemini;
+mod multipart;
+mod ollama;
+mod openai;
+mod provider;
+mod repeatable;
+mod request;
+mod response;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod tools;
+
+pub(crate) use api::{Api, CREDENTIAL_HEADERS, CREDENTIAL_PARAMETERS};
+pub(crate) use fields::record_name;
+pub(crate) use request::ParsedRequest;
+pub(crate) use response::{CONTENT_FILTER, Ending, ParsedResponse};
+pub(crate) use stream::{Frame, StreamParser};
+pub(crate) use tools::{Reference, ToolCall, ToolResult};

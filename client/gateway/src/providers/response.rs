@@ -1,445 +1,369 @@
-//! Parses a provider's response to find its finish reasons, token counts and tool calls.
+//! The fields of a response, which the providers' modules fill in.
 
-use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 
-use crate::events::{Events, data};
+use serde_json::Value;
+
+use super::fields::{Fields as _, record_name};
+use super::tools::{DerivedIds, MAX_TOOL_CALLS, ToolCall, ToolResult};
 use crate::price::TokenUsage;
-use crate::providers::request::Api;
 
-/// Finish reasons that mean the response is complete.
-const COMPLETE_REASONS: [&str; 6] = [
-    "completed",
-    "end_turn",
-    "stop",
-    "stop_sequence",
-    "tool_calls",
-    "tool_use",
-];
+/// The error type of a response that the provider blocked or the model refused.
+pub(crate) const CONTENT_FILTER: &str = "content_filter";
 
-/// Event types that end a stream of the Responses API.
-const TERMINAL_EVENTS: [&str; 3] = [
-    "response.completed",
-    "response.failed",
-    "response.incomplete",
-];
+/// The maximum number of choices in a response, which is also `OpenAI`'s limit for `n`.
+const MAX_CHOICES: usize = 128;
+
+/// The limit for a response's text, and separately for the arguments of its tool calls.
+const MAX_TEXT_BYTES: usize = 8 << 20;
 
 /// The fields parsed from a provider's response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ParsedResponse {
     pub(crate) id: Option<String>,
     pub(crate) model: Option<String>,
+    pub(crate) system_fingerprint: Option<String>,
     pub(crate) finish_reasons: Vec<String>,
     pub(crate) tokens: TokenUsage,
     pub(crate) tool_calls: Vec<ToolCall>,
-    /// True if a stream reached its terminal event.
-    pub(crate) has_ended: bool,
-    /// True if the response reached its end and has a finish reason.
-    is_complete: bool,
-    /// True if the response contains any output.
-    pub(crate) has_output: bool,
-    /// The number of choices in a stream, and how many of them have a finish reason.
-    choices: u64,
-    finished_choices: u64,
+    /// True if everything that a finished response must have was seen.
+    pub(super) is_complete: bool,
+    pub(super) progress: Progress,
+    pub(super) output: Output,
+    /// The type of the first error.
+    error: Option<String>,
+    /// True if a part was cut off or exceeded a limit, so that the other fields may lack something.
+    has_gap: bool,
+    choices: BTreeMap<u64, Choice>,
+    text: String,
+    text_bytes: usize,
+    argument_bytes: usize,
 }
 
-/// A tool call that the model requested.
+/// The way in which a response ended, according to its body.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// The model finished, or reached a token limit.
+    Complete,
+    /// The provider reported an error or a refusal. Holds the error's type, never its message.
+    Failed(String),
+    /// Nothing shows that the model finished.
+    Incomplete,
+}
+
+/// The state of a stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Progress {
+    #[default]
+    NotStreamed,
+    Streaming,
+    /// The terminal event or an error was seen.
+    Ended,
+}
+
+/// The output of a response, ordered so that the greater of two values describes their union.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Output {
+    #[default]
+    Empty,
+    /// Only types that are known to be safe to replay.
+    Harmless,
+    Unknown,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ToolCall {
-    pub(crate) id: String,
-    pub(crate) name: String,
-    /// The arguments, as the JSON text that the model wrote.
-    pub(crate) arguments: String,
-    /// The choice index and tool index, by which stream deltas refer to this call.
-    position: (u64, u64),
+struct Choice {
+    finish_reason: Option<String>,
+    text: String,
+}
+
+/// The meaning of a finish reason.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Finish {
+    Natural,
+    /// The response is valid, but not the model's whole output.
+    Limit,
+    Refusal,
+    Error,
+    Unknown,
+}
+
+impl Finish {
+    /// Classifies the reasons of all providers together, because proxies pass them on untranslated.
+    fn of(reason: &str) -> Self {
+        match reason.to_ascii_lowercase().as_str() {
+            "completed" | "end_turn" | "eos" | "eos_token" | "function_call" | "stop"
+            | "stop_sequence" | "tool_calls" | "tool_use" => Self::Natural,
+            "compaction"
+            | "length"
+            | "load"
+            | "max_tokens"
+            | "model_context_window_exceeded"
+            | "model_length"
+            | "pause_turn"
+            | "unload" => Self::Limit,
+            "blocklist"
+            | "content_filter"
+            | "image_prohibited_content"
+            | "image_recitation"
+            | "image_safety"
+            | "language"
+            | "model_armor"
+            | "prohibited_content"
+            | "recitation"
+            | "refusal"
+            | "safety"
+            | "spii" => Self::Refusal,
+            "error"
+            | "failed"
+            | "malformed_function_call"
+            | "malformed_response"
+            | "missing_thought_signature"
+            | "no_image"
+            | "schema_enforcement_failed"
+            | "too_many_tool_calls"
+            | "unexpected_tool_call" => Self::Error,
+            _ => Self::Unknown,
+        }
+    }
 }
 
 impl ParsedResponse {
-    /// Parses a buffered response, which is either JSON or an event stream.
-    pub(crate) fn parse(api: Api, media_type: &str, body: &[u8]) -> Self {
-        if !media_type.starts_with("text/event-stream") {
-            return Self::parse_json(api, body);
-        }
-        let mut parsed = Self::default();
-        for event in Events::default().take(body) {
-            parsed.merge_event(api, &event);
-        }
-        parsed
-    }
-
     /// Returns the IDs by which later requests can refer to this response.
     pub(crate) fn ids(&self) -> impl Iterator<Item = &String> {
         self.tool_calls.iter().map(|tool| &tool.id).chain(&self.id)
     }
 
-    /// Parses a JSON body. Invalid JSON gives an empty result.
-    fn parse_json(api: Api, body: &[u8]) -> Self {
-        let Ok(body) = serde_json::from_slice::<Value>(body) else {
-            return Self::default();
-        };
-        let mut parsed = Self::default();
-        parsed.merge(api, &body);
-        parsed.is_complete = match api {
-            Api::Embeddings | Api::Other => true,
-            _ => !parsed.finish_reasons.is_empty(),
-        };
-        parsed
+    /// Returns the output text of a stream, unless it is empty or over the limit. Blank lines
+    /// separate several choices.
+    pub(crate) fn text(&self) -> Option<&str> {
+        Some(self.text.as_str()).filter(|text| !text.is_empty())
     }
 
-    /// Merges the next event of a stream.
-    pub(crate) fn merge_event(&mut self, api: Api, event: &[u8]) {
-        let Some(data) = data(event) else {
-            return;
-        };
-        if data == "[DONE]" {
-            self.has_ended = true;
-            self.is_complete = self.has_finish_reasons();
-            return;
-        }
-        let Ok(event) = serde_json::from_str::<Value>(data) else {
-            return;
-        };
-        match api {
-            Api::Responses => {
-                let Some(response) = event.get("response") else {
-                    return;
-                };
-                self.finish_reasons.clear();
-                self.tool_calls.clear();
-                self.merge(api, response);
-                let kind = event.get("type").and_then(Value::as_str);
-                self.has_ended = kind.is_some_and(|kind| TERMINAL_EVENTS.contains(&kind));
-                self.is_complete = kind == Some("response.completed");
+    pub(crate) fn ending(&self) -> Ending {
+        let is_known = |reason: &String| Finish::of(reason) != Finish::Unknown;
+        match &self.error {
+            Some(error) => Ending::Failed(error.clone()),
+            None if self.is_complete
+                && !self.has_gap
+                && self.finish_reasons.iter().all(is_known) =>
+            {
+                Ending::Complete
             }
-            Api::Messages => self.merge_anthropic_event(&event),
-            _ => {
-                self.merge(api, &event);
-                for part in list(&event, "choices") {
-                    self.choices = self.choices.max(number(part, "index") + 1);
-                    self.finished_choices +=
-                        u64::from(part.get("finish_reason").is_some_and(Value::is_string));
-                }
-            }
+            None => Ending::Incomplete,
         }
-    }
-
-    /// Checks whether every choice of a stream has a finish reason. Some servers omit the terminal
-    /// event, and clients treat such a stream as complete.
-    pub(crate) fn has_finish_reasons(&self) -> bool {
-        self.choices > 0 && self.finished_choices >= self.choices
     }
 
     /// Checks that the response may be cached, or returns the reason why not.
     pub(crate) fn check_cacheable(&self) -> Result<(), &'static str> {
-        let is_complete = |reason: &String| COMPLETE_REASONS.contains(&reason.as_str());
-        if !self.is_complete || !self.finish_reasons.iter().all(is_complete) {
-            return Err("incomplete");
-        }
-        if !self.tool_calls.is_empty() {
-            return Err("has tool calls");
-        }
-        self.has_output.then_some(()).ok_or("empty")
-    }
-
-    fn merge(&mut self, api: Api, body: &Value) {
-        let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
-        self.id = self.id.take().or_else(|| text("id"));
-        self.model = self.model.take().or_else(|| text("model"));
-        self.merge_usage(body.get("usage"));
-        match api {
-            Api::Responses => {
-                self.finish_reasons.extend(text("status"));
-                for item in list(body, "output") {
-                    self.has_output = true;
-                    self.merge_tool_call(item, "function_call", "call_id", 0);
-                }
-            }
-            Api::Messages => {
-                self.finish_reasons.extend(text("stop_reason"));
-                for part in list(body, "content") {
-                    self.has_output = true;
-                    self.merge_tool_call(part, "tool_use", "id", 0);
-                }
-            }
-            Api::Embeddings => self.has_output |= list(body, "data").next().is_some(),
-            _ => {
-                for choice in list(body, "choices") {
-                    self.merge_choice(choice);
-                }
-            }
+        let is_natural = |reason: &String| Finish::of(reason) == Finish::Natural;
+        let is_finished = self.ending() == Ending::Complete
+            && self.progress != Progress::Streaming
+            && self.finish_reasons.iter().all(is_natural);
+        match self.output {
+            _ if !is_finished => Err("incomplete"),
+            _ if !self.tool_calls.is_empty() => Err("has tool calls"),
+            Output::Empty => Err("empty"),
+            Output::Harmless => Ok(()),
+            Output::Unknown => Err("has unknown output"),
         }
     }
 
-    fn merge_choice(&mut self, choice: &Value) {
-        let reason = choice.get("finish_reason").and_then(Value::as_str);
-        self.finish_reasons.extend(reason.map(str::to_owned));
-        let message = choice.get("message").or_else(|| choice.get("delta"));
-        let has_text = |name: &str| {
-            let text = message.and_then(|message| message.get(name)?.as_str());
-            text.is_some_and(|text| !text.is_empty())
+    /// Keeps the first ID that is not empty, and the latest such model. Azure's first chunk has
+    /// neither, and a provider that falls back on another model reports that later.
+    pub(super) fn identify(&mut self, id: Option<&str>, model: Option<&str>) {
+        if self.id.is_none() {
+            self.id = id.and_then(record_name);
+        }
+        if model.is_some() && model != self.model.as_deref() {
+            self.model = model.and_then(record_name);
+        }
+    }
+
+    /// Merges token counts. Streams report running totals, so a later count replaces an earlier one.
+    pub(super) fn count_tokens(&mut self, new: TokenUsage) {
+        let old = self.tokens;
+        self.tokens = TokenUsage {
+            input: new.input.or(old.input),
+            output: new.output.or(old.output),
+            provider_cached: new.provider_cached.or(old.provider_cached),
+            cache_written: new.cache_written.or(old.cache_written),
+            cache_written_1h: new.cache_written_1h.or(old.cache_written_1h),
+            reasoning: new.reasoning.or(old.reasoning),
         };
-        let text = choice.get("text").and_then(Value::as_str);
-        self.has_output |= has_text("content") || text.is_some_and(|text| !text.is_empty());
-        for tool in message
-            .into_iter()
-            .flat_map(|message| list(message, "tool_calls"))
-        {
-            let position = (number(choice, "index"), number(tool, "index"));
-            let text = |name: &str| tool.get(name).and_then(Value::as_str);
-            let function = |name: &str| {
-                let text = tool
-                    .get("function")
-                    .and_then(|function| function.get(name)?.as_str());
-                text.unwrap_or_default()
-            };
-            match text("id") {
-                Some(id) => self.tool_calls.push(ToolCall {
-                    id: id.to_owned(),
-                    name: function("name").to_owned(),
-                    arguments: function("arguments").to_owned(),
-                    position,
-                }),
-                None => self.add_arguments(position, function("arguments")),
-            }
+    }
+
+    pub(super) fn add_output(&mut self, output: Output) {
+        self.output = self.output.max(output);
+    }
+
+    /// Prevents caching unless `is_known`.
+    pub(super) fn expect_known(&mut self, is_known: bool) {
+        if !is_known {
+            self.add_output(Output::Unknown);
         }
     }
 
-    fn merge_anthropic_event(&mut self, event: &Value) {
-        let position = number(event, "index");
-        match event.get("type").and_then(Value::as_str) {
-            Some("message_start") => {
-                if let Some(message) = event.get("message") {
-                    self.merge(Api::Messages, message);
-                }
-            }
-            Some("content_block_start") => {
-                self.has_output = true;
-                if let Some(block) = event.get("content_block") {
-                    self.merge_tool_call(block, "tool_use", "id", position);
-                }
-            }
-            Some("content_block_delta") => {
-                let part = event
-                    .get("delta")
-                    .and_then(|delta| delta.get("partial_json")?.as_str());
-                self.add_arguments((0, position), part.unwrap_or_default());
-            }
-            Some("message_delta") => {
-                self.merge_usage(event.get("usage"));
-                let reason = event
-                    .get("delta")
-                    .and_then(|delta| delta.get("stop_reason")?.as_str());
-                self.finish_reasons.extend(reason.map(str::to_owned));
-            }
-            Some("message_stop") => {
-                self.has_ended = true;
-                self.is_complete = !self.finish_reasons.is_empty();
-            }
+    /// Adds output text. It is retained only for a stream, whose raw events are hard to read.
+    pub(super) fn add_text(&mut self, choice: u64, text: Option<&str>) {
+        let Some(text) = text else { return };
+        self.add_output(Output::Harmless);
+        self.text_bytes = self.text_bytes.saturating_add(text.len());
+        if self.progress != Progress::NotStreamed
+            && self.text_bytes <= MAX_TEXT_BYTES
+            && let Some(choice) = self.choice(choice)
+        {
+            choice.text.push_str(text);
+        }
+    }
+
+    /// Notes that a choice exists, with its finish reason if it has one yet.
+    pub(super) fn update_choice(&mut self, index: u64, finish_reason: Option<&str>) {
+        match finish_reason.map(|reason| (Finish::of(reason), reason)) {
+            Some((Finish::Refusal, _)) => self.fail(CONTENT_FILTER),
+            Some((Finish::Error, reason)) => self.fail(reason),
             _ => {}
         }
-    }
-
-    fn merge_tool_call(&mut self, part: &Value, kind: &str, id: &str, position: u64) {
-        let text = |name: &str| part.get(name).and_then(Value::as_str).map(str::to_owned);
-        if text("type").as_deref() != Some(kind) {
-            return;
-        }
-        // A stream starts with an empty object and sends the arguments later, as text.
-        let input = part
-            .get("input")
-            .filter(|input| **input != Value::Object(Map::new()));
-        self.tool_calls.extend(text(id).map(|id| {
-            ToolCall {
-                id,
-                name: text("name").unwrap_or_default(),
-                arguments: text("arguments")
-                    .or_else(|| input.map(Value::to_string))
-                    .unwrap_or_default(),
-                position: (0, position),
-            }
-        }));
-    }
-
-    fn add_arguments(&mut self, position: (u64, u64), part: &str) {
-        let mut tools = self.tool_calls.iter_mut();
-        if let Some(tool) = tools.find(|tool| tool.position == position) {
-            tool.arguments.push_str(part);
+        // Some servers repeat the reason, or follow it with a `stop` in their usage event.
+        if let Some(choice) = self.choice(index)
+            && let Some(reason) = finish_reason
+            && choice
+                .finish_reason
+                .as_deref()
+                .is_none_or(|earlier| earlier == "stop")
+        {
+            choice.finish_reason = record_name(reason);
         }
     }
 
-    fn merge_usage(&mut self, usage: Option<&Value>) {
-        let Some(usage) = usage.filter(|usage| usage.is_object()) else {
-            return;
+    /// Checks that there is a choice, and that each has a finish reason.
+    pub(super) fn has_finish_reasons(&self) -> bool {
+        let is_finished = |choice: &Choice| choice.finish_reason.is_some();
+        !self.choices.is_empty() && self.choices.values().all(is_finished)
+    }
+
+    fn choice(&mut self, index: u64) -> Option<&mut Choice> {
+        let fits = self.choices.len() < MAX_CHOICES || self.choices.contains_key(&index);
+        self.has_gap |= !fits;
+        fits.then(|| self.choices.entry(index).or_default())
+    }
+
+    pub(super) fn add_tool_call(&mut self, mut call: ToolCall) {
+        if self.tool_calls.len() >= MAX_TOOL_CALLS {
+            return self.add_gap();
+        }
+        if !self.reserve_arguments(call.arguments.len()) {
+            call.arguments = String::new();
+        }
+        self.tool_calls.push(call);
+    }
+
+    /// Adds a call, or replaces the version of it that an earlier event had.
+    pub(super) fn put_tool_call(&mut self, call: ToolCall) {
+        let is_same = |earlier: &ToolCall| {
+            earlier.id == call.id && (call.has_own_id || earlier.position == call.position)
         };
-        let count = |paths: &[&str]| paths.iter().find_map(|path| usage.pointer(path)?.as_u64());
-        let tokens = &mut self.tokens;
-        let cached = count(&[
-            "/prompt_tokens_details/cached_tokens",
-            "/input_tokens_details/cached_tokens",
-            "/cache_read_input_tokens",
-        ]);
-        let written = count(&["/cache_creation_input_tokens"]);
-        let mut input = count(&["/prompt_tokens", "/input_tokens"]);
-        if usage.get("cache_read_input_tokens").is_some() {
-            // Anthropic reports cached tokens separately. Other providers include them in the
-            // input.
-            input = input.map(|input| input + cached.unwrap_or(0) + written.unwrap_or(0));
+        if self.progress != Progress::NotStreamed
+            && let Some(index) = self.tool_calls.iter().position(is_same)
+        {
+            self.argument_bytes -= self.tool_calls.remove(index).arguments.len();
         }
-        let reasoning = count(&[
-            "/completion_tokens_details/reasoning_tokens",
-            "/output_tokens_details/reasoning_tokens",
-        ]);
-        tokens.input = input.or(tokens.input);
-        tokens.output = count(&["/completion_tokens", "/output_tokens"]).or(tokens.output);
-        tokens.provider_cached = cached.or(tokens.provider_cached);
-        tokens.cache_written = written.or(tokens.cache_written);
-        tokens.reasoning = reasoning.or(tokens.reasoning);
-    }
-}
-
-fn list<'v>(value: &'v Value, name: &str) -> impl Iterator<Item = &'v Value> {
-    let list = value.get(name).and_then(Value::as_array);
-    list.into_iter().flatten()
-}
-
-fn number(value: &Value, name: &str) -> u64 {
-    value.get(name).and_then(Value::as_u64).unwrap_or(0)
-}
-
-/// Checks whether `event` ends its stream. The proxy holds that event back until the call is in the
-/// journal.
-pub(crate) fn is_terminal_event(api: Api, event: &[u8]) -> bool {
-    let Some(data) = data(event) else {
-        return false;
-    };
-    let kinds: &[&str] = match api {
-        Api::Messages => &["message_stop"],
-        Api::Responses => &TERMINAL_EVENTS,
-        _ => return data == "[DONE]",
-    };
-    // The substring test avoids parsing most events.
-    kinds.iter().any(|kind| data.contains(kind))
-        && serde_json::from_str::<Value>(data).is_ok_and(|event| {
-            let kind = event.get("type").and_then(Value::as_str);
-            kind.is_some_and(|kind| kinds.contains(&kind))
-        })
-}
-
-/// Checks whether `event` is the extra, usage-only event that `include_usage` adds.
-pub(crate) fn is_usage_only(event: &[u8]) -> bool {
-    let data = data(event).filter(|data| data.contains("\"usage\""));
-    let event = data.and_then(|data| serde_json::from_str::<Value>(data).ok());
-    event.is_some_and(|event| {
-        let has_choices = list(&event, "choices").next().is_some();
-        event.get("choices").is_some_and(Value::is_array)
-            && !has_choices
-            && event.get("usage").is_some_and(Value::is_object)
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::indexing_slicing, reason = "test")]
-    use super::*;
-
-    fn parse_stream(api: Api, events: &[&str]) -> ParsedResponse {
-        let events = events.iter().map(|event| format!("data: {event}\n\n"));
-        let events: String = events.collect();
-        ParsedResponse::parse(api, "text/event-stream", events.as_bytes())
+        self.add_tool_call(call);
     }
 
-    #[test]
-    fn a_stream_is_complete_only_with_finish_reasons_and_a_terminal_event() {
-        let delta = r#"{"id": "c", "choices": [{"index": 0, "delta": {"content": "hi"}}]}"#;
-        let end = r#"{"choices": [{"index": 0, "delta": {}, "finish_reason": "stop"}]}"#;
-        let check = |list: &[&str]| parse_stream(Api::Chat, list).check_cacheable();
-        assert_eq!(check(&[delta, end, "[DONE]"]), Ok(()));
-        assert_eq!(check(&[delta, "[DONE]"]), Err("incomplete"));
-        assert_eq!(check(&[delta, end]), Err("incomplete"));
-        assert_eq!(check(&[end, "[DONE]"]), Err("empty"));
-        let truncated = end.replace("stop", "length");
-        assert_eq!(check(&[delta, &truncated, "[DONE]"]), Err("incomplete"));
+    /// Returns the latest call at `position`.
+    pub(super) fn tool_call_at(&mut self, position: (u64, u64)) -> Option<&mut ToolCall> {
+        self.tool_calls
+            .iter_mut()
+            .rfind(|call| call.position == position)
     }
 
-    #[test]
-    fn responses_of_each_api_are_parsed() {
-        let message = r#"{"id": "m", "model": "c", "content": [{"type": "tool_use", "id": "toolu_1", "name": "f", "input": {"a": 1}}],
-            "stop_reason": "tool_use", "usage": {"input_tokens": 3, "cache_read_input_tokens": 4, "output_tokens": 5}}"#;
-        let buffered = ParsedResponse::parse(Api::Messages, "application/json", message.as_bytes());
-        let tokens = buffered.tokens;
-        assert_eq!(
-            (tokens.input, tokens.provider_cached, tokens.output),
-            (Some(7), Some(4), Some(5))
-        );
-        let tool = &buffered.tool_calls[0];
-        assert_eq!(
-            (
-                tool.id.as_str(),
-                tool.name.as_str(),
-                tool.arguments.as_str()
-            ),
-            ("toolu_1", "f", r#"{"a":1}"#)
-        );
-        assert_eq!(buffered.check_cacheable(), Err("has tool calls"));
-        let streamed = parse_stream(
-            Api::Messages,
-            &[
-                r#"{"type": "message_start", "message": {"id": "m", "content": [], "stop_reason": null}}"#,
-                r#"{"type": "content_block_start", "content_block": {"type": "text"}}"#,
-                r#"{"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": {"output_tokens": 2}}"#,
-                r#"{"type": "message_stop"}"#,
-            ],
-        );
-        assert_eq!(streamed.check_cacheable(), Ok(()));
-        let response = r#"{"type": "response.completed", "response": {"status": "completed", "output": [{"type": "message"}]}}"#;
-        assert_eq!(
-            parse_stream(Api::Responses, &[response]).check_cacheable(),
-            Ok(())
-        );
-        let incomplete = response.replace("completed", "incomplete");
-        assert!(
-            parse_stream(Api::Responses, &[&incomplete])
-                .check_cacheable()
-                .is_err()
-        );
-    }
-
-    #[test]
-    fn tool_arguments_are_joined_from_their_deltas() {
-        let chat = parse_stream(
-            Api::Chat,
-            &[
-                r#"{"choices": [{"delta": {"tool_calls": [{"index": 1, "id": "c1", "function": {"name": "f", "arguments": ""}}]}}]}"#,
-                r#"{"choices": [{"delta": {"tool_calls": [{"index": 1, "function": {"arguments": "{\"a\""}}]}}]}"#,
-                r#"{"choices": [{"delta": {"tool_calls": [{"index": 1, "function": {"arguments": ": 1}"}}]}}]}"#,
-            ],
-        );
-        let message = parse_stream(
-            Api::Messages,
-            &[
-                r#"{"type": "content_block_start", "index": 2, "content_block": {"type": "tool_use", "id": "c1", "name": "f", "input": {}}}"#,
-                r#"{"type": "content_block_delta", "index": 2, "delta": {"partial_json": "{\"a\""}}"#,
-                r#"{"type": "content_block_delta", "index": 2, "delta": {"partial_json": ": 1}"}}"#,
-            ],
-        );
-        for parse_stream in [chat, message] {
-            let tool = &parse_stream.tool_calls[0];
-            assert_eq!(
-                (tool.name.as_str(), tool.arguments.as_str()),
-                ("f", "{\"a\": 1}")
-            );
+    /// Appends a piece of the arguments to the latest call at `position`.
+    pub(super) fn add_arguments(&mut self, position: (u64, u64), piece: &str) {
+        if self.reserve_arguments(piece.len())
+            && let Some(call) = self.tool_call_at(position)
+        {
+            call.arguments.push_str(piece);
         }
     }
 
-    #[test]
-    fn only_the_usage_event_is_hidden_from_callers() {
-        let is_usage = |data: &str| is_usage_only(format!("data: {data}\n\n").as_bytes());
-        assert!(is_usage(
-            r#"{"choices": [], "usage": {"prompt_tokens": 3}}"#
-        ));
-        assert!(!is_usage(r#"{"choices": [], "usage": null}"#));
-        assert!(!is_usage(
-            r#"{"choices": [{"delta": {}}], "usage": {"prompt_tokens": 3}}"#
-        ));
-        assert!(!is_usage("[DONE]"));
+    fn reserve_arguments(&mut self, len: usize) -> bool {
+        let fits = self.argument_bytes + len <= MAX_TEXT_BYTES;
+        if fits {
+            self.argument_bytes += len;
+        }
+        self.has_gap |= !fits;
+        fits
+    }
+
+    /// Attaches the result of a tool that the provider ran. Without an ID, it is the latest call's.
+    pub(super) fn add_tool_result(&mut self, id: Option<&str>, result: ToolResult) {
+        self.add_output(Output::Unknown);
+        let id = id.and_then(record_name);
+        let is_match = |call: &&mut ToolCall| id.as_ref().is_none_or(|id| *id == call.id);
+        if let Some(call) = self.tool_calls.iter_mut().rfind(is_match) {
+            call.result = Some(result);
+        }
+    }
+
+    /// Notes that a part of the response could not be read.
+    pub(super) fn add_gap(&mut self) {
+        self.has_gap = true;
+    }
+
+    /// Notes a failure, unless there was an earlier one.
+    pub(super) fn fail(&mut self, error_type: &str) {
+        self.error.get_or_insert_with(|| error_type.to_owned());
+    }
+
+    /// Notes the provider's error object. Its message may quote the prompt, so only a code that
+    /// looks like an identifier is kept.
+    pub(super) fn fail_with(&mut self, error: &Value) {
+        let is_identifier = |text: &&str| {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+            text.len() <= 64 && text.bytes().all(is_allowed) && *text != "error"
+        };
+        let names = ["code", "type", "status"].into_iter();
+        let name = names
+            .filter_map(|name| error.text(name))
+            .find(is_identifier);
+        let number = error.count("code").map(|code| code.to_string());
+        self.fail(name.or(number.as_deref()).unwrap_or("provider_error"));
+    }
+
+    /// Notes the last event of a stream.
+    pub(super) fn end(&mut self) {
+        if self.progress == Progress::Streaming {
+            self.progress = Progress::Ended;
+        }
+    }
+
+    /// Fills in the fields that depend on the whole response.
+    pub(super) fn finalize(mut self) -> Self {
+        let mut texts = Vec::new();
+        for choice in std::mem::take(&mut self.choices).into_values() {
+            self.finish_reasons.extend(choice.finish_reason);
+            texts.extend(Some(choice.text).filter(|text| !text.is_empty()));
+        }
+        if self.text_bytes <= MAX_TEXT_BYTES {
+            self.text = texts.join("\n\n");
+        }
+        for call in self
+            .tool_calls
+            .iter_mut()
+            .filter(|call| call.name.is_empty())
+        {
+            "unknown".clone_into(&mut call.name);
+        }
+        self.derive_ids(0);
+        self
+    }
+
+    /// Gives an ID to each tool call that has none of its own.
+    pub(super) fn derive_ids(&mut self, context: u64) {
+        let mut ids = DerivedIds::new(context);
+        for call in self.tool_calls.iter_mut().filter(|call| !call.has_own_id) {
+            call.id = ids.next(call);
+        }
     }
 }

@@ -1,0 +1,183 @@
+//! Anthropic's Messages API.
+
+use axum::http::{HeaderMap, HeaderName, StatusCode};
+use serde_json::{Value, json};
+
+use super::endpoint::{Endpoint, Operation};
+use super::fields::{Fields as _, sum};
+use super::openai::{self, OpenAi};
+use super::provider::{Provider, RequestFacts, ResponseFormat, bearer, error_type};
+use super::repeatable::{check_parts, check_settings, is_greedy};
+use super::response::{Output, ParsedResponse};
+use super::tools::{Conversation, ToolCall, ToolResult};
+use crate::price::TokenUsage;
+
+/// The types of content blocks that a cacheable request may have.
+const INPUT_BLOCKS: [&str; 8] = [
+    "document",
+    "image",
+    "redacted_thinking",
+    "search_result",
+    "text",
+    "thinking",
+    "tool_result",
+    "tool_use",
+];
+
+pub(super) struct Anthropic;
+
+impl Provider for Anthropic {
+    fn detect(&self, endpoint: &Endpoint<'_>, headers: &HeaderMap) -> Option<Operation> {
+        let has_header = headers.contains_key("anthropic-version");
+        match endpoint.resource() {
+            ["messages"] => Some(Operation::Messages),
+            ["messages", ..] => Some(endpoint.unparsed_operation()),
+            _ if has_header && openai::operation(endpoint).is_none() => {
+                Some(endpoint.unparsed_operation())
+            }
+            _ => None,
+        }
+    }
+
+    fn key_header(&self, key: &str) -> (HeaderName, String) {
+        // OAuth access tokens have this prefix.
+        if key.starts_with("sk-ant-oat") {
+            return bearer(key);
+        }
+        (HeaderName::from_static("x-api-key"), key.to_owned())
+    }
+
+    fn error_body(&self, status: StatusCode, code: &str, message: &str) -> Value {
+        let message = format!("{message} ({code})");
+        json!({ "type": "error", "error": { "type": error_type(status), "message": message } })
+    }
+
+    fn error_event(&self, body: &Value) -> String {
+        format!("event: error\ndata: {body}\n\n")
+    }
+
+    fn read_request(&self, _: Operation, _: &Endpoint<'_>, body: &Value) -> RequestFacts {
+        let messages = body.list("messages");
+        let mut conversation = Conversation::default();
+        conversation.continues(body.at("thread").text("previous_message_id"));
+        for block in messages.iter().flat_map(|message| message.list("content")) {
+            if let Some(id) = block.text("tool_use_id") {
+                conversation.add_result(Some(id), None, result(block));
+            }
+        }
+        let checked = check_settings(body).and_then(|()| check_parts(messages, &INPUT_BLOCKS));
+        RequestFacts {
+            format: if body.enables("stream") {
+                ResponseFormat::Sse
+            } else {
+                ResponseFormat::Json
+            },
+            // This API has no seed.
+            is_deterministic: is_greedy(body),
+            bypass_reason: checked.err(),
+            conversation,
+            ..RequestFacts::default()
+        }
+    }
+
+    fn read_body(&self, operation: Operation, body: &Value, response: &mut ParsedResponse) {
+        if operation != Operation::Messages {
+            return OpenAi.read_body(operation, body, response);
+        }
+        read_message(body, response);
+        response.is_complete = response.has_finish_reasons();
+    }
+
+    fn read_event(&self, operation: Operation, event: &Value, response: &mut ParsedResponse) {
+        if operation != Operation::Messages {
+            return;
+        }
+        let (index, delta) = (event.count("index").unwrap_or(0), event.at("delta"));
+        match event.kind() {
+            "message_start" => read_message(event.at("message"), response),
+            "content_block_start" => read_block(index, event.at("content_block"), response),
+            "content_block_delta" => match delta.text("partial_json") {
+                Some(piece) => response.add_arguments((0, index), piece),
+                None => response.add_text(0, delta.text("text")),
+            },
+            "message_delta" => {
+                read_usage(event.at("usage"), response);
+                response.update_choice(0, delta.text("stop_reason"));
+            }
+            "message_stop" => {
+                response.is_complete = response.has_finish_reasons();
+                response.end();
+            }
+            _ => {}
+        }
+    }
+}
+
+fn read_message(message: &Value, response: &mut ParsedResponse) {
+    response.identify(message.text("id"), message.text("model"));
+    read_usage(message.at("usage"), response);
+    for (index, block) in (0..).zip(message.list("content")) {
+        read_block(index, block, response);
+    }
+    response.update_choice(0, message.text("stop_reason"));
+}
+
+fn read_block(index: u64, block: &Value, response: &mut ParsedResponse) {
+    match block.kind() {
+        "text" => response.add_text(0, block.text("text")),
+        "thinking" | "redacted_thinking" => {}
+        _ if block.has("tool_use_id") => {
+            response.add_tool_result(block.text("tool_use_id"), result(block));
+        }
+        // Also `server_tool_use`, `mcp_tool_use`, and new types of the same shape.
+        kind if kind.ends_with("tool_use") || block.enables("input") => {
+            // A stream starts with an empty object and sends the arguments later, as text.
+            let is_empty = block
+                .at("input")
+                .as_object()
+                .is_some_and(serde_json::Map::is_empty);
+            let input = if is_empty {
+                &Value::Null
+            } else {
+                block.at("input")
+            };
+            let call = ToolCall::new(block.text("id"), block.text("name").or(Some(kind)), input);
+            response.add_tool_call(call.at_position((0, index)));
+        }
+        _ => response.add_output(Output::Unknown),
+    }
+}
+
+fn result(block: &Value) -> ToolResult {
+    let content = block.at("content");
+    ToolResult::new(
+        content,
+        block.enables("is_error") || content.kind().ends_with("_error"),
+    )
+}
+
+/// Reads a `usage` object, whose `input_tokens` exclude the tokens read from or written to the
+/// cache. A later event may repeat only some of the counts.
+fn read_usage(usage: &Value, response: &mut ParsedResponse) {
+    // If the provider sampled several times, as for a compaction, the totals omit some of that.
+    let steps = match usage.list("iterations") {
+        [] => std::slice::from_ref(usage),
+        steps => steps,
+    };
+    let total = |name: &str| sum(steps.iter().map(|step| step.count(name)));
+    let hourly = |step: &Value| step.at("cache_creation").count("ephemeral_1h_input_tokens");
+    let old = response.tokens;
+    let old_cached = sum([old.provider_cached, old.cache_written]).unwrap_or(0);
+    let uncached =
+        total("input_tokens").or(old.input.map(|input| input.saturating_sub(old_cached)));
+    let read = total("cache_read_input_tokens").or(old.provider_cached);
+    let written = total("cache_creation_input_tokens").or(old.cache_written);
+    response.count_tokens(TokenUsage {
+        input: sum([uncached, read, written]),
+        output: total("output_tokens"),
+        provider_cached: read,
+        cache_written: written,
+        cache_written_1h: sum(steps.iter().map(hourly)).filter(|count| *count > 0),
+        reasoning: usage.at("output_tokens_details").count("thinking_tokens"),
+    });
+}

@@ -1,0 +1,136 @@
+//! Identifies the provider and the operation of a request.
+
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
+use serde_json::Value;
+
+use super::anthropic::Anthropic;
+use super::azure::Azure;
+use super::endpoint::{Endpoint, Operation};
+use super::gemini::Gemini;
+use super::ollama::Ollama;
+use super::openai::OpenAi;
+use super::provider::Provider;
+
+/// The headers in which callers send their keys.
+pub(crate) const CREDENTIAL_HEADERS: [&str; 6] = [
+    "authorization",
+    "api-key",
+    "x-api-key",
+    "x-goog-api-key",
+    "x-litellm-api-key",
+    "ocp-apim-subscription-key",
+];
+
+/// The query parameters in which callers send their keys.
+pub(crate) const CREDENTIAL_PARAMETERS: [&str; 5] = [
+    "key",
+    "api-key",
+    "api_key",
+    "access_token",
+    "subscription-key",
+];
+
+/// The API that a request calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Api {
+    Known(ProviderId, Operation),
+    /// An unknown endpoint of an unknown provider. Its errors have `OpenAI`'s format.
+    Other,
+}
+
+/// A provider, in a form that can be copied and compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProviderId {
+    Anthropic,
+    Azure,
+    Gemini,
+    Ollama,
+    OpenAi,
+}
+
+impl ProviderId {
+    /// The order of detection. `OpenAI` is last, because many servers imitate it under any path.
+    const ALL: [Self; 5] = [
+        Self::Ollama,
+        Self::Anthropic,
+        Self::Gemini,
+        Self::Azure,
+        Self::OpenAi,
+    ];
+
+    fn provider(self) -> &'static dyn Provider {
+        match self {
+            Self::Anthropic => &Anthropic,
+            Self::Azure => &Azure,
+            Self::Gemini => &Gemini,
+            Self::Ollama => &Ollama,
+            Self::OpenAi => &OpenAi,
+        }
+    }
+}
+
+impl Api {
+    /// Identifies the API. `path` follows the route's prefix and has no query.
+    pub(crate) fn detect(method: &Method, path: &str, headers: &HeaderMap) -> Self {
+        let endpoint = Endpoint::new(path, None);
+        let mut providers = ProviderId::ALL.into_iter();
+        let found = providers.find_map(|id| Some((id, id.provider().detect(&endpoint, headers)?)));
+        let (id, operation) =
+            found.unwrap_or_else(|| (ProviderId::OpenAi, endpoint.unparsed_operation()));
+        match (id, operation) {
+            _ if method != Method::POST => Self::Known(id, Operation::Auxiliary),
+            (ProviderId::OpenAi, Operation::Unknown) => Self::Other,
+            _ => Self::Known(id, operation),
+        }
+    }
+
+    /// Returns the operation name used in records and metrics.
+    pub(crate) fn name(self) -> &'static str {
+        match self.operation() {
+            Operation::Chat => "chat",
+            Operation::Completions => "completions",
+            Operation::Embeddings => "embeddings",
+            Operation::GenerateContent | Operation::StreamGenerateContent => "generate_content",
+            Operation::Images => "images",
+            Operation::Messages => "messages",
+            Operation::Responses => "responses",
+            Operation::Speech => "speech",
+            Operation::Transcriptions => "transcriptions",
+            Operation::Auxiliary | Operation::Unknown => "other",
+        }
+    }
+
+    /// Checks whether the call may run a model.
+    pub(crate) fn is_inference(self) -> bool {
+        self.operation() != Operation::Auxiliary
+    }
+
+    /// Returns the header in which the provider expects a route's key.
+    pub(crate) fn key_header(self, key: &str, _headers: &HeaderMap) -> (HeaderName, String) {
+        self.provider().key_header(key)
+    }
+
+    /// Builds an error in the shape that the provider's SDKs read.
+    pub(crate) fn error_body(self, status: StatusCode, code: &str, message: &str) -> Value {
+        self.provider().error_body(status, code, message)
+    }
+
+    /// Frames an error body so that the provider's SDKs raise it in the middle of a stream.
+    pub(crate) fn error_event(self, body: &Value) -> Vec<u8> {
+        self.provider().error_event(body).into_bytes()
+    }
+
+    pub(super) fn provider(self) -> &'static dyn Provider {
+        match self {
+            Self::Known(id, _) => id.provider(),
+            Self::Other => &OpenAi,
+        }
+    }
+
+    pub(super) fn operation(self) -> Operation {
+        match self {
+            Self::Known(_, operation) => operation,
+            Self::Other => Operation::Unknown,
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The endpoint that a request addresses, and the operations that endpoints perform.
+
+/// Resources whose `POST` requests store or count something without running a model.
+const AUXILIARY_RESOURCES: [&str; 23] = [
+    "apply-template",
+    "assistants",
+    "cachedContents",
+    "containers",
+    "conversations",
+    "detokenize",
+    "fileSearchStores",
+    "files",
+    "fine_tuning",
+    "lora-adapters",
+    "organization",
+    "organizations",
+    "props",
+    "skills",
+    "slots",
+    "tokenize",
+    "traces",
+    "tunedModels",
+    "uploads",
+    "utils",
+    "vaults",
+    "vector_stores",
+    "webhook_endpoints",
+];
+
+/// The kind of work that an endpoint does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Chat,
+    Completions,
+    Embeddings,
+    GenerateContent,
+    StreamGenerateContent,
+    Images,
+    Messages,
+    Responses,
+    Speech,
+    Transcriptions,
+    /// Runs no model: a listing, an upload, a token count.
+    Auxiliary,
+    /// May run a model, in a format that the gateway does not know.
+    Unknown,
+}
+
+impl Operation {
+    /// Checks whether the gateway knows the formats well enough to cache a response. All these
+    /// operations respond with JSON or a stream of JSON.
+    pub(super) fn is_cacheable(self) -> bool {
+        !matches!(
+            self,
+            Self::Images | Self::Speech | Self::Transcriptions | Self::Auxiliary | Self::Unknown
+        )
+    }
+}
+
+/// The path and query of a request, relative to its route.
+pub(super) struct Endpoint<'a> {
+    pub(super) segments: Vec<&'a str>,
+    query: &'a str,
+}
+
+impl<'a> Endpoint<'a> {
+    pub(super) fn new(path: &'a str, query: Option<&'a str>) -> Self {
+        Self {
+            segments: path.split('/').filter(|part| !part.is_empty()).collect(),
+            query: query.unwrap_or_default(),
+        }
+    }
+
+    /// Returns the segments after the base path, which differs between servers: `/v1`, `/api/v1`,
+    /// `/v1beta/openai`, `/openai/deployments/NAME` and so on.
+    pub(super) fn resource(&self) -> &[&'a str] {
+        let all = self.segments.as_slice();
+        if let ["openai", "deployments", _, rest @ ..] | ["deployments", _, rest @ ..] = all {
+            return rest;
+        }
+        let version = all.iter().position(|segment| is_version(segment));
+        match all
+            .get(version.map_or(0, |at| at + 1)..)
+            .unwrap_or_default()
+        {
+            ["openai" | "api", rest @ ..] | rest => rest,
+        }
+    }
+
+    pub(super) fn has_version(&self) -> bool {
+        self.segments.iter().any(|segment| is_version(segment))
+    }
+
+    /// Returns the value of a query parameter, as it was sent.
+    pub(super) fn parameter(&self, name: &str) -> Option<&'a str> {
+        let mut pairs = self.query.split('&');
+        pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    /// Classifies a `POST` to an endpoint that no provider parses. It counts as an inference unless
+    /// it is known not to be one.
+    pub(super) fn unparsed_operation(&self) -> Operation {
+        let is_auxiliary = match self.resource() {
+            ["messages", "count_tokens"]
+            | ["responses", "input_tokens"]
+            | ["chat", "completions", _]
+            | [.., "cancel"] => true,
+            ["threads", rest @ ..] => !rest.contains(&"runs"),
+            [first, ..] => AUXILIARY_RESOURCES.contains(first),
+            [] => false,
+        };
+        if is_auxiliary {
+            Operation::Auxiliary
+        } else {
+            Operation::Unknown
+        }
+    }
+}
+
+/// Recognises segments such as `v1` and `v1beta`.
+fn is_version(segment: &str) -> bool {
+    matches!(segment.as_bytes(), [b'v', b'0'..=b'9', ..])
+}

@@ -1,0 +1,166 @@
+//! Chat completions and text completions, and the requests for embeddings.
+
+use serde_json::Value;
+
+use super::read_common;
+use crate::providers::endpoint::Operation;
+use crate::providers::fields::{Fields as _, has_only};
+use crate::providers::provider::{RequestFacts, ResponseFormat};
+use crate::providers::repeatable::{check_parts, check_settings, is_greedy, is_seeded};
+use crate::providers::response::ParsedResponse;
+use crate::providers::tools::{Conversation, ToolCall, ToolResult};
+
+/// The types of message parts that a cacheable request may have.
+const INPUT_PARTS: [&str; 6] = [
+    "file",
+    "image_url",
+    "input_audio",
+    "refusal",
+    "text",
+    "thinking",
+];
+
+/// The members that the message of a cacheable response may have: text, and reasoning under the
+/// names that different servers use.
+const HARMLESS_MEMBERS: [&str; 10] = [
+    "channel",
+    "content",
+    "extra_content",
+    "index",
+    "name",
+    "reasoning",
+    "reasoning_content",
+    "reasoning_details",
+    "role",
+    "thinking_blocks",
+];
+
+pub(super) fn read_request(operation: Operation, body: &Value) -> RequestFacts {
+    let is_stream = body.enables("stream") && operation != Operation::Embeddings;
+    let format = match body.at("stream_options").enables("include_usage") {
+        _ if !is_stream => ResponseFormat::Json,
+        true => ResponseFormat::SseWithUsage,
+        false => ResponseFormat::Sse,
+    };
+    let checked = check_settings(body)
+        .and_then(|()| check_parts(body.list("messages"), &INPUT_PARTS))
+        // Text and token IDs are the only known inputs of an embedding.
+        .and_then(|()| match body.list("input") {
+            parts if parts.iter().any(Value::is_object) => check_parts(parts, &[]),
+            _ => Ok(()),
+        });
+    RequestFacts {
+        format,
+        accepts_usage_option: is_stream
+            && body.at("stream") == true
+            && body.get("stream_options").is_none(),
+        is_deterministic: is_greedy(body) || is_seeded(body),
+        bypass_reason: checked.err(),
+        conversation: conversation(body.list("messages")),
+    }
+}
+
+fn conversation(messages: &[Value]) -> Conversation {
+    let mut conversation = Conversation::default();
+    for message in messages {
+        match message.text("role") {
+            Some("system" | "developer") => continue,
+            Some("assistant") => {
+                for tool in tool_calls(message) {
+                    conversation.add_call(tool.text("id"), tool_call(tool));
+                }
+                continue;
+            }
+            Some("tool" | "function") => {
+                let result = ToolResult::new(message.at("content"), message.enables("is_error"));
+                conversation.add_result(message.text("tool_call_id"), message.text("name"), result);
+            }
+            _ => {}
+        }
+        conversation.add_turn(message);
+    }
+    conversation
+}
+
+/// Reads a completion, or one chunk of it.
+pub(super) fn read(body: &Value, response: &mut ParsedResponse) {
+    read_common(body, response);
+    // Models that always search the web list their sources here.
+    response.expect_known(!body.has("citations") && !body.has("search_results"));
+    for (position, choice) in (0..).zip(body.list("choices")) {
+        let index = choice.count("index").unwrap_or(position);
+        // `OpenRouter` reports a provider's error in the choice.
+        if choice.has("error") {
+            response.fail_with(choice.at("error"));
+        }
+        response.add_text(index, choice.text("text"));
+        if choice.has("delta") {
+            read_message(index, choice.at("delta"), response);
+            for tool in tool_calls(choice.at("delta")) {
+                read_tool_delta(index, tool, response);
+            }
+        } else {
+            read_message(index, choice.at("message"), response);
+            for tool in tool_calls(choice.at("message")) {
+                response.add_tool_call(tool_call(tool));
+            }
+        }
+        response.update_choice(index, choice.text("finish_reason"));
+    }
+    // Some servers omit `[DONE]`, and clients treat such a stream as complete.
+    response.is_complete = response.has_finish_reasons();
+}
+
+fn read_message(index: u64, message: &Value, response: &mut ParsedResponse) {
+    response.expect_known(has_only(message, &HARMLESS_MEMBERS));
+    response.add_text(index, message.text("content"));
+    response.add_text(index, message.text("refusal"));
+    for part in message.list("content") {
+        response.expect_known(matches!(part.kind(), "text" | "thinking"));
+        response.add_text(index, part.text("text"));
+    }
+}
+
+/// Returns the entries of `tool_calls`, and the legacy `function_call`.
+fn tool_calls(message: &Value) -> impl Iterator<Item = &Value> {
+    let legacy = message
+        .has("function_call")
+        .then(|| message.at("function_call"));
+    message.list("tool_calls").iter().chain(legacy)
+}
+
+/// Reads a call, whose details are in the member that its type names, such as `function` or
+/// `custom`.
+fn tool_call(tool: &Value) -> ToolCall {
+    let details = tool
+        .first_of(&[tool.kind(), "function", "custom"])
+        .unwrap_or(tool);
+    let name = details.text("name").or_else(|| {
+        // A tool of an unknown type may have no name.
+        tool.text("type")
+            .filter(|kind| !matches!(*kind, "function" | "custom"))
+    });
+    let arguments = details.first_of(&["arguments", "input"]);
+    ToolCall::new(tool.text("id"), name, arguments.unwrap_or(&Value::Null))
+}
+
+/// Merges a piece of a streamed call. Servers differ: some repeat the ID in every piece, some give
+/// every call index 0, and some send no IDs.
+fn read_tool_delta(choice: u64, tool: &Value, response: &mut ParsedResponse) {
+    let position = (choice, tool.count("index").unwrap_or(0));
+    let piece = tool_call(tool).at_position(position);
+    let is_continued = |call: &&mut ToolCall| {
+        if piece.has_own_id {
+            call.id == piece.id
+        } else {
+            call.has_own_id || piece.name.is_empty()
+        }
+    };
+    let Some(call) = response.tool_call_at(position).filter(is_continued) else {
+        return response.add_tool_call(piece);
+    };
+    if call.name.is_empty() {
+        call.name = piece.name;
+    }
+    response.add_arguments(position, &piece.arguments);
+}

@@ -1,0 +1,178 @@
+//! The Responses API.
+
+use serde_json::Value;
+
+use super::read_common;
+use crate::providers::fields::Fields as _;
+use crate::providers::provider::{RequestFacts, ResponseFormat};
+use crate::providers::repeatable::{STORED_STATE, check_parts, check_settings, is_greedy, require};
+use crate::providers::response::{CONTENT_FILTER, Output, ParsedResponse, Progress};
+use crate::providers::tools::{Conversation, ToolCall, ToolResult};
+
+/// The types of input items and parts that a cacheable request may have.
+const INPUT_PARTS: [&str; 13] = [
+    "custom_tool_call",
+    "custom_tool_call_output",
+    "function_call",
+    "function_call_output",
+    "input_audio",
+    "input_file",
+    "input_image",
+    "input_text",
+    "message",
+    "output_text",
+    "reasoning",
+    "reasoning_text",
+    "refusal",
+];
+
+/// The members in which the different types of calls have their arguments.
+const ARGUMENTS: [&str; 7] = [
+    "arguments",
+    "input",
+    "action",
+    "actions",
+    "operation",
+    "code",
+    "queries",
+];
+
+/// The members in which the different types of calls and outputs have their result.
+const RESULTS: [&str; 7] = [
+    "output", "outputs", "result", "results", "tools", "approve", "error",
+];
+
+pub(super) fn read_request(body: &Value) -> RequestFacts {
+    let items = body.list("input");
+    // An item with nothing but an ID is a reference too.
+    let is_reference =
+        |item: &Value| matches!(item.kind(), "" | "item_reference") && !item.has("role");
+    let is_stored = body.enables("prompt") || items.iter().any(is_reference);
+    let checked = check_settings(body)
+        .and_then(|()| require(!is_stored, STORED_STATE))
+        .and_then(|()| check_parts(items, &INPUT_PARTS));
+    let mut conversation = Conversation::default();
+    conversation.continues(body.text("previous_response_id"));
+    for item in items
+        .iter()
+        .filter(|item| is_result(item) || item.kind() == "mcp_call")
+    {
+        conversation.add_result(call_id(item), None, result(item));
+    }
+    RequestFacts {
+        format: if body.enables("stream") {
+            ResponseFormat::Sse
+        } else {
+            ResponseFormat::Json
+        },
+        // This API has no seed.
+        is_deterministic: is_greedy(body),
+        bypass_reason: checked.err(),
+        conversation,
+        ..RequestFacts::default()
+    }
+}
+
+pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
+    read_common(body, response);
+    for (index, item) in (0..).zip(body.list("output")) {
+        read_item(index, item, response);
+    }
+    if body.has("error") {
+        response.fail_with(body.at("error"));
+    }
+    if body.at("incomplete_details").text("reason") == Some(CONTENT_FILTER) {
+        response.fail(CONTENT_FILTER);
+    }
+    response.update_choice(0, body.text("status"));
+    response.is_complete = body.text("status") == Some("completed");
+}
+
+pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
+    let index = event.count("output_index").unwrap_or(0);
+    match event.kind() {
+        "response.output_text.delta" | "response.refusal.delta" => {
+            response.add_text(0, event.text("delta"));
+        }
+        "response.function_call_arguments.delta" | "response.custom_tool_call_input.delta" => {
+            response.add_arguments((0, index), event.text("delta").unwrap_or_default());
+        }
+        // A client may act on an item at once, so it counts even if the stream breaks off later.
+        "response.output_item.added" | "response.output_item.done" => {
+            read_item(index, event.at("item"), response);
+        }
+        kind @ ("response.completed" | "response.failed" | "response.incomplete") => {
+            read_body(event.at("response"), response);
+            if kind == "response.failed" {
+                response.fail("failed");
+            }
+            response.is_complete &= kind == "response.completed";
+            response.end();
+        }
+        _ => read_common(event.at("response"), response),
+    }
+}
+
+fn read_item(index: u64, item: &Value, response: &mut ParsedResponse) {
+    match item.kind() {
+        "reasoning" => {}
+        "message" => {
+            for part in item.list("content") {
+                response.expect_known(part.kind() == "output_text" && !part.has("annotations"));
+                match response.progress {
+                    Progress::NotStreamed => response.add_text(0, part.text("text")),
+                    // The text itself came in deltas.
+                    _ if part.has("text") => response.add_output(Output::Harmless),
+                    _ => {}
+                }
+            }
+        }
+        _ if is_result(item) => response.add_tool_result(call_id(item), result(item)),
+        _ if is_call(item) => response.put_tool_call(tool_call(item).at_position((0, index))),
+        _ => response.add_output(Output::Unknown),
+    }
+}
+
+/// Recognises a call by its shape, so that a new type is recorded too.
+fn is_call(item: &Value) -> bool {
+    item.kind().ends_with("_call") || item.has("call_id") || item.first_of(&ARGUMENTS).is_some()
+}
+
+fn is_result(item: &Value) -> bool {
+    let has_output =
+        item.has("call_id") && item.enables("output") && !item.kind().ends_with("_call");
+    has_output || item.kind().ends_with("_output") || item.kind() == "mcp_approval_response"
+}
+
+/// Returns the ID that a call and its result have in common.
+fn call_id(item: &Value) -> Option<&str> {
+    let answered = item.text("approval_request_id").filter(|_| is_result(item));
+    item.text("call_id")
+        .or(answered)
+        .or_else(|| item.text("id"))
+}
+
+fn tool_call(item: &Value) -> ToolCall {
+    let kind = item.kind();
+    let name = match item.text("name") {
+        // The tool has not run yet. If it is approved, an `mcp_call` follows.
+        _ if kind == "mcp_approval_request" => kind,
+        Some(name) => name,
+        None => kind.strip_suffix("_call").unwrap_or(kind),
+    };
+    let arguments = item.first_of(&ARGUMENTS).unwrap_or(&Value::Null);
+    let mut call = ToolCall::new(call_id(item), Some(name), arguments);
+    call.result = item.first_of(&RESULTS).map(|_| result(item));
+    call
+}
+
+fn result(item: &Value) -> ToolResult {
+    let has_failed = |command: &Value| {
+        command.has("outcome") && command.at("outcome").count("exit_code") != Some(0)
+    };
+    let is_error = item.has("error")
+        || item.text("status") == Some("failed")
+        || item.at("approve") == false
+        || item.list("output").iter().any(has_failed);
+    ToolResult::new(item.first_of(&RESULTS).unwrap_or(&Value::Null), is_error)
+}

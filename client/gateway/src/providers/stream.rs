@@ -1,0 +1,213 @@
+//! Parses a response, either at once or while it is streamed.
+
+use bytes::Bytes;
+use serde_json::Value;
+
+use super::api::Api;
+use super::endpoint::Operation;
+use super::fields::Fields as _;
+use super::response::{ParsedResponse, Progress};
+use crate::events::{self, Events, Framing};
+
+/// One event of a stream, exactly as the provider sent it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Frame {
+    pub(crate) bytes: Bytes,
+    /// True from the event onwards that tells the caller the outcome, whether success or error.
+    pub(crate) is_terminal: bool,
+}
+
+/// Splits a stream into frames and parses each of them once.
+pub(crate) struct StreamParser {
+    api: Api,
+    framing: Framing,
+    events: Events,
+    response: ParsedResponse,
+    /// True if the gateway, not the caller, asked for the usage event.
+    hides_usage: bool,
+    has_event_id: bool,
+}
+
+impl ParsedResponse {
+    /// Parses a buffered response, which may be a stream.
+    pub(crate) fn parse(api: Api, media_type: &str, body: &[u8]) -> Self {
+        if let Some(mut parser) = StreamParser::new(api, media_type, false) {
+            parser.push(body);
+            return parser.finish().1;
+        }
+        let mut response = Self::default();
+        let operation = api.operation();
+        let is_json = essence(media_type).ends_with("json");
+        let may_be_opaque = match operation {
+            Operation::Auxiliary => true,
+            Operation::Unknown => !is_json || body.is_empty(),
+            Operation::Speech | Operation::Transcriptions => !is_json,
+            _ => false,
+        };
+        if may_be_opaque && !is_json {
+            response.is_complete = true;
+            return response;
+        }
+        match serde_json::from_slice(without_bom(body)) {
+            Ok(body) => {
+                response.read_error(operation, &body);
+                api.provider().read_body(operation, &body, &mut response);
+            }
+            Err(_) if may_be_opaque => response.is_complete = true,
+            Err(error) => response.add_syntax_error(&error),
+        }
+        response.finalize()
+    }
+
+    /// Notes the error that a body or event reports, in the shape of any provider.
+    fn read_error(&mut self, operation: Operation, value: &Value) {
+        // A stored job or response has the error that it once ended with, but reading it succeeded.
+        let is_stored = operation == Operation::Auxiliary
+            && (value.has("id") || value.has("name") || value.has("custom_id"));
+        let error = match value {
+            _ if is_stored => return,
+            _ if value.has("error") => value.at("error"),
+            // The Responses API and vLLM put the error's members at the top.
+            _ if value.kind() == "error" || value.text("object") == Some("error") => value,
+            _ => return,
+        };
+        self.fail_with(error);
+        self.end();
+    }
+
+    fn add_syntax_error(&mut self, error: &serde_json::Error) {
+        if error.is_eof() {
+            self.add_gap();
+        } else {
+            self.fail("invalid_json");
+        }
+    }
+}
+
+impl StreamParser {
+    /// Returns `None` if the response is not a stream that can be split into frames.
+    pub(crate) fn new(api: Api, media_type: &str, added_usage_option: bool) -> Option<Self> {
+        let operation = api.operation();
+        let framing = match essence(media_type).as_str() {
+            "text/event-stream" => Framing::Sse,
+            "application/x-ndjson" | "application/ndjson" => Framing::Lines,
+            "application/json" if operation == Operation::StreamGenerateContent => Framing::Array,
+            _ => return None,
+        };
+        let mut response = ParsedResponse::default();
+        response.progress = Progress::Streaming;
+        // In an unknown format, only an error event or a broken connection can show a failure.
+        response.is_complete = matches!(operation, Operation::Auxiliary | Operation::Unknown);
+        Some(Self {
+            api,
+            framing,
+            events: Events::new(framing),
+            response,
+            hides_usage: added_usage_option,
+            has_event_id: false,
+        })
+    }
+
+    /// Returns the frames that `chunk` completes, without the usage event that the gateway added.
+    pub(crate) fn push(&mut self, chunk: &[u8]) -> Vec<Frame> {
+        let events = self.events.take(chunk).into_iter();
+        events.filter_map(|event| self.read_frame(event)).collect()
+    }
+
+    /// Ends the stream, and returns any bytes after its last separator as a frame. Some servers
+    /// close the connection without one.
+    pub(crate) fn finish(mut self) -> (Option<Frame>, ParsedResponse) {
+        let rest = std::mem::take(&mut self.events).rest();
+        if self.framing == Framing::Array && rest.trim_ascii() != b"]" {
+            self.response.add_gap();
+        }
+        let frame = if rest.is_empty() {
+            None
+        } else {
+            self.read_frame(rest)
+        };
+        (frame, self.response.finalize())
+    }
+
+    /// Checks whether the caller's SDK would skip a comment at this point.
+    pub(crate) fn may_keep_alive(&self) -> bool {
+        self.framing == Framing::Sse
+            && self.api.provider().skips_comments()
+            && !self.has_event_id
+            && self.response.progress == Progress::Streaming
+    }
+
+    fn read_frame(&mut self, bytes: Bytes) -> Option<Frame> {
+        let event = match self.framing {
+            Framing::Sse => self.read_sse(&bytes),
+            Framing::Lines => self.read_json(without_bom(&bytes).trim_ascii()),
+            Framing::Array => {
+                let start = bytes.iter().position(|byte| *byte == b'{');
+                start.and_then(|start| self.read_json(bytes.get(start..)?))
+            }
+        };
+        let is_terminal = self.response.progress == Progress::Ended;
+        let is_hidden =
+            self.hides_usage && !is_terminal && event.as_ref().is_some_and(is_usage_only);
+        (!is_hidden).then_some(Frame { bytes, is_terminal })
+    }
+
+    fn read_sse(&mut self, bytes: &[u8]) -> Option<Value> {
+        self.has_event_id |= events::has_id(bytes);
+        let data = events::data(bytes);
+        // Older versions of llama.cpp put an error into a field of its own.
+        let error = match data.as_deref() {
+            None => events::field(bytes, "error").next(),
+            data => data.filter(|_| events::field(bytes, "event").any(|name| name == b"error")),
+        };
+        match (error, data.as_deref()) {
+            (Some(error), _) => {
+                let error: Value = serde_json::from_slice(error).unwrap_or_default();
+                self.response
+                    .fail_with(error.get("error").unwrap_or(&error));
+                self.response.end();
+                None
+            }
+            (None, Some(b"[DONE]")) => {
+                self.response.end();
+                None
+            }
+            (None, Some(data)) => self.read_json(data),
+            // Gemini interrupts a stream with an error that is bare JSON.
+            (None, None) if bytes.trim_ascii_start().starts_with(b"{") => self.read_json(bytes),
+            (None, None) => None,
+        }
+    }
+
+    fn read_json(&mut self, json: &[u8]) -> Option<Value> {
+        let operation = self.api.operation();
+        let may_be_opaque = matches!(operation, Operation::Auxiliary | Operation::Unknown);
+        match serde_json::from_slice(json) {
+            Ok(event) => {
+                self.response.read_error(operation, &event);
+                self.api
+                    .provider()
+                    .read_event(operation, &event, &mut self.response);
+                return Some(event);
+            }
+            Err(_) if may_be_opaque || json.is_empty() => {}
+            Err(error) => self.response.add_syntax_error(&error),
+        }
+        None
+    }
+}
+
+/// Checks whether `event` is the extra event that `include_usage` adds.
+fn is_usage_only(event: &Value) -> bool {
+    event.at("choices").as_array().is_some_and(Vec::is_empty) && event.at("usage").is_object()
+}
+
+/// Returns a media type in lower case and without parameters.
+fn essence(media_type: &str) -> String {
+    let name = media_type.split(';').next().unwrap_or_default();
+    name.trim().to_ascii_lowercase()
+}
+
+fn without_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)
+}

@@ -1,0 +1,255 @@
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+
+use super::*;
+use crate::providers::ToolResult;
+
+fn calls(response: &ParsedResponse) -> Vec<[&str; 3]> {
+    assert!(response.check_cacheable().is_err());
+    let calls = response.tool_calls.iter();
+    calls
+        .map(|call| [&call.id, &call.name, &call.arguments].map(String::as_str))
+        .collect()
+}
+
+fn result(content: &str, is_error: bool) -> ToolResult {
+    let digest = TaggedDigest::sha3(sha3_256(content.as_bytes()));
+    ToolResult { digest, is_error }
+}
+
+fn results(path: &str, body: Value) -> Vec<(String, ToolResult)> {
+    let references = request(path, &body).references.into_iter();
+    references
+        .map(|reference| (reference.id, reference.result.unwrap()))
+        .collect()
+}
+
+#[test]
+fn every_call_of_the_responses_api_is_recorded_and_finds_its_result() {
+    for (kind, more, name, arguments) in [
+        (
+            "function_call",
+            json!({"name": "f", "arguments": "{}"}),
+            "f",
+            "{}",
+        ),
+        (
+            "custom_tool_call",
+            json!({"name": "sql", "input": "DROP"}),
+            "sql",
+            "DROP",
+        ),
+        (
+            "shell_call",
+            json!({"action": {"commands": ["rm"]}}),
+            "shell",
+            r#"{"commands":["rm"]}"#,
+        ),
+        (
+            "local_shell_call",
+            json!({"action": {}}),
+            "local_shell",
+            "{}",
+        ),
+        (
+            "apply_patch_call",
+            json!({"operation": {"path": "a"}}),
+            "apply_patch",
+            r#"{"path":"a"}"#,
+        ),
+        ("computer_call", json!({"actions": []}), "computer", "[]"),
+        ("invented", json!({}), "invented", ""),
+    ] {
+        let item = with(
+            &json!({"type": kind, "id": "item_1", "call_id": "c1"}),
+            more,
+        );
+        let body = json!({"status": "completed", "output": [item]});
+        let added = json!({"type": "response.output_item.done", "output_index": 0, "item": item});
+        let completed = json!({"type": "response.completed", "response": body});
+        for response in [
+            buffered(RESPONSES, body),
+            streamed(RESPONSES, std::slice::from_ref(&added)),
+            streamed(RESPONSES, &[added, completed]),
+        ] {
+            assert_eq!(calls(&response), [["c1", name, arguments]]);
+        }
+        let output = json!({"type": format!("{kind}_output"), "call_id": "c1", "output": "42"});
+        let found = results(RESPONSES, json!({"input": [item, output]}));
+        assert_eq!(found, [("c1".to_owned(), result("42", false))], "{kind}");
+    }
+    let exit = json!([{"outcome": {"type": "exit", "exit_code": 1}}]);
+    let failures = json!({"input": [
+        {"type": "shell_call_output", "call_id": "a", "output": exit},
+        {"type": "apply_patch_call_output", "call_id": "b", "status": "failed"},
+        {"type": "mcp_approval_response", "approval_request_id": "c", "approve": false},
+    ]});
+    let found = results(RESPONSES, failures);
+    let found: Vec<_> = found
+        .iter()
+        .map(|(id, result)| (id.as_str(), result.is_error))
+        .collect();
+    assert_eq!(found, [("a", true), ("b", true), ("c", true)]);
+}
+
+#[test]
+fn tools_that_the_provider_runs_come_with_their_result() {
+    let mcp =
+        json!({"type": "mcp_call", "id": "m", "name": "f", "arguments": "{}", "output": "42"});
+    let blocks = json!([
+        {"type": "server_tool_use", "id": "s", "name": "f", "input": {"query": "q"}},
+        {"type": "web_search_tool_result", "tool_use_id": "s", "content": "42"},
+    ]);
+    let parts = json!([
+        {"executableCode": {"language": "PYTHON", "code": "6 * 7"}},
+        {"codeExecutionResult": {"outcome": "OUTCOME_OK", "output": "42"}},
+    ]);
+    for (response, name) in [
+        (
+            buffered(RESPONSES, json!({"status": "completed", "output": [mcp]})),
+            "f",
+        ),
+        (
+            buffered(
+                MESSAGES,
+                json!({"stop_reason": "end_turn", "content": blocks}),
+            ),
+            "f",
+        ),
+        (
+            buffered(GEMINI, candidate(parts, Some("STOP"))),
+            "code_execution",
+        ),
+    ] {
+        assert_eq!(response.check_cacheable(), Err("has tool calls"));
+        let found: Vec<_> = response
+            .tool_calls
+            .iter()
+            .map(|call| (call.name.as_str(), call.result.clone()))
+            .collect();
+        assert_eq!(found, [(name, Some(result("42", false)))]);
+    }
+    let grounded = json!({"candidates": [{"groundingMetadata": {"webSearchQueries": ["q"]}}]});
+    assert_eq!(
+        calls(&buffered(GEMINI, grounded))[0][1..],
+        ["google_search", r#"["q"]"#]
+    );
+}
+
+#[test]
+fn streamed_arguments_are_joined() {
+    let piece = |tool: Value| chunk(json!({"tool_calls": [tool]}), None);
+    let chat = streamed(
+        CHAT,
+        &[
+            piece(json!({"index": 0, "id": "c1", "function": {"name": "f", "arguments": ""}})),
+            piece(
+                json!({"index": 1, "id": "c2", "type": "custom", "custom": {"name": "g", "input": "a"}}),
+            ),
+            piece(json!({"index": 0, "id": "", "function": {"arguments": "{\"a\""}})),
+            piece(json!({"index": 0, "id": "c1", "function": {"arguments": ": 1}"}})),
+            piece(json!({"index": 1, "custom": {"input": "b"}})),
+            piece(json!({"index": 0, "id": "c3", "function": {"name": "f", "arguments": "{}"}})),
+        ],
+    );
+    assert_eq!(
+        calls(&chat),
+        [
+            ["c1", "f", "{\"a\": 1}"],
+            ["c2", "g", "ab"],
+            ["c3", "f", "{}"]
+        ]
+    );
+    let block = json!({"type": "tool_use", "id": "c1", "name": "f", "input": {}});
+    let piece = |text: &str| json!({"type": "content_block_delta", "index": 2, "delta": {"partial_json": text}});
+    let start = json!({"type": "content_block_start", "index": 2, "content_block": block});
+    let message = streamed(MESSAGES, &[start, piece("{\"a\""), piece(": 1}")]);
+    assert_eq!(calls(&message), [["c1", "f", "{\"a\": 1}"]]);
+}
+
+#[test]
+fn results_are_found_by_their_ids() {
+    let chat = json!({"messages": [{"role": "tool", "tool_call_id": "c1", "content": "42"}]});
+    assert_eq!(
+        results(CHAT, chat),
+        [("c1".to_owned(), result("42", false))]
+    );
+    let block =
+        json!({"type": "tool_result", "tool_use_id": "t", "content": "no", "is_error": true});
+    let message = json!({"messages": [{"role": "user", "content": [block]}]});
+    assert_eq!(
+        results(MESSAGES, message),
+        [("t".to_owned(), result("no", true))]
+    );
+}
+
+/// Returns the IDs of the calls in `response` to the request `body`.
+fn linked_ids(path: &str, body: &Value, mut response: ParsedResponse) -> Vec<String> {
+    response.link_to(&request(path, body));
+    calls(&response)
+        .iter()
+        .map(|[id, ..]| (*id).to_owned())
+        .collect()
+}
+
+#[test]
+fn ollamas_results_are_paired_by_name_and_order_within_their_conversation() {
+    let call = |name: &str| json!({"function": {"name": name, "arguments": {"city": "Bonn"}}});
+    let turn = json!({"role": "assistant", "tool_calls": [call("f"), call("g"), call("f")]});
+    let mut sent = turn.clone();
+    sent["tool_calls"][0]["id"] = json!("dropped by the SDK");
+    let ids_for = |prompt: &Value| {
+        let response = buffered(OLLAMA, json!({"message": sent, "done": true}));
+        linked_ids(OLLAMA, &json!({"messages": [prompt]}), response)
+    };
+    let prompt = json!({"role": "user", "content": "Weather?"});
+    let ids = ids_for(&prompt);
+    let next = json!({"messages": [prompt, turn,
+        {"role": "tool", "tool_name": "g", "content": "1"},
+        {"role": "tool", "content": "2"},
+        {"role": "tool", "tool_name": "f", "content": "3"},
+    ]});
+    let expected =
+        [(1, "1"), (0, "2"), (2, "3")].map(|(at, text)| (ids[at].clone(), result(text, false)));
+    assert_eq!(results(OLLAMA, next), expected);
+    assert_ne!(ids[0], ids[2]);
+    let others = ids_for(&json!({"role": "user", "content": "Another user's prompt"}));
+    assert!(others.iter().all(|id| !ids.contains(id)));
+}
+
+#[test]
+fn geminis_calls_and_legacy_function_calls_find_their_results_without_ids() {
+    let prompt = json!({"role": "user", "parts": [{"text": "Weather?"}]});
+    let part = json!({"functionCall": {"name": "f", "args": {"city": "Bonn"}}});
+    let response = streamed(GEMINI_STREAM, &[candidate(json!([part]), Some("STOP"))]);
+    let ids = linked_ids(GEMINI, &json!({"contents": [prompt]}), response);
+    let next = json!({"contents": [prompt,
+        {"role": "model", "parts": [{"text": "One moment."}]},
+        {"role": "model", "parts": [part]},
+        {"role": "user", "parts": [{"function_response": {"name": "f", "response": {"error": "no"}}}]},
+    ]});
+    assert_eq!(
+        results(GEMINI, next),
+        [(ids[0].clone(), result(r#"{"error":"no"}"#, true))]
+    );
+
+    let prompt = json!({"role": "user", "content": "Weather?"});
+    let response = streamed(
+        CHAT,
+        &[
+            chunk(
+                json!({"function_call": {"name": "f", "arguments": "{\"a\":"}}),
+                None,
+            ),
+            chunk(
+                json!({"function_call": {"arguments": " 1}"}}),
+                Some("function_call"),
+            ),
+        ],
+    );
+    let ids = linked_ids(CHAT, &json!({"messages": [prompt]}), response);
+    let next = json!({"messages": [prompt,
+        {"role": "assistant", "function_call": {"name": "f", "arguments": "{\"a\":1}"}},
+        {"role": "function", "name": "f", "content": "42"},
+    ]});
+    assert_eq!(results(CHAT, next), [(ids[0].clone(), result("42", false))]);
+}
