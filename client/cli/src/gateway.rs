@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use candor_gateway::{CacheMode, Config, EXAMPLE, Journal};
+use candor_gateway::{CacheMode, EXAMPLE, Journal, Settings};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,7 +16,7 @@ use crate::common::session::block_on;
 
 /// Run a proxy that records model calls and serves repeats from the verified cache.
 ///
-/// Set the `base_url` of your `OpenAI` or Anthropic client to `http://127.0.0.1:7480/v1`; no other
+/// Set the `base_url` of your provider's client to `http://127.0.0.1:7480/v1`; no other
 /// change is needed. Each call is numbered and journaled to disk before it is forwarded, and
 /// reaches the ledger shortly after its response. List the calls with `candor record find --kind
 /// inference`.
@@ -37,7 +37,10 @@ pub(crate) struct Arguments {
     /// Which calls may be served from the cache.
     #[arg(long, value_enum, default_value_t = Cache::Off, requires = "upstream", value_name = "MODE")]
     cache: Cache,
-    /// Local address and port to listen on.
+    /// Store requests and responses as encrypted, erasable contents, on every route.
+    #[arg(long, visible_alias = "store-content")]
+    keep_contents: bool,
+    /// Address and port to listen on. Any address but loopback needs `[tls]` and `[auth]` in --config.
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<std::net::SocketAddr>,
     /// Directory for the journal of calls that are not in the ledger yet.
@@ -80,14 +83,14 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
         None => {}
     }
     let mut config = match (args.config, args.upstream) {
-        (Some(file), _) => Config::read(&file)?,
+        (Some(file), _) => Settings::read(&file)?,
         (None, Some(upstream)) => {
             let cache = match args.cache {
                 Cache::Off => CacheMode::Off,
                 Cache::Deterministic => CacheMode::Deterministic,
                 Cache::All => CacheMode::All,
             };
-            Config::for_upstream(upstream, cache)
+            Settings::for_upstream(upstream, cache)
         }
         (None, None) => {
             let message =
@@ -97,6 +100,14 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     };
     config.listen = args.listen.unwrap_or(config.listen);
     config.folder = args.folder.unwrap_or(config.folder);
+    for route in &mut config.routes {
+        route.store_content |= args.keep_contents;
+    }
+    let scheme = if config.tls.is_some() {
+        "https"
+    } else {
+        "http"
+    };
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -110,7 +121,8 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
         let stop = async move {
             tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
         };
-        let ready = |address| eprintln!("gateway listening: set `base_url` to http://{address}/v1");
+        let ready =
+            |address| eprintln!("gateway listening: set `base_url` to {scheme}://{address}/v1");
         Ok(candor_gateway::serve(config, stop, ready).await?)
     })?;
     Ok(ExitCode::SUCCESS)

@@ -1,10 +1,10 @@
 //! The errors that the gateway itself returns, in the formats that provider clients parse.
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use serde_json::Value;
 
-use crate::providers::request::Api;
+use crate::providers::Api;
 
 /// Declares [`ErrorCode`]. Each entry gives the code on the wire, the HTTP status and the advice for
 /// the reference page, where the doc comment becomes the meaning.
@@ -41,12 +41,22 @@ error_codes! {
     /// The `x-candor-decision` header is not a valid decision ID.
     InvalidHeader = "invalid_header", BAD_REQUEST,
         "Send a decision ID, such as `loan-17`, or omit the header.";
+    /// The path has a `.` or `..` segment or a backslash, so it could leave the upstream's base path.
+    InvalidPath = "invalid_path", BAD_REQUEST,
+        "Send the resolved path.";
     /// The body of an ingestion request is not valid JSON, OTLP or gzip.
     InvalidBody = "not_understood", BAD_REQUEST,
         "Check the sender's format. Nothing from the request was recorded.";
     /// The request body could not be read to its end.
     RequestInterrupted = "request_broke_off", BAD_REQUEST,
         "Send the request again. It was not forwarded.";
+    /// The gateway has an `[auth]` table, and the Candor token is missing, unknown, expired or
+    /// revoked.
+    Unauthenticated = "unauthenticated", UNAUTHORIZED,
+        "Pass a valid Candor token as the API key.";
+    /// The token lacks the right `read`, or its actor is not listed for this route or endpoint.
+    Forbidden = "forbidden", FORBIDDEN,
+        "Add the actor to the gateway's configuration, or use another token.";
     /// No route has the name that follows `/r/` in the path.
     UnknownRoute = "unknown_route", NOT_FOUND,
         "Correct the base URL, or add the route.";
@@ -62,34 +72,44 @@ error_codes! {
     /// The handler failed because of a bug in the gateway. The call may have been forwarded.
     Internal = "internal", INTERNAL_SERVER_ERROR,
         "Report it, with the gateway's log.";
+    /// The request asks for a WebSocket, whose messages the gateway cannot record.
+    WebSocket = "websocket_unsupported", NOT_IMPLEMENTED,
+        "Use the provider's HTTP API, with streaming if needed.";
     /// The outcome could not be written to the journal, so the response was withheld. The provider
     /// may bill the call. Only routes with `recording = "required"` return this.
     NotRecorded = "audit_not_recorded", BAD_GATEWAY,
         "Check the journal's disk before you retry.";
     /// The provider's response stopped early or timed out. The provider may bill the call.
     UpstreamInterrupted = "upstream_broke_off", BAD_GATEWAY,
-        "Discard the partial response, and retry if a second call is acceptable.";
+        "Discard the partial response, and retry.";
     /// The connection to the provider failed before a response arrived.
     UpstreamUnreachable = "upstream_unreachable", BAD_GATEWAY,
         "Retry. If it persists, check the route's `upstream` and the network.";
-    /// The request was not forwarded or ingested, because the journal is not writable or because the
-    /// ledger is unavailable on a route with `recording = "required"`.
+    /// The request was not forwarded or ingested, because the journal is full or not writable,
+    /// because the ledger is unavailable on a route with `recording = "required"`, or because the
+    /// cluster cannot confirm the caller's token.
     AuditUnavailable = "audit_unavailable", SERVICE_UNAVAILABLE,
         "Retry. If it persists, check the cluster and the journal's disk.";
-    /// The gateway is already handling `max_in_flight` calls.
+    /// The gateway is already handling `max_in_flight` calls, or holds `max_buffered_bytes` of
+    /// request bodies.
     TooManyCalls = "too_many_calls", SERVICE_UNAVAILABLE,
         "Retry, or raise the limit.";
-    /// The provider sent no response headers within the read timeout. It may bill the call.
+    /// The provider sent no response headers within the route's `timeout_s`. It may bill the call.
     UpstreamTimeout = "upstream_timeout", GATEWAY_TIMEOUT,
-        "Raise the client's timeout, or request a stream.";
+        "Raise `timeout_s`, or request a stream.";
 }
 
 impl ErrorCode {
-    /// Checks whether clients should retry automatically, because the model has produced nothing.
+    /// Checks whether clients should retry automatically. They would retry a failed connection or
+    /// a timeout without the gateway too.
     pub(crate) fn is_retryable(self) -> bool {
         matches!(
             self,
-            Self::AuditUnavailable | Self::TooManyCalls | Self::UpstreamUnreachable
+            Self::AuditUnavailable
+                | Self::TooManyCalls
+                | Self::UpstreamInterrupted
+                | Self::UpstreamTimeout
+                | Self::UpstreamUnreachable
         )
     }
 }
@@ -104,59 +124,50 @@ pub(crate) struct ApiError {
 }
 
 impl ApiError {
-    pub(crate) fn new(api: Api, code: ErrorCode, message: String) -> Self {
+    pub(crate) fn new(api: Api, code: ErrorCode, message: impl Into<String>) -> Self {
+        let message = message.into();
         Self { api, code, message }
     }
 
     /// Renders the error in the JSON format of the API that was called.
-    fn to_json(&self) -> String {
-        let (message, code) = (&self.message, self.code.as_str());
-        let error = match self.api {
-            Api::Messages => json!({
-                "type": "error",
-                "error": { "type": self.kind(), "message": format!("{message} ({code})") }
-            }),
-            _ => json!({
-                "error": { "message": message, "type": self.kind(), "param": null, "code": code }
-            }),
-        };
-        error.to_string()
+    fn to_json(&self) -> Value {
+        let code = self.code;
+        self.api
+            .error_body(code.status(), code.as_str(), &self.message)
     }
 
-    /// Renders the error as a server-sent event, for a stream that has already started.
-    pub(crate) fn to_event(&self) -> String {
-        match self.api {
-            Api::Messages => format!("event: error\ndata: {}\n\n", self.to_json()),
-            _ => format!("data: {}\n\n", self.to_json()),
-        }
-    }
-
-    /// Returns the error type, from the fixed list that provider clients know.
-    fn kind(&self) -> &'static str {
-        match self.code.status().as_u16() {
-            400 => "invalid_request_error",
-            404 => "not_found_error",
-            413 => "request_too_large",
-            503 => "overloaded_error",
-            _ => "api_error",
-        }
+    /// Renders the error as the last event of a stream that has already started.
+    pub(crate) fn to_event(&self) -> Vec<u8> {
+        self.api.error_event(&self.to_json())
     }
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let mut response = (self.code.status(), self.to_json()).into_response();
-        let headers = response.headers_mut();
-        let json = HeaderValue::from_static("application/json");
-        headers.insert(header::CONTENT_TYPE, json);
-        let retry = HeaderValue::from_static(if self.code.is_retryable() {
-            "true"
-        } else {
-            "false"
-        });
-        headers.insert("x-should-retry", retry);
-        if self.code.is_retryable() {
-            headers.insert("retry-after-ms", HeaderValue::from_static("1000"));
+        let status = self.code.status();
+        let mut response = (status, self.to_json().to_string()).into_response();
+        let mut set = |name: &'static str, value: &'static str| {
+            response
+                .headers_mut()
+                .insert(name, HeaderValue::from_static(value));
+        };
+        set("content-type", "application/json");
+        set("x-candor-error", self.code.as_str());
+        set(
+            "x-should-retry",
+            if self.code.is_retryable() {
+                "true"
+            } else {
+                "false"
+            },
+        );
+        match status {
+            StatusCode::SERVICE_UNAVAILABLE => {
+                set("retry-after", "1");
+                set("retry-after-ms", "1000");
+            }
+            StatusCode::UNAUTHORIZED => set("www-authenticate", "Bearer"),
+            _ => {}
         }
         response
     }

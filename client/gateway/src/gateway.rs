@@ -1,22 +1,29 @@
 //! The state that all calls share.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use candor_client::{Client, ConfigError, Error, find_config};
+use axum::http::request::Parts;
+use candor_client::{Client, ClientBuilder, ConfigError, Connection, Error, find_config};
+use candor_journal::JournalOptions;
 use reqwest::redirect::Policy;
 use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
 
 use crate::api_error::{ApiError, ErrorCode};
+use crate::auth::Authenticator;
 use crate::cache::Cache;
-use crate::config::{Config, Route};
+use crate::config::{AuthSettings, Settings};
 use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::metrics::Metrics;
-use crate::providers::request::Api;
+use crate::providers::Api;
+use crate::route::Route;
 use crate::trace::TraceIndex;
+
+/// The timeout for connecting to a provider.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An error that prevents the gateway from starting or serving.
 #[derive(Debug, thiserror::Error)]
@@ -53,9 +60,10 @@ impl GatewayError {
 }
 
 pub(crate) struct Gateway {
-    pub(crate) config: Config,
-    /// The upstream credentials of the routes that have a `key_file`, by route name.
-    pub(crate) keys: BTreeMap<String, String>,
+    pub(crate) config: Settings,
+    routes: Vec<Arc<Route>>,
+    authenticator: Option<Authenticator>,
+    pub(crate) client: Client,
     pub(crate) http: reqwest::Client,
     pub(crate) journal: Arc<Journal>,
     pub(crate) recorder: Recorder,
@@ -64,75 +72,110 @@ pub(crate) struct Gateway {
     pub(crate) metrics: Metrics,
     /// One permit for each call that may be in flight.
     pub(crate) permits: Arc<Semaphore>,
+    /// One permit for each byte of a request body that may be in memory.
+    pub(crate) buffer: Arc<Semaphore>,
 }
 
 impl Gateway {
-    pub(crate) async fn open(config: Config) -> Result<Self, GatewayError> {
+    pub(crate) async fn open(config: Settings) -> Result<Self, GatewayError> {
         config.validate().map_err(GatewayError::Settings)?;
-        let client = Client::from_config(&find_config(config.client.as_deref())?)?;
+        let routes = config.routes.iter().cloned();
+        let routes = routes.map(|route| Route::open(route).map(Arc::new));
+        let routes = routes
+            .collect::<Result<_, _>>()
+            .map_err(GatewayError::Settings)?;
+        let client_file = find_config(config.client.as_deref())?;
+        let client = Client::from_config(&client_file)?;
+        let authenticator = config
+            .auth
+            .as_ref()
+            .map(|auth| authenticator(&client_file, auth));
         let folder = config.folder.display();
-        let journal = Journal::open(&config.folder).map_err(GatewayError::system(&folder))?;
+        let options = JournalOptions::default().max_bytes(config.max_journal_bytes);
+        let journal =
+            Journal::open_with(&config.folder, options).map_err(GatewayError::system(&folder))?;
         finish_interrupted_calls(&journal)
             .await
             .map_err(GatewayError::system(&folder))?;
         let journal = Arc::new(journal);
-        let mut keys = BTreeMap::new();
-        for route in &config.routes {
-            if let Some(path) = &route.key_file {
-                let key = read_key(path).map_err(GatewayError::system(&path.display()))?;
-                keys.insert(route.name.clone(), key);
-            }
-        }
         // Leave redirects to the caller: following one could send the credential to another host
         // and turn a POST into a GET.
-        let http = reqwest::Client::builder().redirect(Policy::none()).build();
-        let http = http.map_err(|error| GatewayError::Settings(error.to_string()))?;
+        let http = reqwest::Client::builder().redirect(Policy::none());
+        let http = http.connect_timeout(CONNECT_TIMEOUT).build();
+        let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
         Ok(Self {
+            routes,
+            authenticator: authenticator.transpose()?,
+            http: http.map_err(|error| GatewayError::Settings(error.to_string()))?,
             recorder: Recorder::new(client.clone(), Arc::clone(&journal)),
-            cache: Cache::new(client),
+            cache: Cache::new(client.clone()),
             traces: TraceIndex::default(),
             metrics: Metrics::default(),
-            permits: Arc::new(Semaphore::new(config.open_calls)),
-            keys,
-            http,
+            permits: Arc::new(Semaphore::new(config.max_in_flight)),
+            buffer: Arc::new(Semaphore::new(buffer.min(Semaphore::MAX_PERMITS))),
+            client,
             journal,
             config,
         })
     }
 
-    /// Returns the route that `path` selects, and the rest of the path.
-    pub(crate) fn route<'p>(&self, path: &'p str) -> Result<(&Route, &'p str), ApiError> {
-        let named = path.strip_prefix("/r/").map(|rest| {
-            let end = rest.find('/').unwrap_or(rest.len());
-            rest.split_at(end)
-        });
-        let selected = match named {
-            Some((name, rest)) => {
-                let route = self.config.routes.iter().find(|route| route.name == name);
-                route.map(|route| (route, rest))
+    /// Returns the route that `path` selects, if any, and the rest of the path.
+    pub(crate) fn route<'p>(&self, path: &'p str) -> (Option<&Arc<Route>>, &'p str) {
+        let (route, path) = match path.strip_prefix("/r/") {
+            Some(rest) => {
+                let (name, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+                let mut routes = self.routes.iter();
+                (routes.find(|route| route.settings.name == name), rest)
             }
-            None => self.config.routes.first().map(|route| (route, path)),
+            None => (self.routes.first(), path),
         };
         // Anthropic's client appends `/v1` to its base URL, while `OpenAI`'s expects the base URL
         // to include it. Accept a doubled `/v1` so that one URL suits both.
-        let selected = selected.map(|(route, path)| {
-            let rest = path
-                .strip_prefix("/v1")
-                .filter(|rest| rest.starts_with("/v1/"));
-            (route, rest.unwrap_or(path))
-        });
-        selected.ok_or_else(|| {
-            let message =
-                "unknown route: the name after `/r/` must match one of the `routes` in the \
-                     gateway's configuration"
-                    .to_owned();
-            ApiError::new(Api::Other, ErrorCode::UnknownRoute, message)
-        })
+        let rest = path.strip_prefix("/v1");
+        (
+            route,
+            rest.filter(|rest| rest.starts_with("/v1/")).unwrap_or(path),
+        )
+    }
+
+    /// Returns the caller's actor if the list that `allowed` selects names it, or `None` if this
+    /// gateway does not authenticate callers.
+    pub(crate) async fn authorize<'a>(
+        &'a self,
+        api: Api,
+        request: &Parts,
+        allowed: impl FnOnce(&'a AuthSettings) -> &'a [String],
+    ) -> Result<Option<String>, ApiError> {
+        let Some((authenticator, auth)) =
+            self.authenticator.as_ref().zip(self.config.auth.as_ref())
+        else {
+            return Ok(None);
+        };
+        authenticator
+            .authorize(api, request, allowed(auth))
+            .await
+            .map(Some)
+    }
+
+    /// Counts a request that is rejected without a record.
+    pub(crate) fn count_rejection(&self, code: ErrorCode) {
+        let labels = [("code", code.as_str().to_owned())];
+        self.metrics.rejected.get_or_create(&labels).inc();
     }
 }
 
-fn read_key(path: &Path) -> io::Result<String> {
-    Ok(std::fs::read_to_string(path)?.trim().to_owned())
+fn authenticator(client_file: &Path, auth: &AuthSettings) -> Result<Authenticator, GatewayError> {
+    let mut config = candor_client::Config::read(client_file)?;
+    // Only one client at a time can use this file, and that is the gateway's own.
+    config.checkpoint_file = None;
+    let mut builder = ClientBuilder::from(config);
+    if let Some(files) = Connection::read(client_file)?.tls {
+        builder = builder.tls(files);
+    }
+    Ok(Authenticator::new(
+        builder,
+        Duration::from_secs(auth.grace_s),
+    ))
 }
 
 /// Records as incomplete the calls that were in flight when the previous process stopped.
@@ -143,16 +186,19 @@ async fn finish_interrupted_calls(journal: &Journal) -> io::Result<()> {
         let decision = record.remove("decision");
         let decision = decision.as_ref().and_then(Value::as_str);
         let subject = decision.unwrap_or("unknown").to_owned();
+        let kind = record.remove("kind");
+        let kind = kind.as_ref().and_then(Value::as_str).unwrap_or("inference");
         // These fields are missing if the journal line was damaged.
-        for (name, value) in [("model", "unknown"), ("source", journal.name())] {
-            record.entry(name).or_insert_with(|| value.into());
+        record.entry("source").or_insert(journal.name().into());
+        if kind == "inference" {
+            record.entry("model").or_insert("unknown".into());
         }
         record.insert("source_seq".to_owned(), number.into());
         record.insert("status".to_owned(), "incomplete".into());
         record.insert("error_type".to_owned(), "gateway-stopped".into());
         let pending = PendingRecord {
             subject,
-            kind: "inference".to_owned(),
+            kind: kind.to_owned(),
             record: Value::Object(record).to_string(),
             contents: Vec::new(),
         };

@@ -1,11 +1,13 @@
 //! An auditing reverse proxy for AI providers.
 //!
-//! A program that uses an `OpenAI` or Anthropic client changes only its `base_url`. Each call is
+//! A program that uses a provider's client changes only its `base_url`. Each call is
 //! journaled before it is forwarded, and becomes a record in the ledger. Where a route allows it,
 //! repeated calls are served from the verified cache.
 //!
 //! | module | purpose |
 //! | --- | --- |
+//! | `server` | accepts connections, with or without TLS |
+//! | `auth` | identifies callers by their Candor tokens |
 //! | `proxy` | handles a call, from the request to its journaled outcome |
 //! | `providers` | parses copies of requests and responses |
 //! | `cache` | looks up and stores responses, and coalesces identical calls |
@@ -15,8 +17,10 @@
 
 mod aliases;
 mod api_error;
+mod auth;
 mod cache;
 mod config;
+mod credentials;
 mod events;
 mod gateway;
 mod ingest;
@@ -28,6 +32,7 @@ mod providers;
 mod proxy;
 #[cfg(test)]
 mod reference;
+mod route;
 mod server;
 mod trace;
 
@@ -36,7 +41,10 @@ pub use aliases::Left;
 #[cfg(feature = "mock")]
 #[doc(hidden)]
 pub use aliases::{Repeated, repeat};
-pub use config::{CacheMode, Config, ConfigError, EXAMPLE, Recording, Route};
+pub use config::{
+    AuthSettings, CacheMode, CacheScope, Config, ConfigError, EXAMPLE, Recording, Route,
+    RouteSettings, Settings, TlsSettings,
+};
 pub use gateway::GatewayError;
 pub use journal::{Backlog, Journal};
 pub use price::{ModelPrice, Money, Price};

@@ -28,6 +28,10 @@ pub(crate) struct Metrics {
     pub(crate) ingested: CounterBy<1>,
     pub(crate) in_flight: Gauge,
     pub(crate) pending: Gauge,
+    pub(crate) journal_bytes: Gauge,
+    pub(crate) journal_max_bytes: Gauge,
+    pub(crate) dead_letters: Gauge,
+    pub(crate) rejected: CounterBy<1>,
 }
 
 impl Default for Metrics {
@@ -38,9 +42,8 @@ impl Default for Metrics {
         let (tokens, ingested): (CounterBy<3>, CounterBy<1>) = Default::default();
         let (in_flight, pending): (Gauge, Gauge) = Default::default();
         let mut registry = Registry::with_prefix("candor_gateway");
-        let help = "Finished calls, by `route`, `operation` (chat, completions, embeddings, \
-                    messages, responses, other), `cache` (hit, miss, bypass, off) and `status` \
-                    (ok, error, incomplete)";
+        let help = "Finished calls, by `route`, `operation` (such as chat, embeddings or \
+                    other), `cache` (hit, miss, bypass, off) and `status` (ok, error, refused, incomplete)";
         registry.register("calls", help, calls.clone());
         let help = "Seconds from receiving a request to the end of its response, by `route` and \
                     `cache`";
@@ -55,6 +58,21 @@ impl Default for Metrics {
         let help = "Finished calls and ingested batches that are in the journal but not yet in \
                     the ledger";
         registry.register("waiting_calls", help, pending.clone());
+        let (journal_bytes, journal_max_bytes, dead_letters): (Gauge, Gauge, Gauge) =
+            Default::default();
+        registry.register(
+            "journal_bytes",
+            "Size of the journal on disk",
+            journal_bytes.clone(),
+        );
+        let help = "Size at which the journal is full and calls are rejected";
+        registry.register("journal_max_bytes", help, journal_max_bytes.clone());
+        let help = "Records that the ledger rejected, and that wait in the dead-letter directory";
+        registry.register("dead_letters", help, dead_letters.clone());
+        let rejected: CounterBy<1> = Family::default();
+        let help = "Requests that were rejected before they were forwarded, and so have no record, \
+                    by error `code`";
+        registry.register("rejected", help, rejected.clone());
         Self {
             registry,
             calls,
@@ -63,6 +81,10 @@ impl Default for Metrics {
             ingested,
             in_flight,
             pending,
+            journal_bytes,
+            journal_max_bytes,
+            dead_letters,
+            rejected,
         }
     }
 }
@@ -93,11 +115,16 @@ impl Metrics {
             ingested,
             in_flight: _,
             pending: _,
+            journal_bytes: _,
+            journal_max_bytes: _,
+            dead_letters: _,
+            rejected,
         } = &metrics;
         calls.get_or_create(&labels()).inc();
         duration.get_or_create(&labels()).observe(0.0);
         tokens.get_or_create(&labels()).inc();
         ingested.get_or_create(&labels()).inc();
+        rejected.get_or_create(&labels()).inc();
         metrics.to_text()
     }
 }

@@ -98,16 +98,6 @@ impl From<ModelPrice> for PriceRule {
 }
 
 impl PriceRule {
-    /// Returns the part of this rule that the public [`ModelPrice`] can hold.
-    pub(crate) fn released(&self) -> ModelPrice {
-        ModelPrice {
-            model: self.model.clone(),
-            input: self.input,
-            cached_input: self.cached_input,
-            output: self.output,
-        }
-    }
-
     /// Finds the first price that matches a name, trying the names in order.
     pub(crate) fn find<'p>(prices: &'p [Self], names: [Option<&str>; 2]) -> Option<&'p Self> {
         let matches = |price: &&Self, name: &str| match price.model.strip_suffix('*') {

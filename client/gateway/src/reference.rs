@@ -27,17 +27,17 @@ fn the_configuration_reference_is_up_to_date() {
     )];
     let mut comment = Vec::new();
     for line in EXAMPLE.lines() {
-        let text = line.trim_start_matches("# ");
+        let text = line.trim_start_matches('#').trim_start();
         let setting = text.split_once(" = ").filter(|(key, _)| !key.contains(' '));
         if let Some((key, value)) = setting {
             let description = comment.join(" ");
-            let default = if text == line && !description.starts_with("Required.") {
+            let default = if !line.starts_with("# ") && !description.starts_with("Required.") {
                 format!("`{value}`")
             } else {
                 format!("none (example: `{value}`)")
             };
             lines.push(format!("| `{key}` | {default} | {description} |"));
-        } else if text.starts_with("[[") {
+        } else if text.starts_with('[') {
             lines.push(format!(
                 "\n## `{text}`\n\n{}\n\n{COLUMNS}",
                 comment.join(" ")
@@ -79,11 +79,11 @@ fn the_metrics_reference_is_up_to_date() {
 #[test]
 fn the_error_reference_is_up_to_date() {
     let intro = "The gateway passes a provider's errors through unchanged. Its own errors use the \
-                 format of the API that was called: the code is in `error.code`, except on \
-                 `/v1/messages`, where it ends `error.message` in parentheses. If a stream has \
+                 format of the API that was called: the code is in `error.code` for OpenAI's \
+                 APIs, and in the message for others. The header `x-candor-error` has it too. If a stream has \
                  already started, the error is its last event and the connection is aborted.\n\n\
                  The column *retry* gives the `x-should-retry` header, which the OpenAI and \
-                 Anthropic clients obey. Retryable errors also carry `retry-after-ms: 1000`.\n\n\
+                 Anthropic clients obey. Status 503 also carries `Retry-After: 1`.\n\n\
                  | code | HTTP status | retry | meaning | what to do |\n\
                  | --- | --- | --- | --- | --- |";
     let mut lines = vec![intro.to_owned()];

@@ -8,14 +8,16 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use axum::http::HeaderMap;
-use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::digest::{TaggedDigest, sha3_256, sha3_256_parts};
 use serde_json::Value;
 
-use crate::providers::request::Reference;
-use crate::providers::response::{ParsedResponse, ToolCall};
+use crate::providers::{ParsedResponse, Reference, ToolCall};
 
 /// The number of tool call IDs and response IDs to remember.
 const CAPACITY: usize = 100_000;
+
+/// The start of the IDs that the parsers derive for tool calls that have none.
+const DERIVED_ID_PREFIX: &str = "candor-";
 
 /// The position of a call in an agent run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +29,8 @@ pub(crate) struct TraceContext {
     pub(crate) parent_span_id: Option<String>,
 }
 
-/// An index of recent responses, by response ID and tool call ID.
+/// An index of recent responses, by caller and by response ID or tool call ID. One caller's ID never
+/// links to another caller's run.
 #[derive(Default)]
 pub(crate) struct TraceIndex(Mutex<Index>);
 
@@ -35,9 +38,22 @@ pub(crate) struct TraceIndex(Mutex<Index>);
 struct Index {
     /// The value is `None` for an ID that occurs in several runs. Some models number their tool
     /// calls from 0 in every run.
-    origins: HashMap<String, Option<Origin>>,
-    order: VecDeque<String>,
+    origins: HashMap<Key, Option<Origin>>,
+    order: VecDeque<Key>,
 }
+
+/// A digest, so that the size of an entry does not depend on the provider's IDs.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Key([u8; 32]);
+
+impl Key {
+    fn new(caller: &CallerKey, id: &str) -> Self {
+        Self(sha3_256_parts(&[caller, id.as_bytes()]))
+    }
+}
+
+/// The digest that tells callers apart.
+pub(crate) type CallerKey = [u8; 32];
 
 struct Origin {
     trace: TraceContext,
@@ -57,12 +73,13 @@ impl TraceIndex {
     /// calls it refers to, else a new run.
     pub(crate) fn context_for(
         &self,
+        caller: &CallerKey,
         headers: &HeaderMap,
         references: &[Reference],
     ) -> TraceContext {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let decision = header("x-candor-decision").map(str::to_owned);
-        let parent = traceparent(headers).or_else(|| self.find_parent(references));
+        let parent = traceparent(headers).or_else(|| self.find_parent(caller, references));
         let (inherited, trace_id, parent_span_id) = match parent {
             Some((decision, trace_id, parent)) => (decision, trace_id, Some(parent)),
             None => (None, format!("{:032x}", rand::random::<u128>()), None),
@@ -76,7 +93,12 @@ impl TraceIndex {
     }
 
     /// Indexes the IDs in `response` under the context of its call.
-    pub(crate) fn remember(&self, response: &ParsedResponse, trace: &TraceContext) {
+    pub(crate) fn remember(
+        &self,
+        caller: &CallerKey,
+        response: &ParsedResponse,
+        trace: &TraceContext,
+    ) {
         let mut index = self.index();
         for id in response.ids() {
             let tool = response.tool_calls.iter().find(|tool| tool.id == *id);
@@ -84,15 +106,19 @@ impl TraceIndex {
                 trace: trace.clone(),
                 tool: tool.map(RequestedTool::new),
             };
-            match index.origins.entry(id.clone()) {
+            let key = Key::new(caller, id);
+            match index.origins.entry(key) {
                 Entry::Vacant(vacant) => {
                     vacant.insert(Some(origin));
-                    index.order.push_back(id.clone());
+                    index.order.push_back(key);
                 }
                 Entry::Occupied(mut occupied) => {
                     let earlier = occupied.get().as_ref();
                     let is_same = earlier.is_some_and(|item| item.trace.decision == trace.decision);
-                    occupied.insert(is_same.then_some(origin));
+                    // A conversation that is run again derives the same IDs.
+                    let is_rerun = id.starts_with(DERIVED_ID_PREFIX)
+                        && earlier.is_some_and(|item| item.tool.is_none());
+                    occupied.insert((is_same || is_rerun).then_some(origin));
                 }
             }
         }
@@ -105,9 +131,13 @@ impl TraceIndex {
 
     /// Takes the tool that was requested under `id`. Returns it only once, because later requests
     /// repeat the same tool results.
-    pub(crate) fn take_tool(&self, id: &str) -> Option<(TraceContext, RequestedTool)> {
+    pub(crate) fn take_tool(
+        &self,
+        caller: &CallerKey,
+        id: &str,
+    ) -> Option<(TraceContext, RequestedTool)> {
         let mut index = self.index();
-        let origin = index.origins.get_mut(id)?.as_mut()?;
+        let origin = index.origins.get_mut(&Key::new(caller, id))?.as_mut()?;
         let tool = origin.tool.take()?;
         let trace = TraceContext {
             span_id: new_span_id(),
@@ -119,10 +149,15 @@ impl TraceIndex {
 
     /// Returns the decision, trace ID and parent span of the newest known reference. The first call
     /// of a run is the parent of all later calls.
-    fn find_parent(&self, references: &[Reference]) -> Option<(Option<String>, String, String)> {
+    fn find_parent(
+        &self,
+        caller: &CallerKey,
+        references: &[Reference],
+    ) -> Option<(Option<String>, String, String)> {
         let index = self.index();
         let mut newest = references.iter().rev();
-        let earlier = newest.find_map(|item| index.origins.get(&item.id)?.as_ref())?;
+        let earlier =
+            newest.find_map(|item| index.origins.get(&Key::new(caller, &item.id))?.as_ref())?;
         let TraceContext {
             decision,
             trace_id,
@@ -173,7 +208,9 @@ fn traceparent(headers: &HeaderMap) -> Option<(Option<String>, String, String)> 
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
-    use crate::providers::request::Api;
+    use crate::providers::Api;
+
+    const CALLER: CallerKey = [1; 32];
 
     #[test]
     fn a_call_with_a_tool_result_joins_the_run_that_requested_the_tool() {
@@ -182,7 +219,12 @@ mod tests {
         let tool_call = |id: &str| {
             let tool = format!(r#"{{"id": "{id}", "function": {{"name": "f"}}}}"#);
             let body = format!(r#"{{"choices": [{{"message": {{"tool_calls": [{tool}]}}}}]}}"#);
-            ParsedResponse::parse(Api::Chat, "application/json", body.as_bytes())
+            let api = Api::detect(
+                &axum::http::Method::POST,
+                "/v1/chat/completions",
+                &no_headers,
+            );
+            ParsedResponse::parse(api, "application/json", body.as_bytes())
         };
         let tool_result = |id: &str| {
             [Reference {
@@ -190,28 +232,30 @@ mod tests {
                 result: None,
             }]
         };
-        let first = traces.context_for(&no_headers, &[]);
-        traces.remember(&tool_call("call_1"), &first);
-        let second = traces.context_for(&no_headers, &tool_result("call_1"));
+        let first = traces.context_for(&CALLER, &no_headers, &[]);
+        traces.remember(&CALLER, &tool_call("call_1"), &first);
+        let second = traces.context_for(&CALLER, &no_headers, &tool_result("call_1"));
         assert_eq!(
             (&second.decision, &second.trace_id),
             (&first.decision, &first.trace_id)
         );
         assert_eq!(second.parent_span_id.as_ref(), Some(&first.span_id));
-        traces.remember(&tool_call("call_2"), &second);
-        let third = traces.context_for(&no_headers, &tool_result("call_2"));
+        traces.remember(&CALLER, &tool_call("call_2"), &second);
+        let third = traces.context_for(&CALLER, &no_headers, &tool_result("call_2"));
         assert_eq!(third.parent_span_id.as_ref(), Some(&first.span_id));
-        let (trace, tool) = traces.take_tool("call_2").unwrap();
+        let (trace, tool) = traces.take_tool(&CALLER, "call_2").unwrap();
         assert_eq!(
             (trace.parent_span_id, tool.name.as_str()),
             (Some(second.span_id), "f")
         );
-        assert_eq!(traces.take_tool("call_2"), None);
-        let other = traces.context_for(&no_headers, &tool_result("call_3"));
+        assert_eq!(traces.take_tool(&CALLER, "call_2"), None);
+        let stranger = traces.context_for(&[2; 32], &no_headers, &tool_result("call_1"));
+        assert_ne!(stranger.decision, first.decision);
+        let other = traces.context_for(&CALLER, &no_headers, &tool_result("call_3"));
         assert_ne!(other.decision, first.decision);
         // An ID that occurs in two runs links to neither.
-        traces.remember(&tool_call("call_1"), &other);
-        let third = traces.context_for(&no_headers, &tool_result("call_1"));
+        traces.remember(&CALLER, &tool_call("call_1"), &other);
+        let third = traces.context_for(&CALLER, &no_headers, &tool_result("call_1"));
         assert!(third.decision != first.decision && third.decision != other.decision);
     }
 }

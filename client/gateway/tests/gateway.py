@@ -47,7 +47,7 @@ class Gateway:
         self.url = found[1].rstrip(";")
         # Pin the port, so that callers still reach the gateway after a restart.
         config = (self.folder / "gateway.toml").read_text()
-        address = self.url.removeprefix("http://").removesuffix("/v1")
+        address = self.url.partition("://")[2].removesuffix("/v1")
         (self.folder / "gateway.toml").write_text(config.replace("127.0.0.1:0", address))
 
     def kill(self) -> None:

@@ -21,7 +21,7 @@ class Faults(unittest.TestCase):
     def setUpClass(cls) -> None:
         cls.upstream = Upstream()
         price = '[[prices]]\nmodel = "small*"\ninput = 1000\noutput = "500.0"\n'
-        config = price + route("main", cls.upstream.url, cache="all")
+        config = price + route("main", cls.upstream.url, cache="all", cancel_on_disconnect=False)
         cls.gateway = Gateway(config)
         cls.http = httpx.Client(base_url=cls.gateway.url, timeout=120)
 
@@ -182,17 +182,23 @@ class Faults(unittest.TestCase):
             self.assertLess(time.monotonic(), deadline, latest)
         self.assert_misses(0, self.send())
 
-    def test_a_new_model_version_invalidates_the_cache(self) -> None:
+    def test_a_new_model_version_invalidates_the_cache_and_a_rollback_does_not_end_it(self) -> None:
         """opensanctions/opensanctions 4956."""
-        model = f"changing-{self.prompt}"
-        self.assert_misses(1, self.send(model=model), self.send(model=model))
-        self.upstream.version = "2026-02"
-        other = self.send(model=model, prompt=f"{self.prompt}, another")
-        self.assertEqual(other.json()["model"], f"{model}-2026-02")
-        # The first response of the new version invalidates the previous version's results.
-        deadline = time.monotonic() + 60
-        while (latest := self.send(model=model).json()["model"]) != other.json()["model"]:
-            self.assertLess(time.monotonic(), deadline, latest)
+        model, seen = f"changing-{self.prompt}", []
+        self.prompt += " count"
+        for version in ("2026-01", "2026-02", "2026-01", "2026-02"):
+            self.upstream.version = version
+            # The first response of a version invalidates the previous version's results.
+            self.send(model=model, prompt=uuid.uuid4().hex)
+            first, again = self.send(model=model), self.send(model=model)
+            self.assertEqual(again.headers["x-candor-cache"], "hit")
+            self.assertEqual(again.json()["model"], f"{model}-{version}")
+            if len(seen) < 3:
+                self.assertEqual(first.headers["x-candor-cache"], "miss")
+            seen.append(version)
+            if len(seen) == 1:
+                original = again.headers["x-candor-fingerprint"]
+        self.assertIn("cache.supersede", run("auditlog", original, "--output", "json"))
 
 
 if __name__ == "__main__":

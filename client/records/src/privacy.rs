@@ -42,10 +42,11 @@ const ALWAYS_ERASABLE: [&str; 16] = [
 ];
 
 /// Fields that name who or what is accountable. They are permanent even as e-mail addresses.
-const ACCOUNTABLE: [&str; 9] = [
+const ACCOUNTABLE: [&str; 10] = [
     "actor",
     "approved_by",
     "approver",
+    "gateway_caller",
     "model",
     "model_version",
     "reader",

@@ -4,9 +4,10 @@
 pub(crate) const COMMON: &str = include_str!("../schemas/common-1.json");
 
 /// The schemas, by record kind.
-pub(crate) const SCHEMAS: [(&str, &str); 11] = [
+pub(crate) const SCHEMAS: [(&str, &str); 12] = [
     ("access", include_str!("../schemas/access-1.json")),
     ("agent", include_str!("../schemas/agent-1.json")),
+    ("api_call", include_str!("../schemas/api_call-1.json")),
     (
         "cluster_event",
         include_str!("../schemas/cluster_event-1.json"),

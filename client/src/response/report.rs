@@ -325,6 +325,7 @@ fn describe_event(entry: &Entry) -> String {
 fn describe_record(actor: &Escaped<'_>, record: &RecordAdd) -> String {
     let description = match record.kind.as_str() {
         "access" => "a disclosure",
+        "api_call" => "a call to a provider",
         "decision" => "a decision",
         "hold" => "a change of legal hold",
         "inference" => "a model call",

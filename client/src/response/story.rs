@@ -32,7 +32,10 @@ pub struct Story {
 /// The chapters in display order, each with the record kinds that it lists.
 const CHAPTERS: [(&str, &[&str]); 6] = [
     ("Decision", &["decision"]),
-    ("Processing steps", &["agent", "inference", "tool"]),
+    (
+        "Processing steps",
+        &["agent", "api_call", "inference", "tool"],
+    ),
     ("Human review", &["review"]),
     ("Outcome", &["outcome"]),
     ("Disclosures", &["access"]),
@@ -378,6 +381,10 @@ impl RecordEntry<'_> {
                 (format!("{decided}{model}{version}"), names)
             }
             "agent" => (format!("{} started", of("agent")), &["agent"]),
+            "api_call" => {
+                let summary = format!("called {} {}", of("method"), of("operation"));
+                (summary, &["method", "operation"])
+            }
             "inference" => {
                 let (model, version) = (of("model"), with(" ", "model_version"));
                 (

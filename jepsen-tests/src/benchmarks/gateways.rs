@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::harness::{Cluster, Setup};
@@ -82,6 +83,12 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
         let nodes = super::etcd::pids(&cluster)?;
         systems.push(system("Candor", base("/v1"), Kind::Fresh, pids(&nodes)));
+        systems.push(system(
+            "Candor, into the cache",
+            base("/r/cached/v1"),
+            Kind::Fresh,
+            pids(&nodes),
+        ));
         systems.push(system(
             "Candor, from the cache",
             base("/r/cached/v1"),
@@ -224,11 +231,15 @@ struct ChatRequests {
 }
 
 impl Call for ChatRequests {
-    fn call(&self, worker: usize, round: usize) -> CallFuture<'_> {
+    fn call(&self, _worker: usize, _round: usize) -> CallFuture<'_> {
+        static DAYS: AtomicU64 = AtomicU64::new(0);
         Box::pin(async move {
             let prompt = match self.kind {
                 Kind::Same => "Will it rain?".to_owned(),
-                _ => format!("Will it rain on day {round} in town {worker}?"),
+                _ => format!(
+                    "Will it rain on day {}?",
+                    DAYS.fetch_add(1, Ordering::Relaxed)
+                ),
             };
             let response = self
                 .http

@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use candor_gateway::{CacheMode, Config, serve};
+use candor_gateway::{CacheMode, Settings, serve};
 use candor_mock_upstream::MockResponse;
 
 use super::directory::DevDirectory;
@@ -23,12 +23,10 @@ pub(super) async fn run(
     let port = folder.base_port().saturating_add(PORT_OFFSET);
     let model = at(port.saturating_add(1));
     let upstream = upstream.map_or_else(|| format!("http://{model}/v1"), str::to_owned);
-    let config = Config {
-        listen: at(port),
-        folder: folder.path("gateway"),
-        client: Some(folder.path("client.toml")),
-        ..Config::for_upstream(upstream.clone(), CacheMode::All)
-    };
+    let mut config = Settings::for_upstream(upstream.clone(), CacheMode::All);
+    config.listen = at(port);
+    config.folder = folder.path("gateway");
+    config.client = Some(folder.path("client.toml"));
     let is_mock = upstream.contains(&model.to_string());
     let ready = move |address| {
         let description = if is_mock {

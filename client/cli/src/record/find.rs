@@ -19,9 +19,10 @@ use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection};
 
 /// The nodes have no index by time, so a time range alone searches these kinds.
-const KINDS: [&str; 9] = [
+const KINDS: [&str; 10] = [
     "access",
     "agent",
+    "api_call",
     "decision",
     "hold",
     "inference",

@@ -1,9 +1,9 @@
 //! The response cache, backed by the cluster's verified result cache.
 
+mod scope;
 mod single_flight;
+mod versions;
 
-use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::HeaderValue;
@@ -14,9 +14,17 @@ use candor_client::{
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Metadata, Model};
 use candor_ledger::fingerprint::Fingerprint;
+use candor_records::privacy::encode_name;
+use tokio::sync::Semaphore;
 
-use crate::cache::single_flight::{Leader, SingleFlight};
-use crate::config::Route;
+pub(crate) use scope::scope;
+use single_flight::{Leader, SingleFlight};
+use versions::Versions;
+
+use crate::config::RouteSettings;
+
+/// The model version in a cache key until the provider has reported one.
+pub(crate) const UNPINNED: &str = "unpinned";
 
 /// The longest time that a cache lookup may delay a call.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,11 +32,26 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for storing a response. Identical calls wait for the store to finish.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The memory, in KiB, for responses that are being stored. Further responses are not cached.
+const STORE_BUDGET_KIB: usize = 32 << 10;
+
+/// The memory, in KiB, that a store is assumed to need beside its response.
+const STORE_OVERHEAD_KIB: usize = 32;
+
+/// The number of superseded generations of a version that one store steps over.
+const MAX_GENERATION_STEPS: usize = 4;
+
 /// A cached response, byte for byte as it was stored.
 pub(crate) struct CachedResponse {
     pub(crate) media_type: HeaderValue,
     pub(crate) value: Bytes,
     pub(crate) provenance: Provenance,
+}
+
+/// The result of a lookup.
+pub(crate) enum CacheLookup {
+    Hit(Box<CachedResponse>),
+    Miss(Box<CacheSlot>),
 }
 
 /// The cache key of a call, with the state needed to store its response.
@@ -41,9 +64,9 @@ pub(crate) struct CacheSlot {
 }
 
 /// A response to store in the cache.
-pub(crate) struct NewResponse<'a> {
-    pub(crate) value: &'a [u8],
-    pub(crate) media_type: &'a str,
+pub(crate) struct NewResponse {
+    pub(crate) value: Bytes,
+    pub(crate) media_type: String,
     /// The model name that the provider reported.
     pub(crate) observed: Option<String>,
     pub(crate) metadata: Metadata,
@@ -53,8 +76,8 @@ pub(crate) struct NewResponse<'a> {
 pub(crate) struct Cache {
     client: Client,
     in_flight: SingleFlight,
-    /// The last model version that each provider reported, by route and requested model.
-    versions: Mutex<HashMap<(String, String), String>>,
+    versions: Versions,
+    store_budget: Semaphore,
 }
 
 impl Cache {
@@ -62,65 +85,64 @@ impl Cache {
         Self {
             client,
             in_flight: SingleFlight::default(),
-            versions: Mutex::default(),
+            versions: Versions::default(),
+            store_budget: Semaphore::new(STORE_BUDGET_KIB),
         }
     }
 
-    /// Returns the slot in which to store a new response, and the cached response if one is
-    /// verified and no older than `max_age`.
+    /// Returns the cached response if one is verified and no older than `max_age`, or else the slot
+    /// in which to store a new one.
     ///
-    /// Of several identical concurrent calls, the first looks up at once and the others wait for
-    /// it.
+    /// Of several identical calls that miss, the first gets its slot at once. The others wait for
+    /// its response to be stored, and then look again.
     pub(crate) async fn look_up(
         &self,
-        route: &Route,
-        mut fields: FieldsWithParameters,
+        route: &RouteSettings,
+        fields: FieldsWithParameters,
         max_age: Option<u64>,
-    ) -> Result<(CacheSlot, Option<CachedResponse>), Error> {
-        // A caller that requests a fresh response neither waits for others nor reads the cache.
-        let wants_fresh = max_age == Some(0);
-        let leader = if wants_fresh {
-            None
-        } else {
-            self.in_flight.join(self.client.fingerprint(&fields)?).await
-        };
-        // Read the version after waiting, because the leader may have just learned it.
-        if route.model_version.is_none()
-            && let Some(version) = self.version(route, &fields.fields.model_name)
-        {
-            fields.fields.model_version = version;
-        }
-        let hit = if wants_fresh {
-            None
-        } else {
-            self.get(&fields).await?
-        };
-        let was_hit = hit.is_some();
-        let cached =
-            hit.filter(|cached| max_age.is_none_or(|limit| age(&cached.provenance) <= limit));
-        let is_refresh = wants_fresh || (was_hit && cached.is_none());
-        let slot = CacheSlot {
+    ) -> Result<CacheLookup, Error> {
+        let mut slot = CacheSlot {
             fields,
-            leader,
-            is_refresh,
+            leader: None,
+            is_refresh: max_age == Some(0),
         };
-        Ok((slot, cached))
-    }
-
-    /// Returns the version that the provider last reported for `model`.
-    fn version(&self, route: &Route, model: &str) -> Option<String> {
-        let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
-        versions
-            .get(&(route.name.clone(), model.to_owned()))
-            .cloned()
+        if slot.is_refresh {
+            return Ok(CacheLookup::Miss(Box::new(slot)));
+        }
+        // Computed before the version is filled in, which the first call may be about to learn.
+        let flight = self.client.fingerprint(&slot.fields)?;
+        let mut has_waited = self.in_flight.wait(flight).await;
+        loop {
+            let key = &mut slot.fields.fields;
+            if route.model_version.is_none()
+                && let Some(version) = self.versions.current(&route.name, &key.model_name)
+            {
+                key.model_version = version;
+            }
+            match self.get(&slot.fields).await? {
+                Some(cached) if max_age.is_none_or(|limit| age(&cached.provenance) <= limit) => {
+                    return Ok(CacheLookup::Hit(Box::new(cached)));
+                }
+                stale => slot.is_refresh = stale.is_some(),
+            }
+            slot.leader = self.in_flight.lead(flight);
+            // Wait only once: calls whose responses cannot be cached would run one after another.
+            if slot.leader.is_some() || has_waited {
+                return Ok(CacheLookup::Miss(Box::new(slot)));
+            }
+            self.in_flight.wait(flight).await;
+            has_waited = true;
+        }
     }
 
     async fn get(&self, fields: &FieldsWithParameters) -> Result<Option<CachedResponse>, Error> {
-        let options = GetOptions {
-            timeout: Some(LOOKUP_TIMEOUT),
-            ..GetOptions::default()
+        // The SDK batches only those lookups that have the default options.
+        let lookup = Box::pin(self.client.get(fields, GetOptions::default()));
+        let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+        let timed_out = |_| Error::Unavailable {
+            last: "the lookup timed out".to_owned(),
         };
-        let Lookup::Hit(hit) = self.client.get(fields, options).await? else {
+        let Lookup::Hit(hit) = lookup.map_err(timed_out)?? else {
             return Ok(None);
         };
         let provenance = hit.provenance().clone();
@@ -138,37 +160,51 @@ impl Cache {
     /// Stores a response. Unless the route pins a version, the key uses the reported one.
     pub(crate) async fn set(
         &self,
-        route: &Route,
-        slot: CacheSlot,
-        response: NewResponse<'_>,
+        route: &RouteSettings,
+        mut slot: CacheSlot,
+        response: NewResponse,
     ) -> Result<(), Error> {
-        let CacheSlot {
-            mut fields,
-            leader: _leader,
-            is_refresh,
-        } = slot;
-        if route.model_version.is_none()
-            && let Some(observed) = response.observed
-        {
-            let is_newest = self.observe(route, &fields.fields.model_name, &observed);
-            if !is_newest.await? {
-                return Ok(());
+        let kib = u32::try_from(response.value.len() / 1024 + STORE_OVERHEAD_KIB);
+        let Ok(_budget) = self.store_budget.try_acquire_many(kib.unwrap_or(u32::MAX)) else {
+            return Ok(());
+        };
+        let observed = response.observed.as_deref();
+        let Some(observed) = observed.filter(|_| route.model_version.is_none()) else {
+            return self.write(route, &slot, &response).await;
+        };
+        let model = slot.fields.fields.model_name.clone();
+        let mut result = Ok(());
+        for _ in 0..MAX_GENERATION_STEPS {
+            let name = self.versions.name(&model, observed);
+            slot.fields.fields.model_version.clone_from(&name);
+            result = self.write(route, &slot, &response).await;
+            if !is_refused(&result, "model_superseded") {
+                break;
             }
-            fields.fields.model_version = observed;
+            self.versions.retire(&model, observed, &name);
         }
+        result
+    }
+
+    async fn write(
+        &self,
+        route: &RouteSettings,
+        slot: &CacheSlot,
+        response: &NewResponse,
+    ) -> Result<(), Error> {
         let options = SetOptions {
-            media_type: Some(response.media_type.to_owned()),
-            told: response.metadata,
+            media_type: Some(response.media_type.clone()),
+            told: response.metadata.clone(),
             timeout: Some(STORE_TIMEOUT),
             ..SetOptions::default()
         };
         let set = || {
             self.client
-                .set(&fields, response.value, route.ttl(), options.clone())
+                .set(&slot.fields, &response.value, route.ttl(), options.clone())
         };
         match set().await {
-            Err(Error::Conflict { held, .. }) if is_refresh => {
-                self.revoke(self.client.fingerprint(&fields)?, &held)
+            Err(Error::Conflict { held, .. }) if slot.is_refresh => {
+                self.revoke(self.client.fingerprint(&slot.fields)?, &held)
                     .await?;
                 set().await.map(drop)
             }
@@ -190,38 +226,50 @@ impl Cache {
         revoked.await.map(drop)
     }
 
-    /// Notes the reported version of `model`. If it changed, supersedes the previous version, which
-    /// invalidates the responses cached for it.
-    ///
-    /// Returns `false` if `observed` is itself already superseded, which happens while a provider
-    /// rolls out a new version.
-    async fn observe(&self, route: &Route, model: &str, observed: &str) -> Result<bool, Error> {
-        let key = (route.name.clone(), model.to_owned());
-        let remember = |version: &str| {
-            let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
-            versions.insert(key.clone(), version.to_owned())
-        };
-        let Some(previous) = remember(observed).filter(|previous| previous != observed) else {
-            return Ok(true);
-        };
-        let model_at = |version: &str| Model {
-            name: model.to_owned(),
-            version: version.to_owned(),
-        };
-        let (from, to) = (model_at(&previous), model_at(observed));
-        let reason = "the provider answers with another version";
-        let options = ChangeOptions::default();
-        match self
-            .client
-            .supersede_model(&from, &to, reason, options)
-            .await
-        {
-            // Supersession is permanent, so lookups under this version miss and go upstream.
-            Err(Error::Refused { reason, .. }) if reason == "successor_circular" => Ok(false),
-            Ok(_) | Err(Error::Refused { .. }) => Ok(true),
-            Err(error) => Err(error),
+    /// Makes later lookups use the version that the provider reported for `model`. Returns the
+    /// version that it replaces, if that has to be superseded.
+    pub(crate) fn observe(
+        &self,
+        route: &RouteSettings,
+        model: &str,
+        observed: &str,
+    ) -> Option<String> {
+        if route.model_version.is_some() {
+            return None;
         }
+        self.versions.observe(&route.name, model, observed)
     }
+
+    /// Invalidates the responses of a previous version, for all gateways.
+    pub(crate) async fn supersede(
+        &self,
+        model: &str,
+        previous: &str,
+        observed: &str,
+    ) -> Result<(), Error> {
+        let model_at = |version: &str| Model {
+            name: encode_name(model),
+            version: encode_name(version),
+        };
+        let (from, to) = (
+            model_at(previous),
+            model_at(&self.versions.name(model, observed)),
+        );
+        let reason = "the provider answers with another version";
+        let superseded = self
+            .client
+            .supersede_model(&from, &to, reason, ChangeOptions::default());
+        let result = superseded.await.map(drop);
+        if result.is_ok() || is_refused(&result, "superseded") {
+            self.versions.retire(model, previous, previous);
+            return Ok(());
+        }
+        result
+    }
+}
+
+fn is_refused(result: &Result<(), Error>, code: &str) -> bool {
+    matches!(result, Err(Error::Refused { reason, .. }) if reason == code)
 }
 
 /// Returns the age of a cached response in seconds.

@@ -2,6 +2,7 @@
 //! wait.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use candor_ledger::fingerprint::Fingerprint;
@@ -19,25 +20,30 @@ pub(crate) struct Leader {
 }
 
 impl SingleFlight {
-    /// Makes this call the leader for `fingerprint`. If there already is one, waits until it
-    /// finishes, successfully or not, and returns `None`.
-    pub(crate) async fn join(&self, fingerprint: Fingerprint) -> Option<Leader> {
-        let mut follower = {
-            let mut flights = self.lock();
-            let Some(follower) = flights.get(&fingerprint) else {
-                let (done, followers) = watch::channel(());
-                flights.insert(fingerprint, followers);
-                return Some(Leader {
-                    flights: self.clone(),
-                    fingerprint,
-                    _done: done,
-                });
-            };
-            follower.clone()
+    /// Makes this call the leader for `fingerprint`, unless there already is one.
+    pub(crate) fn lead(&self, fingerprint: Fingerprint) -> Option<Leader> {
+        let mut flights = self.lock();
+        let Entry::Vacant(vacant) = flights.entry(fingerprint) else {
+            return None;
+        };
+        let (done, followers) = watch::channel(());
+        vacant.insert(followers);
+        Some(Leader {
+            flights: self.clone(),
+            fingerprint,
+            _done: done,
+        })
+    }
+
+    /// Waits until the leader for `fingerprint` finishes, successfully or not. Returns `false` if
+    /// there was none.
+    pub(crate) async fn wait(&self, fingerprint: Fingerprint) -> bool {
+        let Some(mut follower) = self.lock().get(&fingerprint).cloned() else {
+            return false;
         };
         // `changed` fails once the leader is dropped.
         while follower.changed().await.is_ok() {}
-        None
+        true
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Fingerprint, watch::Receiver<()>>> {
@@ -59,21 +65,21 @@ mod tests {
     async fn one_identical_call_leads_and_the_others_resume_together() {
         let flights = SingleFlight::default();
         let fingerprint = Fingerprint([7; 32]);
-        let leader = flights.join(fingerprint).await;
-        assert!(leader.is_some());
-        assert!(flights.join(Fingerprint([8; 32])).await.is_some());
+        let leader = flights.lead(fingerprint);
+        assert!(leader.is_some() && flights.lead(fingerprint).is_none());
+        assert!(flights.lead(Fingerprint([8; 32])).is_some());
         let followers: Vec<_> = (0..3)
             .map(|_| {
                 let flights = flights.clone();
-                tokio::spawn(async move { flights.join(fingerprint).await.is_none() })
+                tokio::spawn(async move { flights.wait(fingerprint).await })
             })
             .collect();
         tokio::task::yield_now().await;
         assert!(followers.iter().all(|follower| !follower.is_finished()));
         drop(leader);
         for follower in followers {
-            assert!(follower.await.is_ok_and(|references| references));
+            assert!(follower.await.is_ok_and(|has_waited| has_waited));
         }
-        assert!(flights.join(fingerprint).await.is_some());
+        assert!(flights.lead(fingerprint).is_some());
     }
 }

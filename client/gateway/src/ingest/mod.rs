@@ -19,12 +19,16 @@ use serde_json::{Map, Value, json};
 use crate::api_error::{ApiError, ErrorCode};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
-use crate::providers::request::Api;
-use crate::proxy::handler::read_body;
+use crate::providers::Api;
+use crate::proxy::body::read_body;
 
 mod litellm;
 mod otlp;
 mod records;
+
+/// The authenticated actor of an ingestion request, as a request extension.
+#[derive(Clone)]
+pub(crate) struct Sender(pub(crate) Option<String>);
 
 /// The result of parsing one ingestion request.
 struct Ingested {
@@ -39,7 +43,7 @@ pub(crate) async fn traces(State(gateway): State<Arc<Gateway>>, request: Request
     let is_json = headers
         .get(header::CONTENT_TYPE)
         .is_some_and(|value| value.as_bytes().starts_with(b"application/json"));
-    let parse = |body: &[u8]| otlp::parse(body, is_json, gateway.config.keep_told);
+    let parse = |body: &[u8]| otlp::parse(body, is_json, gateway.config.store_ingested_content);
     match ingest(&gateway, "traces", request, parse).await {
         Ok(ingested) => otlp::reply(&ingested.rejected, is_json),
         Err(api_error) => api_error.into_response(),
@@ -48,7 +52,7 @@ pub(crate) async fn traces(State(gateway): State<Arc<Gateway>>, request: Request
 
 /// Handles `POST /v1/ingest/litellm`.
 pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    let parse = |body: &[u8]| litellm::parse(body, gateway.config.keep_told);
+    let parse = |body: &[u8]| litellm::parse(body, gateway.config.store_ingested_content);
     reply(ingest(&gateway, "litellm", request, parse).await)
 }
 
@@ -68,12 +72,19 @@ async fn ingest(
     let body = read_decompressed(gateway, &parts.headers, body).await?;
     let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
     let mut ingested = parse(&body).map_err(invalid)?;
-    let records = std::mem::take(&mut ingested.records);
+    let mut records = std::mem::take(&mut ingested.records);
+    let sender = parts
+        .extensions
+        .get()
+        .and_then(|Sender(actor)| actor.as_deref());
+    for record in &mut records {
+        name_sender(record, sender);
+    }
     let count = u64::try_from(records.len()).unwrap_or(0);
     if !records.is_empty() {
         gateway.journal.ingest(records).await.map_err(|error| {
             tracing::error!(problem = %error, door = source, "rejected ingested records because the journal is not writable");
-            let message = "the gateway cannot write to its journal: retry later".to_owned();
+            let message = "the gateway's journal is full or not writable: retry later";
             ApiError::new(Api::Other, ErrorCode::AuditUnavailable, message)
         })?;
     }
@@ -83,6 +94,18 @@ async fn ingest(
         .get_or_create(&[("door", source.to_owned())]);
     counter.inc_by(count);
     Ok(ingested)
+}
+
+/// Sets `gateway_caller`. Only the gateway may, so a sender's own value never stays.
+fn name_sender(record: &mut PendingRecord, sender: Option<&str>) {
+    const FIELD: &str = "gateway_caller";
+    if (sender.is_some() || record.record.contains(FIELD))
+        && let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(&record.record)
+    {
+        fields.remove(FIELD);
+        fields.extend(sender.map(|actor| (FIELD.to_owned(), actor.into())));
+        record.record = Value::Object(fields).to_string();
+    }
 }
 
 async fn read_decompressed(
@@ -103,7 +126,7 @@ async fn read_decompressed(
             return Err(ApiError::new(Api::Other, code, message));
         }
     }
-    let limit = gateway.config.body_bytes;
+    let limit = gateway.config.max_body_bytes;
     let mut decompressed = Vec::new();
     let decoder = flate2::read::MultiGzDecoder::new(&*body);
     let result = decoder

@@ -1,47 +1,133 @@
-//! A size-limited copy of a response body, with the digest of the complete body.
+//! Reads request bodies within the limits, and discards those of rejected requests.
 
-use candor_ledger::digest::TaggedDigest;
-use sha3::{Digest as _, Sha3_256};
+use std::sync::Arc;
+use std::time::Duration;
 
-/// The maximum number of bytes to capture.
-pub(crate) const MAX_CAPTURE_BYTES: usize = 8 << 20;
+use axum::body::{Body, HttpBody as _};
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_stream::StreamExt as _;
 
-/// The captured bytes of a body.
-#[derive(Clone, Default)]
-pub(crate) struct CapturedBody {
+use crate::api_error::{ApiError, ErrorCode};
+use crate::gateway::Gateway;
+use crate::providers::Api;
+
+/// The longest pause within a request body.
+const CHUNK_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The longest time spent on discarding a body.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A body that counts against `max_buffered_bytes` until it is dropped.
+#[derive(Default)]
+struct Buffered {
     bytes: Vec<u8>,
-    digest: Sha3_256,
-    is_truncated: bool,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
-impl CapturedBody {
-    pub(crate) fn new(bytes: &[u8]) -> Self {
-        let mut captured = Self::default();
-        captured.push(bytes);
-        captured
-    }
-
-    pub(crate) fn push(&mut self, chunk: &[u8]) {
-        self.digest.update(chunk);
-        let remaining = MAX_CAPTURE_BYTES - self.bytes.len();
-        self.is_truncated |= chunk.len() > remaining;
-        let prefix = chunk.get(..remaining).unwrap_or(chunk);
-        self.bytes.extend_from_slice(prefix);
-    }
-
-    /// Returns the captured bytes, which may be only a prefix of the body.
-    pub(crate) fn bytes(&self) -> &[u8] {
+impl AsRef<[u8]> for Buffered {
+    fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
+}
 
-    /// Returns the complete body, or `None` if it was truncated.
-    pub(crate) fn complete(&self) -> Option<&[u8]> {
-        (!self.is_truncated).then_some(&self.bytes)
+/// Reads a request body, enforcing the limits on header size, body size and memory.
+pub(crate) async fn read_body(
+    gateway: &Gateway,
+    api: Api,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Bytes, ApiError> {
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let checked = check_headers(gateway, api, headers).and(check_size(gateway, api, announced));
+    if let Err(api_error) = checked {
+        discard(headers, body).await;
+        return Err(api_error);
     }
+    let (mut chunks, mut buffered) = (body.into_data_stream(), Buffered::default());
+    loop {
+        let chunk = match tokio::time::timeout(CHUNK_TIMEOUT, chunks.next()).await {
+            Ok(None) => return Ok(Bytes::from_owner(buffered)),
+            Ok(Some(chunk)) => chunk.map_err(|error| error.to_string()),
+            Err(_) => Err("timed out".to_owned()),
+        };
+        let chunk = chunk.map_err(|error| {
+            let message = format!("failed to read the request body: {error}");
+            ApiError::new(api, ErrorCode::RequestInterrupted, message)
+        })?;
+        if let Err(api_error) = buffered.push(gateway, api, &chunk) {
+            drop(buffered);
+            discard(&HeaderMap::new(), Body::from_stream(chunks)).await;
+            return Err(api_error);
+        }
+    }
+}
 
-    /// Returns the digest of the complete body, or `None` if it was empty.
-    pub(crate) fn digest(&self) -> Option<TaggedDigest> {
-        let digest = self.digest.clone().finalize();
-        (!self.bytes.is_empty()).then(|| TaggedDigest::sha3(digest.into()))
+/// Responds with an error to a request whose body has not been read.
+pub(crate) async fn reject(
+    gateway: &Gateway,
+    headers: &HeaderMap,
+    body: Body,
+    api_error: ApiError,
+) -> Response {
+    gateway.count_rejection(api_error.code);
+    discard(headers, body).await;
+    api_error.into_response()
+}
+
+/// Most clients send the whole body before they read the response. If the connection closed
+/// earlier, they would report a broken pipe instead of the error, and retry.
+async fn discard(headers: &HeaderMap, body: Body) {
+    // This client waits for permission to send the body.
+    if headers.contains_key(header::EXPECT) {
+        return;
     }
+    let mut chunks = body.into_data_stream();
+    let read_all = async { while let Some(Ok(_)) = chunks.next().await {} };
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, read_all).await;
+}
+
+impl Buffered {
+    fn push(&mut self, gateway: &Gateway, api: Api, chunk: &[u8]) -> Result<(), ApiError> {
+        check_size(gateway, api, self.bytes.len().saturating_add(chunk.len()))?;
+        let len = u32::try_from(chunk.len()).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&gateway.buffer)
+            .try_acquire_many_owned(len)
+            .map_err(|_| {
+                let message =
+                    "the gateway's memory for requests (`max_buffered_bytes`) is full: retry later";
+                ApiError::new(api, ErrorCode::TooManyCalls, message)
+            })?;
+        match &mut self.permit {
+            Some(earlier) => earlier.merge(permit),
+            None => self.permit = Some(permit),
+        }
+        self.bytes.extend_from_slice(chunk);
+        Ok(())
+    }
+}
+
+fn check_headers(gateway: &Gateway, api: Api, headers: &HeaderMap) -> Result<(), ApiError> {
+    let sizes = headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len());
+    let (size, limit): (usize, _) = (sizes.sum(), gateway.config.max_header_bytes);
+    if size <= limit {
+        return Ok(());
+    }
+    let message = format!(
+        "the request headers have {size} bytes, over the limit of {limit} (`max_header_bytes`)"
+    );
+    Err(ApiError::new(api, ErrorCode::HeadersTooLarge, message))
+}
+
+fn check_size(gateway: &Gateway, api: Api, size: usize) -> Result<(), ApiError> {
+    let limit = gateway.config.max_body_bytes;
+    if size <= limit {
+        return Ok(());
+    }
+    let message = format!("the request body exceeds the limit of {limit} bytes (`max_body_bytes`)");
+    Err(ApiError::new(api, ErrorCode::RequestTooLarge, message))
 }

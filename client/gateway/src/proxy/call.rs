@@ -1,71 +1,106 @@
-//! The state of a call in flight, its outcome, and the record fields derived from both.
+//! The state of a call in flight, and its outcome.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use bytes::Bytes;
 use candor_client::Provenance;
-use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::entry::Metadata;
-use candor_ledger::time::Micros;
+use candor_ledger::digest::sha3_256;
 use serde_json::{Map, Value, json};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
 
 use crate::api_error::ApiError;
 use crate::cache::{CacheSlot, age};
-use crate::config::Route;
-use crate::json::non_null_fields;
-use crate::price::{ModelPrice, TokenUsage};
-use crate::providers::request::{Api, ParsedRequest};
-use crate::providers::response::ParsedResponse;
-use crate::proxy::body::CapturedBody;
-use crate::trace::TraceContext;
+use crate::credentials::{credentials, is_candor_token};
+use crate::gateway::Gateway;
+use crate::price::TokenUsage;
+use crate::providers::{Api, CONTENT_FILTER, Ending, ParsedRequest, ParsedResponse};
+use crate::proxy::capture::CapturedBody;
+use crate::route::Route;
+use crate::trace::{CallerKey, TraceContext};
+
+/// The `error_type` of a call whose caller left before the response was complete.
+pub(super) const CALLER_DISCONNECTED: &str = "caller_disconnected";
+
+/// The results of the checks that precede reading the body.
+pub(super) struct Admission {
+    pub(super) route: Arc<Route>,
+    /// The path after the route's prefix.
+    pub(super) path: String,
+    pub(super) api: Api,
+    /// The authenticated caller, if the gateway authenticates callers.
+    pub(super) actor: Option<String>,
+    pub(super) permit: OwnedSemaphorePermit,
+}
 
 /// A call in flight.
-pub(crate) struct Call {
-    pub(crate) number: u64,
-    pub(crate) route: Route,
-    pub(crate) parsed: ParsedRequest,
-    pub(crate) trace: TraceContext,
-    pub(crate) started: Instant,
+pub(super) struct Call {
+    pub(super) number: u64,
+    pub(super) route: Arc<Route>,
+    /// The path after the route's prefix.
+    pub(super) path: String,
+    pub(super) request: Parts,
+    pub(super) body: Bytes,
+    pub(super) parsed: ParsedRequest,
+    pub(super) actor: Option<String>,
+    pub(super) caller: CallerKey,
+    pub(super) trace: TraceContext,
+    pub(super) started: Instant,
     /// The record fields that are known before the provider responds.
-    pub(crate) initial_fields: Map<String, Value>,
-    pub(crate) request: Bytes,
+    pub(super) initial_fields: Map<String, Value>,
     /// The cache slot for the response, if it may be stored.
-    pub(crate) cache_slot: Option<CacheSlot>,
-    pub(crate) cache: CacheStatus,
-    /// The longest time that the provider may send nothing.
-    pub(crate) read_timeout: Duration,
+    pub(super) cache_slot: Option<Box<CacheSlot>>,
+    pub(super) cache: CacheStatus,
     /// True if the gateway added `include_usage` to the request.
-    pub(crate) added_usage_option: bool,
+    pub(super) added_usage_option: bool,
+    /// The provider's ID for the request, from its response headers.
+    pub(super) provider_request_id: Option<String>,
+    /// Cancelled if the caller disconnects before it gets the response headers.
+    disconnected: CancellationToken,
     /// Counts this call against `max_in_flight` until it is dropped.
-    pub(crate) _permit: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// The cache's part in a call, as reported in `x-candor-cache`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CacheStatus {
+pub(super) enum CacheStatus {
     Bypass,
     Hit,
     Miss,
     Off,
 }
 
+/// The way in which a call ended, as recorded in `status`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Status {
+    Ok,
+    Error,
+    Refused,
+    #[default]
+    Incomplete,
+}
+
 /// The result of a call.
-pub(crate) struct Outcome {
-    pub(crate) status: &'static str,
-    pub(crate) error_type: Option<&'static str>,
-    pub(crate) http_status: Option<u16>,
-    pub(crate) first_byte: Option<Duration>,
-    pub(crate) media_type: String,
-    pub(crate) body: CapturedBody,
-    pub(crate) parsed: ParsedResponse,
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) status: Status,
+    pub(super) error_type: Option<String>,
+    pub(super) http_status: Option<StatusCode>,
+    pub(super) first_byte: Option<Duration>,
+    pub(super) media_type: String,
+    pub(super) body: CapturedBody,
+    pub(super) parsed: ParsedResponse,
     /// The provenance of the response, if it came from the cache.
-    pub(crate) cached: Option<Provenance>,
+    pub(super) cached: Option<Provenance>,
+    /// The checksum that the response reports, if it differs from the route's.
+    pub(super) other_weights: Option<String>,
 }
 
 impl CacheStatus {
-    pub(crate) fn as_str(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Bypass => "bypass",
             Self::Hit => "hit",
@@ -75,43 +110,109 @@ impl CacheStatus {
     }
 }
 
-/// Builds the record fields that are known before the provider responds.
-pub(crate) fn initial_fields(
-    source: &str,
-    headers: &HeaderMap,
-    route: &Route,
-    parsed: &ParsedRequest,
-    trace: &TraceContext,
-    path: &str,
-) -> Map<String, Value> {
-    let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let host = reqwest::Url::parse(&route.upstream).ok();
-    let host = host.as_ref().and_then(|url| url.host_str());
-    let operation = match parsed.api {
-        Api::Other => path,
-        api => api.name(),
-    };
-    non_null_fields(json!({
-        "capture": "gateway",
-        "class": header("x-candor-class"),
-        "model": parsed.model.as_deref().unwrap_or("none"),
-        "model_version": route.model_version,
-        "occurred": now().to_string(),
-        "operation": operation,
-        "parent_span_id": trace.parent_span_id,
-        "person": header("x-candor-person"),
-        "provider": host,
-        "purpose": header("x-candor-purpose"),
-        "source": source,
-        "span_id": trace.span_id,
-        "trace_id": trace.trace_id,
-        "workflow": route.name,
-    }))
+impl Status {
+    /// Checks whether the provider itself reported a failure.
+    pub(super) fn is_failure(self) -> bool {
+        matches!(self, Self::Error | Self::Refused)
+    }
+
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Error => "error",
+            Self::Refused => "refused",
+            Self::Incomplete => "incomplete",
+        }
+    }
 }
 
 impl Call {
+    pub(super) fn new(
+        gateway: &Gateway,
+        admission: Admission,
+        request: Parts,
+        body: Bytes,
+        disconnected: CancellationToken,
+    ) -> Self {
+        let Admission {
+            route,
+            path,
+            api,
+            actor,
+            permit,
+        } = admission;
+        let (query, headers) = (request.uri.query(), &request.headers);
+        let mut parsed =
+            ParsedRequest::parse(api, &path, query, &body, headers, route.settings.cache);
+        if route.has_other_weights() {
+            parsed.bypass_reason.get_or_insert("checksum mismatch");
+        }
+        let credentials = credentials(headers, &request.uri);
+        let caller = caller_key(actor.as_deref(), &credentials);
+        let mut call = Self {
+            number: 0,
+            trace: gateway
+                .traces
+                .context_for(&caller, headers, &parsed.references),
+            cache: match parsed.bypass_reason {
+                Some("off") => CacheStatus::Off,
+                _ => CacheStatus::Bypass,
+            },
+            started: Instant::now(),
+            initial_fields: Map::new(),
+            cache_slot: None,
+            added_usage_option: false,
+            provider_request_id: None,
+            route,
+            path,
+            request,
+            body,
+            parsed,
+            actor,
+            caller,
+            disconnected,
+            _permit: permit,
+        };
+        call.initial_fields = call.request_fields(gateway, &credentials);
+        call
+    }
+
+    /// Returns the kind of the call's record.
+    pub(super) fn kind(&self) -> &'static str {
+        if self.parsed.api.is_inference() {
+            "inference"
+        } else {
+            "api_call"
+        }
+    }
+
+    /// Returns the JSON object from which the call is recorded if the gateway stops before its end.
+    pub(super) fn journal_start(&self) -> String {
+        #[derive(serde::Serialize)]
+        struct Start<'a> {
+            decision: &'a str,
+            kind: &'a str,
+            #[serde(flatten)]
+            fields: &'a Map<String, Value>,
+        }
+        let start = Start {
+            decision: &self.trace.decision,
+            kind: self.kind(),
+            fields: &self.initial_fields,
+        };
+        serde_json::to_string(&start).expect("invariant: JSON values can be serialized")
+    }
+
+    /// Runs `work`, or returns `None` if the caller disconnects first and the route then cancels.
+    pub(super) async fn unless_disconnected<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        if !self.route.settings.cancel_on_disconnect {
+            return Some(work.await);
+        }
+        self.disconnected.run_until_cancelled(work).await
+    }
+
     /// Adds the gateway's own response headers.
-    pub(crate) fn add_headers(&self, headers: &mut HeaderMap, cached: Option<&Provenance>) {
+    pub(super) fn add_headers(&self, headers: &mut HeaderMap, cached: Option<&Provenance>) {
         let mut set = |name: &'static str, value: &str| {
             if let Ok(value) = HeaderValue::try_from(value) {
                 headers.insert(name, value);
@@ -125,43 +226,61 @@ impl Call {
         set("x-candor-decision", &self.trace.decision);
         set("x-request-id", &self.trace.span_id);
         set("request-id", &self.trace.span_id);
+        if let Some(id) = &self.provider_request_id {
+            set("x-candor-provider-request-id", id);
+        }
         if let Some(provenance) = cached {
             set("x-candor-fingerprint", &provenance.fingerprint.to_string());
             set("x-candor-entry", &provenance.read_seq.to_string());
             set("age", &age(provenance).to_string());
         }
     }
+}
 
-    /// Builds the metadata to store with the cached response.
-    pub(crate) fn cache_metadata(&self, outcome: &Outcome) -> Metadata {
-        let tokens = outcome.parsed.tokens;
-        Metadata {
-            decision: Some(self.trace.decision.clone()),
-            input_tokens: tokens.input,
-            latency_ms: Some(millis(self.started.elapsed())),
-            output_tokens: tokens.output,
-            trace_id: Some(self.trace.trace_id.clone()),
-            ..Metadata::default()
-        }
-    }
+/// An authenticated caller stays the same when its token is replaced.
+fn caller_key(actor: Option<&str>, credentials: &[Vec<u8>]) -> CallerKey {
+    let keys = credentials
+        .iter()
+        .filter(|key| actor.is_none() || !is_candor_token(key));
+    let keys: Vec<_> = keys.map(hex::encode).collect();
+    sha3_256(json!([actor, keys]).to_string().as_bytes())
 }
 
 impl Outcome {
-    pub(crate) fn failed(api_error: &ApiError) -> Self {
+    /// Describes a call that failed before the provider's response began.
+    pub(super) fn failed(api_error: &ApiError) -> Self {
         Self {
-            status: "error",
-            error_type: Some(api_error.code.as_str()),
-            http_status: Some(api_error.code.status().as_u16()),
-            first_byte: None,
-            media_type: String::new(),
-            body: CapturedBody::default(),
-            parsed: ParsedResponse::default(),
-            cached: None,
+            status: Status::Error,
+            error_type: Some(api_error.code.as_str().to_owned()),
+            http_status: Some(api_error.code.status()),
+            ..Self::default()
         }
     }
 
+    /// Marks a response that did not reach its end.
+    pub(super) fn interrupt(&mut self, error_type: &str) {
+        self.status = Status::Incomplete;
+        self.error_type = Some(error_type.to_owned());
+    }
+
+    /// Sets the status of a response that was read to its end. A provider can fail after it has sent
+    /// status 200, so the body decides.
+    pub(super) fn judge(&mut self) {
+        let is_success = self.http_status.is_some_and(|status| status.is_success());
+        (self.status, self.error_type) = match self.parsed.ending() {
+            Ending::Failed(error_type) if error_type == CONTENT_FILTER => {
+                (Status::Refused, Some(error_type))
+            }
+            // An error page is not expected to be JSON.
+            Ending::Failed(error_type) if is_success || error_type != "invalid_json" => (Status::Error, Some(error_type)),
+            Ending::Complete if is_success => (Status::Ok, None),
+            Ending::Incomplete if is_success => (Status::Incomplete, None),
+            _ => (Status::Error, None),
+        };
+    }
+
     /// Returns the tokens that the call used or, on a cache hit, saved.
-    pub(crate) fn tokens(&self) -> TokenUsage {
+    pub(super) fn tokens(&self) -> TokenUsage {
         let reported = self.parsed.tokens;
         let Some(provenance) = &self.cached else {
             return reported;
@@ -173,67 +292,4 @@ impl Outcome {
             ..reported
         }
     }
-
-    pub(crate) fn fields(&self, call: &Call, prices: &[ModelPrice]) -> Map<String, Value> {
-        let parsed = &self.parsed;
-        let tokens = self.tokens();
-        let names = [call.parsed.model.as_deref(), parsed.model.as_deref()];
-        let has_tokens = tokens.input.or(tokens.output).is_some();
-        let price = ModelPrice::find(prices, names).filter(|_| has_tokens);
-        let cost = price.map(|price| price.cost(&tokens).to_string());
-        let tokens = has_tokens.then(|| tokens.to_json());
-        let ((used, cost), (saved, cost_saved)) = match &self.cached {
-            None => ((tokens, cost), (None, None)),
-            Some(_) => ((None, None), (tokens, cost)),
-        };
-        let fingerprint = self.cached.as_ref().map(|provenance| {
-            let text = provenance.fingerprint.to_string();
-            text.trim_start_matches("fingerprint:").to_owned()
-        });
-        let input_hash = (!call.request.is_empty())
-            .then(|| TaggedDigest::sha3(sha3_256(&call.request)).to_string());
-        non_null_fields(json!({
-            "amended": call.added_usage_option.then_some(true),
-            "cost": cost,
-            "cost_saved": cost_saved,
-            "error_type": self.error_type,
-            "fingerprint": fingerprint,
-            "finish_reasons": (!parsed.finish_reasons.is_empty()).then_some(&parsed.finish_reasons),
-            "first_chunk_ms": self.first_byte.map(millis),
-            "http_status": self.http_status,
-            "input_hash": input_hash,
-            "latency_ms": millis(call.started.elapsed()),
-            "observed_model": parsed.model,
-            "output_hash": self.body.digest().map(|digest| digest.to_string()),
-            "read_seq": self.cached.as_ref().map(|provenance| provenance.read_seq.0),
-            "response_id": parsed.id,
-            "served_from": self.cached.as_ref().map(|_| "exact"),
-            "status": self.status,
-            "tokens": used,
-            "tokens_saved": saved,
-        }))
-    }
-}
-
-impl TokenUsage {
-    fn to_json(self) -> Value {
-        Value::Object(non_null_fields(json!({
-            "cache_written": self.cache_written,
-            "input": self.input,
-            "output": self.output,
-            "provider_cached": self.provider_cached,
-            "reasoning": self.reasoning,
-        })))
-    }
-}
-
-/// Returns the time of the local clock.
-fn now() -> Micros {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.unwrap_or_default();
-    Micros(u64::try_from(now.as_micros()).unwrap_or(0))
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,118 +1,196 @@
 //! Completes a call: journals its records, caches its response and updates the metrics.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use std::sync::Arc;
+
+use axum::http::{StatusCode, header};
 use serde_json::{Value, json};
 
 use crate::api_error::{ApiError, ErrorCode};
 use crate::cache::NewResponse;
-use crate::config::Recording;
+use crate::config::{CacheMode, Recording};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::json::non_null_fields;
-use crate::proxy::call::{Call, Outcome};
+use crate::providers::ToolResult;
+use crate::proxy::call::{Call, Outcome, Status};
+use crate::proxy::contents::{Content, fit};
 
-impl Gateway {
-    /// Writes the outcome of a call to the journal.
-    pub(crate) async fn end(&self, call: &Call, outcome: &Outcome) -> Result<(), ApiError> {
-        self.update_metrics(call, outcome);
-        self.traces.remember(&outcome.parsed, &call.trace);
-        let mut records = self.tool_records(call);
-        let mut record = call.initial_fields.clone();
-        record.insert("source_seq".to_owned(), call.number.into());
-        record.extend(outcome.fields(call, &self.config.prices));
-        records.push(PendingRecord {
-            subject: call.trace.decision.clone(),
-            kind: "inference".to_owned(),
+impl Call {
+    /// Writes the outcome of the call to the journal.
+    pub(super) async fn end(
+        &mut self,
+        gateway: &Gateway,
+        outcome: &mut Outcome,
+    ) -> Result<(), ApiError> {
+        if outcome.cached.is_none() {
+            let reported = outcome.parsed.system_fingerprint.as_deref();
+            outcome.other_weights = self.route.check_weights(reported);
+        }
+        self.update_metrics(gateway, outcome);
+        // Before `remember`, because some models reuse a tool call's ID in the next step.
+        let returned = self.parsed.references.iter();
+        let returned =
+            returned.filter_map(|item| self.tool_record(gateway, &item.id, item.result.as_ref()?));
+        let mut records: Vec<_> = returned.collect();
+        outcome.parsed.link_to(&self.parsed);
+        gateway
+            .traces
+            .remember(&self.caller, &outcome.parsed, &self.trace);
+        // Tools that the provider ran come with their results.
+        let hosted = outcome.parsed.tool_calls.iter();
+        let hosted =
+            hosted.filter_map(|tool| self.tool_record(gateway, &tool.id, tool.result.as_ref()?));
+        let hosted: Vec<_> = hosted.collect();
+        records.push(self.record(gateway, outcome));
+        records.extend(hosted);
+        let Err(error) = gateway.journal.end(self.number, records).await else {
+            return Ok(());
+        };
+        if self.route.settings.recording == Recording::BestEffort {
+            tracing::error!(call = self.number, problem = %error, "failed to journal the outcome of a call; the outcome is lost");
+            return Ok(());
+        }
+        tracing::error!(call = self.number, problem = %error, "failed to journal the outcome of a call; withholding the response");
+        let message = "the provider responded, but the gateway cannot write to its journal, so the \
+                       response is withheld";
+        Err(ApiError::new(
+            self.parsed.api,
+            ErrorCode::NotRecorded,
+            message,
+        ))
+    }
+
+    /// Notes the model's version, and caches the response if it qualifies. The work continues in
+    /// the background, and identical calls wait for it.
+    pub(super) fn store(mut self, gateway: Arc<Gateway>, outcome: Outcome) {
+        let route = Arc::clone(&self.route);
+        let is_usable = outcome.status == Status::Ok && outcome.other_weights.is_none();
+        if !is_usable || route.settings.cache == CacheMode::Off {
+            return;
+        }
+        let names = self.parsed.model.take().zip(outcome.parsed.model.clone());
+        let change = names.and_then(|(model, observed)| {
+            let previous = gateway.cache.observe(&route.settings, &model, &observed)?;
+            Some((model, previous, observed))
+        });
+        let write = self
+            .cache_slot
+            .take()
+            .and_then(|slot| Some((slot, self.cacheable(outcome)?)));
+        if change.is_none() && write.is_none() {
+            return;
+        }
+        tokio::spawn(async move {
+            // First, because a refused write shows that the version needs a new generation.
+            if let Some((slot, response)) = write
+                && let Err(error) = gateway.cache.set(&route.settings, *slot, response).await
+            {
+                tracing::warn!(problem = %error, "failed to cache a response");
+            }
+            if let Some((model, previous, observed)) = change
+                && let Err(error) = gateway.cache.supersede(&model, &previous, &observed).await
+            {
+                tracing::warn!(problem = %error, "failed to supersede a model version");
+            }
+        });
+    }
+
+    fn cacheable(&self, outcome: Outcome) -> Option<NewResponse> {
+        if outcome.http_status != Some(StatusCode::OK) || outcome.parsed.check_cacheable().is_err()
+        {
+            return None;
+        }
+        Some(NewResponse {
+            metadata: self.cache_metadata(&outcome),
+            media_type: outcome.media_type.split(';').next()?.to_owned(),
+            observed: outcome.parsed.model,
+            value: outcome.body.into_complete()?.into(),
+        })
+    }
+
+    fn record(&mut self, gateway: &Gateway, outcome: &Outcome) -> PendingRecord {
+        let mut fields = std::mem::take(&mut self.initial_fields);
+        fields.extend(self.outcome_fields(outcome, &gateway.config.prices));
+        let mut contents = Vec::new();
+        if self.route.settings.store_content {
+            let is_complete;
+            (contents, is_complete) = fit(self.contents(outcome));
+            if !is_complete || outcome.body.is_truncated() {
+                fields.insert("contents".to_owned(), "partial".into());
+            }
+        }
+        PendingRecord {
+            subject: self.trace.decision.clone(),
+            kind: self.kind().to_owned(),
+            record: Value::Object(fields).to_string(),
+            contents,
+        }
+    }
+
+    fn contents<'a>(&'a self, outcome: &'a Outcome) -> Vec<Content<'a>> {
+        let sent_as = self.request.headers.get(header::CONTENT_TYPE);
+        let sent_as = sent_as.and_then(|value| value.to_str().ok());
+        // `curl -d` labels JSON as a form.
+        let is_json = self.body.trim_ascii_start().starts_with(b"{");
+        let sent_as = sent_as.filter(|_| !is_json).unwrap_or("application/json");
+        let text = outcome.parsed.text().unwrap_or_default();
+        let content = |role, media_type, bytes| Content {
+            role,
+            media_type,
+            bytes,
+        };
+        vec![
+            content("request", sent_as, &self.body),
+            content("answer", &outcome.media_type, outcome.body.bytes()),
+            content("answer_text", "text/plain; charset=utf-8", text.as_bytes()),
+        ]
+    }
+
+    /// Builds the `tool` record of a result, unless it has appeared before.
+    fn tool_record(
+        &self,
+        gateway: &Gateway,
+        id: &str,
+        result: &ToolResult,
+    ) -> Option<PendingRecord> {
+        let (trace, tool) = gateway.traces.take_tool(&self.caller, id)?;
+        let record = non_null_fields(json!({
+            "args_hash": tool.arguments.to_string(),
+            "call_id": id,
+            "capture": "gateway",
+            "gateway_caller": self.actor,
+            // The time at which the result reached the gateway.
+            "occurred": self.initial_fields.get("occurred"),
+            "parent_span_id": trace.parent_span_id,
+            "result_hash": result.digest.to_string(),
+            "source": gateway.journal.name(),
+            "source_seq": self.number,
+            "span_id": trace.span_id,
+            "status": result.is_error.then_some("error"),
+            "tool": tool.name,
+            "trace_id": trace.trace_id,
+            "workflow": self.route.settings.name,
+        }));
+        Some(PendingRecord {
+            subject: trace.decision,
+            kind: "tool".to_owned(),
             record: Value::Object(record).to_string(),
-            contents: contents(call, outcome),
-        });
-        match self.journal.end(call.number, records).await {
-            Ok(()) => Ok(()),
-            Err(error) if call.route.recording == Recording::BestEffort => {
-                tracing::error!(call = call.number, problem = %error, "failed to journal the outcome of a call; the outcome is lost");
-                Ok(())
-            }
-            Err(error) => {
-                tracing::error!(call = call.number, problem = %error, "failed to journal the outcome of a call; withholding the response");
-                let message =
-                    "the provider responded, but the gateway cannot write to its journal, \
-                         so the response is withheld"
-                        .to_owned();
-                Err(ApiError::new(
-                    call.parsed.api,
-                    ErrorCode::NotRecorded,
-                    message,
-                ))
-            }
-        }
+            contents: Vec::new(),
+        })
     }
 
-    /// Caches the response if it qualifies. Identical calls wait until this returns.
-    pub(crate) async fn store(&self, mut call: Call, outcome: Outcome) {
-        let Some(slot) = call.cache_slot.take() else {
-            return;
-        };
-        let is_cacheable =
-            outcome.http_status == Some(200) && outcome.parsed.check_cacheable().is_ok();
-        let Some(value) = outcome.body.complete().filter(|_| is_cacheable) else {
-            return;
-        };
-        let response = NewResponse {
-            value,
-            media_type: outcome.media_type.split(';').next().unwrap_or_default(),
-            observed: outcome.parsed.model.clone(),
-            metadata: call.cache_metadata(&outcome),
-        };
-        if let Err(error) = self.cache.set(&call.route, slot, response).await {
-            tracing::warn!(problem = %error, "failed to cache a response");
-        }
-    }
-
-    /// Builds a `tool` record for each tool result that appears for the first time.
-    fn tool_records(&self, call: &Call) -> Vec<PendingRecord> {
-        let results = call.parsed.references.iter();
-        let records = results.filter_map(|reference| {
-            let result = reference.result.as_ref()?;
-            let (trace, tool) = self.traces.take_tool(&reference.id)?;
-            let record = non_null_fields(json!({
-                "args_hash": tool.arguments.to_string(),
-                "call_id": reference.id,
-                "capture": "gateway",
-                // The time at which the result reached the gateway.
-                "occurred": call.initial_fields.get("occurred"),
-                "parent_span_id": trace.parent_span_id,
-                "result_hash": result.digest.to_string(),
-                "source": self.journal.name(),
-                "source_seq": call.number,
-                "span_id": trace.span_id,
-                "status": result.is_error.then_some("error"),
-                "tool": tool.name,
-                "trace_id": trace.trace_id,
-                "workflow": call.route.name,
-            }));
-            Some(PendingRecord {
-                subject: trace.decision,
-                kind: "tool".to_owned(),
-                record: Value::Object(record).to_string(),
-                contents: Vec::new(),
-            })
-        });
-        records.collect()
-    }
-
-    fn update_metrics(&self, call: &Call, outcome: &Outcome) {
-        let (route, cache) = (&call.route.name, call.cache.as_str());
-        let metrics = &self.metrics;
+    fn update_metrics(&self, gateway: &Gateway, outcome: &Outcome) {
+        let (route, cache) = (&self.route.settings.name, self.cache.as_str());
+        let metrics = &gateway.metrics;
         let labels = [
             ("route", route.clone()),
-            ("operation", call.parsed.api.name().to_owned()),
+            ("operation", self.parsed.api.name().to_owned()),
             ("cache", cache.to_owned()),
-            ("status", outcome.status.to_owned()),
+            ("status", outcome.status.as_str().to_owned()),
         ];
         metrics.calls.get_or_create(&labels).inc();
         let labels = [("route", route.clone()), ("cache", cache.to_owned())];
-        let seconds = call.started.elapsed().as_secs_f64();
+        let seconds = self.started.elapsed().as_secs_f64();
         metrics.duration.get_or_create(&labels).observe(seconds);
         let tokens = outcome.tokens();
         let kind = if outcome.cached.is_some() {
@@ -130,18 +208,4 @@ impl Gateway {
             counter.inc_by(tokens.unwrap_or(0));
         }
     }
-}
-
-/// Returns the request and response as record contents, if the route stores them.
-fn contents(call: &Call, outcome: &Outcome) -> Vec<(String, String, String)> {
-    if !call.route.keep_contents {
-        return Vec::new();
-    }
-    let content = |role: &str, media_type: &str, bytes: &[u8]| {
-        let value = STANDARD.encode(bytes);
-        (!bytes.is_empty()).then(|| (role.to_owned(), media_type.to_owned(), value))
-    };
-    let request = content("request", "application/json", &call.request);
-    let response = content("answer", &outcome.media_type, outcome.body.bytes());
-    request.into_iter().chain(response).collect()
 }

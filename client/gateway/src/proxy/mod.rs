@@ -1,8 +1,12 @@
 //! The reverse proxy: forwards each call to its provider and records the outcome.
 
-mod body;
+pub(crate) mod body;
 mod call;
+mod capture;
+mod contents;
+mod fields;
 mod finish;
 pub(crate) mod handler;
+mod respond;
 mod stream;
 mod upstream;

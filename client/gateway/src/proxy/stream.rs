@@ -1,27 +1,21 @@
 //! Relays streamed responses chunk by chunk.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::body::Body;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api_error::{ApiError, ErrorCode};
-use crate::events::{Events, has_id};
 use crate::gateway::Gateway;
-use crate::providers::request::Api;
-use crate::providers::response::{ParsedResponse, is_terminal_event, is_usage_only};
-use crate::proxy::body::CapturedBody;
-use crate::proxy::call::{Call, Outcome};
-use crate::proxy::upstream::response_headers;
-
-/// The interval between keep-alive comments on an idle stream. Load balancers close idle
-/// connections.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+use crate::providers::{Frame, ParsedResponse, StreamParser};
+use crate::proxy::call::{CALLER_DISCONNECTED, Call, Outcome, Status};
+use crate::proxy::upstream::{next_chunk, read_timeout, response_headers};
 
 /// The time allowed for the error event to reach the caller before the connection is aborted.
 const ERROR_FLUSH_DELAY: Duration = Duration::from_millis(50);
@@ -29,179 +23,211 @@ const ERROR_FLUSH_DELAY: Duration = Duration::from_millis(50);
 /// The number of chunks buffered for a slow caller.
 const BUFFERED_CHUNKS: usize = 64;
 
-/// The channel to the caller. Send errors are ignored: the provider bills the call even if the
-/// caller disconnects, so the response is still read and recorded.
-type ChunkSender = mpsc::Sender<Result<Bytes, io::Error>>;
+/// The most bytes that are held back after a terminal event. A stream that goes on has not ended.
+const WITHHELD_BYTES_MAX: usize = 16 << 20;
 
 /// The state of a response that is being relayed.
 struct Relay {
-    api: Api,
-    /// The event parser, or `None` if the response is not an event stream.
-    events: Option<Events>,
-    /// A copy of the bytes that the caller receives.
-    body: CapturedBody,
-    parsed: ParsedResponse,
+    call: Box<Call>,
+    outcome: Outcome,
+    /// The parser, or `None` if the response is not a stream of events.
+    parser: Option<StreamParser>,
+    caller: mpsc::Sender<Result<Bytes, io::Error>>,
     /// The terminal event and anything after it, held back until the call is in the journal.
-    withheld: Vec<Bytes>,
-    added_usage_option: bool,
-    has_id: bool,
+    withheld: Vec<u8>,
+}
+
+/// The reason why a response was not read to its end.
+enum Interruption {
+    Caller,
+    Upstream(ApiError),
 }
 
 /// Starts relaying a response. `prefix` holds the bytes that were already read from it.
-pub(crate) fn stream(
+pub(super) fn relay(
     gateway: Arc<Gateway>,
-    call: Call,
+    call: Box<Call>,
     response: reqwest::Response,
-    (media_type, prefix): (String, Vec<u8>),
+    outcome: Outcome,
+    parser: Option<StreamParser>,
+    prefix: Vec<u8>,
 ) -> Response {
-    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS);
-    let mut reply = (response.status(), response_headers(response.headers())).into_response();
+    let (caller, receiver) = mpsc::channel(BUFFERED_CHUNKS);
+    let mut reply = Response::new(Body::from_stream(ReceiverStream::new(receiver)));
+    *reply.status_mut() = response.status();
+    *reply.headers_mut() = response_headers(response.headers());
     call.add_headers(reply.headers_mut(), None);
-    *reply.body_mut() = Body::from_stream(ReceiverStream::new(receiver));
-    let task =
-        async move { relay_body(&gateway, call, response, (media_type, prefix), sender).await };
-    tokio::spawn(task);
+    let mut relay = Relay {
+        call,
+        outcome,
+        parser,
+        caller,
+        withheld: Vec::new(),
+    };
+    tokio::spawn(async move {
+        let result = relay.copy(prefix.into(), response).await;
+        relay.finish(gateway, result).await;
+    });
     reply
 }
 
-/// Relays the body and records the outcome.
-///
-/// The terminal event is held back until the call is in the journal. An interrupted response ends
-/// with an error instead, so that the caller cannot mistake it for a complete one.
-async fn relay_body(
-    gateway: &Gateway,
-    call: Call,
-    mut response: reqwest::Response,
-    (media_type, prefix): (String, Vec<u8>),
-    sender: ChunkSender,
-) {
-    let (api, http_status) = (call.parsed.api, response.status().as_u16());
-    let is_event_stream = media_type.starts_with("text/event-stream");
-    let mut relay = Relay {
-        api,
-        events: is_event_stream.then(Events::default),
-        body: CapturedBody::default(),
-        parsed: ParsedResponse::default(),
-        withheld: Vec::new(),
-        added_usage_option: call.added_usage_option,
-        has_id: false,
-    };
-    if !prefix.is_empty() {
-        relay.push(prefix.into(), &sender).await;
+impl Relay {
+    /// Forwards the response until it ends. Returning drops it, which cancels the upstream request.
+    async fn copy(
+        &mut self,
+        prefix: Bytes,
+        mut response: reqwest::Response,
+    ) -> Result<(), Interruption> {
+        if !prefix.is_empty() {
+            self.push(prefix).await?;
+        }
+        while let Some(chunk) = self.read(&mut response).await? {
+            self.outcome
+                .first_byte
+                .get_or_insert_with(|| self.call.started.elapsed());
+            self.push(chunk).await?;
+        }
+        Ok(())
     }
-    let (mut first_byte, mut interruption) = (None, None);
-    let mut last_read = Instant::now();
-    loop {
-        match tokio::time::timeout(KEEP_ALIVE_INTERVAL, response.chunk()).await {
-            Ok(Ok(Some(chunk))) => {
-                first_byte.get_or_insert_with(|| call.started.elapsed());
-                last_read = Instant::now();
-                relay.push(chunk, &sender).await;
+
+    /// Waits for the next chunk, and meanwhile watches the caller and keeps its connection alive.
+    async fn read(&self, response: &mut reqwest::Response) -> Result<Option<Bytes>, Interruption> {
+        let settings = &self.call.route.settings;
+        let interval = Duration::from_secs(settings.keep_alive_s.into());
+        let keeps_alive = !interval.is_zero()
+            && self.withheld.is_empty()
+            && self
+                .parser
+                .as_ref()
+                .is_some_and(StreamParser::may_keep_alive);
+        let mut chunk = pin!(next_chunk(&self.call, response));
+        loop {
+            tokio::select! {
+                biased;
+                () = self.caller.closed(), if settings.cancel_on_disconnect => {
+                    return Err(Interruption::Caller);
+                }
+                chunk = &mut chunk => return chunk.map_err(Interruption::Upstream),
+                () = tokio::time::sleep(interval), if keeps_alive => {
+                    self.send(Bytes::from_static(b":\n\n")).await?;
+                }
             }
-            Ok(Ok(None)) => break,
-            Ok(Err(cause)) => {
-                interruption = Some(cause.without_url().to_string());
-                break;
-            }
-            Err(_) if last_read.elapsed() >= call.read_timeout => {
-                interruption = Some("read timed out".to_owned());
-                break;
-            }
-            Err(_) => relay.keep_alive(&sender).await,
         }
     }
-    let has_ended = relay.finish(&sender).await;
-    let is_complete = interruption.is_none() && (has_ended || http_status != 200);
-    let withheld = std::mem::take(&mut relay.withheld);
-    let outcome = Outcome {
-        status: match http_status {
-            _ if !is_complete => "incomplete",
-            200..300 => "ok",
-            _ => "error",
-        },
-        error_type: None,
-        http_status: Some(http_status),
-        first_byte,
-        media_type,
-        body: relay.body,
-        parsed: relay.parsed,
-        cached: None,
-    };
-    let recorded = gateway.end(&call, &outcome).await;
-    let failure = match recorded {
-        Err(api_error) => Some(api_error),
-        Ok(()) if is_complete => None,
-        Ok(()) => {
-            let cause = interruption
-                .unwrap_or_else(|| "the stream ended without a terminal event".to_owned());
-            let message = format!("the upstream response was interrupted: {cause}");
-            Some(ApiError::new(api, ErrorCode::UpstreamInterrupted, message))
+
+    /// Processes the next chunk and forwards the events that it completes.
+    async fn push(&mut self, chunk: Bytes) -> Result<(), Interruption> {
+        let Some(parser) = &mut self.parser else {
+            self.outcome.body.push(&chunk);
+            return self.send(chunk).await;
+        };
+        for frame in parser.push(&chunk) {
+            self.forward(frame).await?;
         }
-    };
-    if let Some(api_error) = failure {
-        if is_event_stream {
-            let _ = sender.send(Ok(api_error.to_event().into())).await;
-            // Otherwise the connection is aborted before the event is sent.
-            tokio::time::sleep(ERROR_FLUSH_DELAY).await;
+        Ok(())
+    }
+
+    async fn forward(&mut self, frame: Frame) -> Result<(), Interruption> {
+        self.outcome.body.push(&frame.bytes);
+        if self.withheld.len() > WITHHELD_BYTES_MAX {
+            let withheld = std::mem::take(&mut self.withheld);
+            self.send(withheld.into()).await?;
         }
-        let _ = sender
+        if frame.is_terminal || !self.withheld.is_empty() {
+            self.withheld.extend_from_slice(&frame.bytes);
+            return Ok(());
+        }
+        self.send(frame.bytes).await
+    }
+
+    /// Sends bytes to the caller. One that stops reading counts as disconnected.
+    async fn send(&self, bytes: Bytes) -> Result<(), Interruption> {
+        let sent = self
+            .caller
+            .send_timeout(Ok(bytes), read_timeout(&self.call))
+            .await;
+        match sent {
+            Err(mpsc::error::SendTimeoutError::Closed(_))
+                if !self.call.route.settings.cancel_on_disconnect =>
+            {
+                Ok(())
+            }
+            sent => sent.map_err(|_| Interruption::Caller),
+        }
+    }
+
+    /// Records the outcome, and then releases the terminal event. An interrupted response ends with
+    /// an error instead, so that the caller cannot mistake it for a complete one.
+    async fn finish(mut self, gateway: Arc<Gateway>, result: Result<(), Interruption>) {
+        let is_events = self.parser.is_some();
+        let failure = match self.conclude(result).await {
+            Ok(()) => None,
+            Err(Interruption::Caller) => {
+                self.outcome.interrupt(CALLER_DISCONNECTED);
+                let (api, code) = (self.call.parsed.api, ErrorCode::RequestInterrupted);
+                Some(ApiError::new(
+                    api,
+                    code,
+                    "the caller stopped reading the response",
+                ))
+            }
+            Err(Interruption::Upstream(api_error)) => {
+                // The provider's own error says more than the broken connection after it.
+                if !self.outcome.status.is_failure() {
+                    self.outcome.interrupt(api_error.code.as_str());
+                }
+                Some(api_error)
+            }
+        };
+        let recorded = self.call.end(&gateway, &mut self.outcome).await;
+        let has_own_error = recorded.is_ok() && self.outcome.status.is_failure();
+        let failure = recorded.err().or(failure);
+        if (failure.is_none() || has_own_error) && !self.withheld.is_empty() {
+            let withheld = std::mem::take(&mut self.withheld);
+            let _ = self.send(withheld.into()).await;
+        }
+        let Some(api_error) = failure else {
+            return self.call.store(gateway, self.outcome);
+        };
+        if is_events && !has_own_error {
+            let _ = self.send(api_error.to_event().into()).await;
+        }
+        let caller = self.caller;
+        drop(self.call);
+        // Otherwise the connection is aborted before the event is sent.
+        tokio::time::sleep(ERROR_FLUSH_DELAY).await;
+        let _ = caller
             .send(Err(io::Error::other(api_error.code.as_str())))
             .await;
-        return;
     }
-    for chunk in withheld {
-        let _ = sender.send(Ok(chunk)).await;
-    }
-    drop(sender);
-    gateway.store(call, outcome).await;
-}
 
-impl Relay {
-    /// Processes the next chunk and forwards the events that it completes.
-    async fn push(&mut self, chunk: Bytes, sender: &ChunkSender) {
-        let Some(events) = &mut self.events else {
-            self.body.push(&chunk);
-            let _ = sender.send(Ok(chunk)).await;
-            return;
+    /// Parses what remains of the response, and judges it.
+    async fn conclude(&mut self, result: Result<(), Interruption>) -> Result<(), Interruption> {
+        let api = self.call.parsed.api;
+        let Some(parser) = self.parser.take() else {
+            let (media_type, body) = (&self.outcome.media_type, self.outcome.body.bytes());
+            self.outcome.parsed = ParsedResponse::parse(api, media_type, body);
+            self.outcome.judge();
+            return result;
         };
-        for event in events.take(&chunk) {
-            self.parsed.merge_event(self.api, &event);
-            if self.added_usage_option && is_usage_only(&event) {
-                continue;
-            }
-            self.has_id |= has_id(&event);
-            self.body.push(&event);
-            if !self.withheld.is_empty() || is_terminal_event(self.api, &event) {
-                self.withheld.push(event);
-            } else {
-                let _ = sender.send(Ok(event)).await;
-            }
-        }
-    }
-
-    /// Sends a keep-alive comment, unless the client could misread it.
-    async fn keep_alive(&self, sender: &ChunkSender) {
-        if self.events.is_some() && !self.has_id && self.withheld.is_empty() {
-            let _ = sender.send(Ok(Bytes::from_static(b":\n\n"))).await;
-        }
-    }
-
-    /// Processes the remaining bytes and returns whether the response ended properly.
-    async fn finish(&mut self, sender: &ChunkSender) -> bool {
-        let Some(events) = self.events.take() else {
-            return true;
+        let (rest, parsed) = parser.finish();
+        self.outcome.parsed = parsed;
+        self.outcome.judge();
+        // Some servers close the connection without a blank line after the last event or an error.
+        let rest = match rest {
+            Some(last) if last.is_terminal => self.forward(last).await.map(|()| None)?,
+            rest => rest,
         };
-        // Some servers close the connection without a blank line after the last event.
-        let rest = events.rest();
-        if !rest.is_empty() {
-            self.parsed.merge_event(self.api, &rest);
-            self.body.push(&rest);
-            if self.withheld.is_empty() && !is_terminal_event(self.api, &rest) {
-                let _ = sender.send(Ok(rest)).await;
-            } else {
-                self.withheld.push(rest);
-            }
+        result?;
+        if self.outcome.status == Status::Incomplete && self.withheld.is_empty() {
+            let message =
+                "the upstream response was interrupted: the stream ended without a terminal event";
+            let api_error = ApiError::new(api, ErrorCode::UpstreamInterrupted, message);
+            return Err(Interruption::Upstream(api_error));
         }
-        self.parsed.has_ended || self.parsed.has_finish_reasons() || self.api == Api::Other
+        match rest {
+            Some(rest) => self.forward(rest).await,
+            None => Ok(()),
+        }
     }
 }

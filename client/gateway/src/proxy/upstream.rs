@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use bytes::Bytes;
 
 use crate::api_error::{ApiError, ErrorCode};
-use crate::config::Route;
-use crate::providers::request::Api;
+use crate::credentials::{is_candor_token, parameter_credential, parameters};
+use crate::providers::CREDENTIAL_HEADERS;
+use crate::proxy::call::Call;
+use crate::proxy::fields::header_text;
 
 /// Headers that are not forwarded: hop-by-hop headers, and those that the gateway handles itself.
-const UNFORWARDED_HEADERS: [&str; 14] = [
+const UNFORWARDED_HEADERS: [&str; 12] = [
     "accept-encoding",
     "connection",
     "content-length",
@@ -23,96 +25,164 @@ const UNFORWARDED_HEADERS: [&str; 14] = [
     "trailer",
     "transfer-encoding",
     "upgrade",
-    "x-request-id",
-    "request-id",
 ];
 
-/// The read timeout to use when the caller does not send its own.
-const DEFAULT_READ_TIMEOUT: Duration = Duration::from_mins(10);
+/// The response headers in which providers and other gateways name a request, by preference.
+const REQUEST_ID_HEADERS: [&str; 6] = [
+    "x-request-id",
+    "request-id",
+    "apim-request-id",
+    "x-amzn-requestid",
+    "x-goog-request-id",
+    "x-litellm-call-id",
+];
+
+/// The time by which the gateway outwaits the caller, so that the caller's own timeout fires.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
+
+/// The longest timeout that a caller can announce.
+const ANNOUNCED_TIMEOUT_MAX: Duration = Duration::from_hours(2);
 
 /// Sends the request upstream and waits for the response headers.
-pub(crate) async fn send(
+pub(super) async fn send(
     http: &reqwest::Client,
-    (route, key): (&Route, Option<&str>),
-    (api, method): (Api, Method),
-    path: &str,
-    headers: &HeaderMap,
+    call: &Call,
     body: Bytes,
 ) -> Result<reqwest::Response, ApiError> {
-    let upstream = route.upstream.trim_end_matches('/');
-    let url = format!("{upstream}{}", path.strip_prefix("/v1").unwrap_or(path));
-    let response_future = http
-        .request(method, url)
-        .headers(request_headers(api, headers, key))
-        .body(body)
-        .send();
-    match tokio::time::timeout(read_timeout(headers), response_future).await {
-        Ok(Ok(response)) => Ok(response),
-        Ok(Err(error)) => {
-            let error = error.without_url();
-            let mut message = format!(
-                "the upstream of route `{}` is unreachable: {error}",
-                route.name
-            );
-            let mut cause = std::error::Error::source(&error);
-            while let Some(inner) = cause {
-                message = format!("{message}: {inner}");
-                cause = inner.source();
-            }
-            Err(ApiError::new(api, ErrorCode::UpstreamUnreachable, message))
-        }
-        Err(_) => {
-            let message = format!(
-                "the upstream of route `{}` did not respond in time",
-                route.name
-            );
-            Err(ApiError::new(api, ErrorCode::UpstreamTimeout, message))
-        }
+    let mut query: Vec<_> = parameters(&call.request.uri).collect();
+    query.retain(|pair| {
+        parameter_credential(pair).is_none_or(|key| forwards_credential(call, &key))
+    });
+    let url = call.route.url(&call.path, &query, &call.request.headers);
+    let request = http.request(call.request.method.clone(), url);
+    let response = request.headers(request_headers(call)).body(body).send();
+    let (code, problem) = match tokio::time::timeout(read_timeout(call), response).await {
+        Ok(Ok(response)) => return Ok(response),
+        Ok(Err(error)) => (
+            ErrorCode::UpstreamUnreachable,
+            format!("is unreachable: {}", describe(error)),
+        ),
+        Err(_) => (
+            ErrorCode::UpstreamTimeout,
+            "did not respond in time".to_owned(),
+        ),
+    };
+    let message = format!(
+        "the upstream of route `{}` {problem}",
+        call.route.settings.name
+    );
+    Err(ApiError::new(call.parsed.api, code, message))
+}
+
+/// Reads the next chunk of a response, or `None` at its end.
+pub(super) async fn next_chunk(
+    call: &Call,
+    response: &mut reqwest::Response,
+) -> Result<Option<Bytes>, ApiError> {
+    let problem = match tokio::time::timeout(read_timeout(call), response.chunk()).await {
+        Ok(Ok(chunk)) => return Ok(chunk),
+        Ok(Err(error)) => describe(error),
+        Err(_) => "read timed out".to_owned(),
+    };
+    let message = format!("the upstream response was interrupted: {problem}");
+    Err(ApiError::new(
+        call.parsed.api,
+        ErrorCode::UpstreamInterrupted,
+        message,
+    ))
+}
+
+/// Describes an error with its causes, but without the URL, which may contain a key.
+fn describe(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let first: &dyn std::error::Error = &error;
+    let causes = std::iter::successors(Some(first), |error| (*error).source());
+    causes
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(": ")
+}
+
+/// Returns the longest time that the provider may send nothing.
+pub(super) fn read_timeout(call: &Call) -> Duration {
+    let configured = Duration::from_secs(call.route.settings.timeout_s.into());
+    let announced = [
+        "x-stainless-read-timeout",
+        "x-stainless-timeout",
+        "x-server-timeout",
+    ];
+    let announced = announced.iter().find_map(|name| {
+        let seconds = call
+            .request
+            .headers
+            .get(*name)?
+            .to_str()
+            .ok()?
+            .parse()
+            .ok()?;
+        Duration::try_from_secs_f64(seconds).ok()
+    });
+    announced.map_or(configured, |announced| {
+        configured.max(announced.min(ANNOUNCED_TIMEOUT_MAX) + TIMEOUT_MARGIN)
+    })
+}
+
+/// A route's key replaces the caller's, and the token that authenticated a caller goes no further.
+fn forwards_credential(call: &Call, value: &[u8]) -> bool {
+    call.route.key.is_none() && !(call.actor.is_some() && is_candor_token(value))
+}
+
+fn request_headers(call: &Call) -> HeaderMap {
+    let mut headers = end_to_end_headers(&call.request.headers, |name, value| {
+        !CREDENTIAL_HEADERS.contains(&name.as_str()) || forwards_credential(call, value.as_bytes())
+    });
+    // The gateway has to read the response.
+    headers.insert(
+        header::ACCEPT_ENCODING,
+        HeaderValue::from_static("identity"),
+    );
+    if let Ok(id) = HeaderValue::try_from(&call.trace.span_id) {
+        headers.entry("x-request-id").or_insert(id);
     }
-}
-
-/// Returns 95% of the timeout that the caller's SDK announces, so that the caller gets an error
-/// response before it gives up.
-pub(crate) fn read_timeout(headers: &HeaderMap) -> Duration {
-    let announced = headers
-        .get("x-stainless-read-timeout")
-        .or_else(|| headers.get("x-stainless-timeout"));
-    let seconds = announced.and_then(|value| value.to_str().ok()?.parse::<f64>().ok());
-    let announced = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds * 0.95).ok());
-    announced.unwrap_or(DEFAULT_READ_TIMEOUT)
-}
-
-/// Returns the headers to send upstream, with `key` in place of the caller's credential.
-fn request_headers(api: Api, headers: &HeaderMap, key: Option<&str>) -> HeaderMap {
-    let is_forwarded = |name: &HeaderName| {
-        let name = name.as_str();
-        !UNFORWARDED_HEADERS.contains(&name) && !name.starts_with("x-candor-")
-    };
-    let mut forwarded: HeaderMap = headers
-        .iter()
-        .filter(|(name, _)| is_forwarded(name))
-        .map(|(name, value)| (name.clone(), value.clone()))
-        .collect();
-    let Some(key) = key else {
-        return forwarded;
-    };
-    forwarded.remove("x-api-key");
-    forwarded.remove(header::AUTHORIZATION);
-    let (name, value) = match api {
-        Api::Messages => (HeaderName::from_static("x-api-key"), key.to_owned()),
-        _ => (header::AUTHORIZATION, format!("Bearer {key}")),
-    };
-    if let Ok(mut value) = HeaderValue::try_from(value) {
+    if let Some(key) = &call.route.key {
+        let (name, value) = call.parsed.api.key_header(key, &call.request.headers);
+        let mut value =
+            HeaderValue::try_from(value).expect("invariant: the key is printable ASCII");
         value.set_sensitive(true);
-        forwarded.insert(name, value);
+        headers.insert(name, value);
     }
-    forwarded
+    headers
 }
 
 /// Returns the upstream response headers that the caller receives.
-pub(crate) fn response_headers(headers: &HeaderMap) -> HeaderMap {
-    let is_forwarded = |name: &HeaderName| !UNFORWARDED_HEADERS.contains(&name.as_str());
-    let headers = headers.iter().filter(|(name, _)| is_forwarded(name));
+pub(super) fn response_headers(headers: &HeaderMap) -> HeaderMap {
+    end_to_end_headers(headers, |_, _| true)
+}
+
+pub(super) fn provider_request_id(headers: &HeaderMap) -> Option<String> {
+    REQUEST_ID_HEADERS
+        .iter()
+        .find_map(|name| header_text(headers, name))
+}
+
+/// Copies the headers that concern neither one connection nor this gateway.
+fn end_to_end_headers(
+    headers: &HeaderMap,
+    accept: impl Fn(&HeaderName, &HeaderValue) -> bool,
+) -> HeaderMap {
+    let connection = headers.get_all(header::CONNECTION).iter();
+    let connection = connection.filter_map(|value| value.to_str().ok());
+    let hop_by_hop: Vec<_> = connection.flat_map(|names| names.split(',')).collect();
+    let is_forwarded = |name: &str| {
+        !UNFORWARDED_HEADERS.contains(&name)
+            && !name.starts_with("x-candor-")
+            && !hop_by_hop
+                .iter()
+                .any(|other| other.trim().eq_ignore_ascii_case(name))
+    };
+    let headers = headers.iter();
+    let headers =
+        headers.filter(|(name, value)| is_forwarded(name.as_str()) && accept(name, value));
     headers
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()

@@ -1,0 +1,182 @@
+//! Identifies callers by their Candor tokens.
+//!
+//! The cluster decides whose a token is, so expiry and revocation apply here as they do on the
+//! nodes. The gateway makes a cache lookup with the token, and reads the actor from its entry.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::http::request::Parts;
+use candor_client::{Client, ClientBuilder, Error, GetOptions, Lookup};
+use candor_ledger::digest::sha3_256;
+use candor_ledger::fingerprint::Fingerprint;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::api_error::{ApiError, ErrorCode};
+use crate::credentials::{credentials, is_candor_token};
+use crate::providers::Api;
+
+/// The time for which the cluster's verdict on a token is reused. A revocation takes this long.
+const VERDICT_TTL: Duration = Duration::from_secs(10);
+
+/// The pause after a check that the cluster did not answer.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// The timeout of one check, including its wait for a turn.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The number of unknown tokens that are checked at once. It bounds the load that callers without
+/// a valid token can put on the nodes.
+const MAX_FIRST_CHECKS: usize = 8;
+
+/// The number of tokens at which those that are not valid are forgotten. A node's token file holds
+/// half as many.
+const MAX_TOKENS: usize = 20_000;
+
+/// Checks tokens with the cluster, and remembers its verdicts.
+pub(crate) struct Authenticator {
+    /// The gateway's own client settings, to be used with each caller's token.
+    builder: ClientBuilder,
+    grace: Duration,
+    /// The state of each token, by its digest. The inner lock makes concurrent calls share a check.
+    tokens: Mutex<HashMap<[u8; 32], Arc<tokio::sync::Mutex<TokenState>>>>,
+    first_checks: Semaphore,
+}
+
+#[derive(Default)]
+struct TokenState {
+    /// The last verdict and its time.
+    verdict: Option<(Instant, Result<String, Rejection>)>,
+    next_check: Option<Instant>,
+    /// The client of a valid token, retained for its connection.
+    client: Option<Client>,
+}
+
+type Rejection = (ErrorCode, &'static str);
+
+const UNAVAILABLE: Rejection = (
+    ErrorCode::AuditUnavailable,
+    "the cluster is unavailable, so the token cannot be checked: retry later",
+);
+
+impl Authenticator {
+    pub(crate) fn new(builder: ClientBuilder, grace: Duration) -> Self {
+        Self {
+            builder,
+            grace,
+            tokens: Mutex::default(),
+            first_checks: Semaphore::new(MAX_FIRST_CHECKS),
+        }
+    }
+
+    /// Returns the actor of the request's token, if one of the `allowed` patterns matches it.
+    pub(crate) async fn authorize(
+        &self,
+        api: Api,
+        request: &Parts,
+        allowed: &[String],
+    ) -> Result<String, ApiError> {
+        let reject = |(code, message): Rejection| ApiError::new(api, code, message);
+        let token = token_of(request).map_err(reject)?;
+        let actor = self.actor_of(&token).await.map_err(reject)?;
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => actor.starts_with(prefix),
+            None => *pattern == actor,
+        };
+        if allowed.iter().any(matches) {
+            return Ok(actor);
+        }
+        let message = format!("actor `{actor}` is not permitted to use this route or endpoint");
+        Err(ApiError::new(api, ErrorCode::Forbidden, message))
+    }
+
+    async fn actor_of(&self, token: &str) -> Result<String, Rejection> {
+        let state = self.state_of(token);
+        let mut state = state.lock().await;
+        if state.next_check.is_none_or(|time| time <= Instant::now()) {
+            let checked = tokio::time::timeout(CHECK_TIMEOUT, self.check(token, &mut state));
+            let verdict = checked.await.ok().flatten();
+            let now = Instant::now();
+            state.next_check = Some(now + verdict.as_ref().map_or(RETRY_DELAY, |_| VERDICT_TTL));
+            if let Some(verdict) = verdict {
+                state.verdict = Some((now, verdict));
+            }
+        }
+        match &state.verdict {
+            Some((_, Err(rejection))) => Err(*rejection),
+            Some((time, Ok(actor))) if time.elapsed() <= self.grace.max(VERDICT_TTL) => {
+                Ok(actor.clone())
+            }
+            _ => Err(UNAVAILABLE),
+        }
+    }
+
+    fn state_of(&self, token: &str) -> Arc<tokio::sync::Mutex<TokenState>> {
+        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        if tokens.len() >= MAX_TOKENS {
+            let is_valid = |state: &TokenState| state.client.is_some();
+            tokens.retain(|_, state| state.try_lock().map_or(true, |state| is_valid(&state)));
+        }
+        Arc::clone(tokens.entry(sha3_256(token.as_bytes())).or_default())
+    }
+
+    /// Returns the cluster's verdict, or `None` if it gave none.
+    async fn check(
+        &self,
+        token: &str,
+        state: &mut TokenState,
+    ) -> Option<Result<String, Rejection>> {
+        let (client, _turn) = if let Some(client) = &state.client {
+            (client.clone(), None)
+        } else {
+            let turn = self.first_checks.acquire().await.ok()?;
+            (self.builder.clone().token(token).build().ok()?, Some(turn))
+        };
+        let probe = Fingerprint(sha3_256(b"candor.gateway.sign-in"));
+        let verdict = match client.look_up(probe, None, GetOptions::default()).await {
+            Ok(Lookup::Miss(miss)) => Ok(miss.entry.actor),
+            Ok(Lookup::Hit(_)) => return None,
+            Err(error) => Err(rejection(&error)?),
+        };
+        state.client = verdict.is_ok().then_some(client);
+        Some(verdict)
+    }
+}
+
+/// Returns the Candor token among the request's credentials. A provider's key is never sent to the
+/// cluster.
+fn token_of(request: &Parts) -> Result<String, Rejection> {
+    let mut tokens = credentials(&request.headers, &request.uri);
+    tokens.retain(|token| is_candor_token(token) && token.iter().all(u8::is_ascii_graphic));
+    let message = match tokens.as_slice() {
+        [token] => return Ok(String::from_utf8_lossy(token).into_owned()),
+        [] => "missing Candor token: pass it as the API key, or in the header `x-candor-token`",
+        _ => "the request has several different Candor tokens: send one",
+    };
+    Err((ErrorCode::Unauthenticated, message))
+}
+
+fn rejection(error: &Error) -> Option<Rejection> {
+    let rejection = match error.code() {
+        "UNAUTHENTICATED" => (
+            ErrorCode::Unauthenticated,
+            "the Candor token is unknown, expired or revoked",
+        ),
+        "PERMISSION_DENIED" => (
+            ErrorCode::Forbidden,
+            "the Candor token lacks the right `read`",
+        ),
+        // The lookup's entry names another tenant than the gateway's.
+        "UNPROVEN" => (
+            ErrorCode::Forbidden,
+            "the Candor token could not be verified as one of the gateway's tenant",
+        ),
+        _ => {
+            tracing::warn!(problem = %error, "failed to check a caller's token");
+            return None;
+        }
+    };
+    Some(rejection)
+}

@@ -1,0 +1,80 @@
+//! Tracks which version a provider serves under a model's name.
+//!
+//! A new version supersedes the previous one in the ledger, for ever. If the provider then returns
+//! to it, its responses are cached under a new *generation* of the version, such as `v1+2`.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The number of models, and of generations, at which the tables start again. Forgetting costs one
+/// miss for each model.
+const CAPACITY: usize = 10_000;
+
+/// The longest version that leaves room for a generation in a ledger name.
+const VERSION_LEN_MAX: usize = 190;
+
+#[derive(Default)]
+pub(super) struct Versions(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The version that was last reported, by route and requested model.
+    current: HashMap<(String, String), String>,
+    /// The generations above the first, by requested model and version.
+    generations: HashMap<(String, String), u32>,
+}
+
+impl Versions {
+    /// Returns the name under which the route's current version of `model` is cached.
+    pub(super) fn current(&self, route: &str, model: &str) -> Option<String> {
+        let state = self.lock();
+        let version = state.current.get(&key(route, model))?;
+        Some(state.name(model, version))
+    }
+
+    /// Returns the name under which `version` of `model` is cached.
+    pub(super) fn name(&self, model: &str, version: &str) -> String {
+        self.lock().name(model, version)
+    }
+
+    /// Notes a reported version, and returns the version to supersede, if any. Only a first
+    /// generation is superseded, so a provider that alternates during a rollout causes two
+    /// supersessions and not one for each change.
+    pub(super) fn observe(&self, route: &str, model: &str, version: &str) -> Option<String> {
+        let mut state = self.lock();
+        if state.current.len() >= CAPACITY || state.generations.len() >= CAPACITY {
+            *state = State::default();
+        }
+        let previous = state
+            .current
+            .insert(key(route, model), version.to_owned())?;
+        let is_first = !state.generations.contains_key(&key(model, &previous));
+        (previous != version && is_first).then_some(previous)
+    }
+
+    /// Moves on to the next generation of `version`, unless another call has done so since `name`
+    /// was found superseded.
+    pub(super) fn retire(&self, model: &str, version: &str, name: &str) {
+        let mut state = self.lock();
+        if state.name(model, version) == name {
+            *state.generations.entry(key(model, version)).or_insert(1) += 1;
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn name(&self, model: &str, version: &str) -> String {
+        match self.generations.get(&key(model, version)) {
+            Some(generation) => format!("{version:.VERSION_LEN_MAX$}+{generation}"),
+            None => version.to_owned(),
+        }
+    }
+}
+
+fn key(first: &str, second: &str) -> (String, String) {
+    (first.to_owned(), second.to_owned())
+}

@@ -1,0 +1,295 @@
+//! The gateway's configuration file.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use crate::price::PriceRule;
+
+mod released;
+mod route;
+
+pub use released::{Config, Route};
+pub use route::{CacheMode, CacheScope, Recording, RouteSettings};
+
+/// An example configuration that documents every key and its default.
+pub const EXAMPLE: &str = include_str!("example.toml");
+
+/// The configuration of a gateway. Unknown keys are rejected.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The address and port to listen on. Any address but loopback needs `tls` and `auth`.
+    #[serde(default = "listen")]
+    pub listen: SocketAddr,
+    /// The journal directory. Only one gateway at a time can use it.
+    #[serde(default = "folder")]
+    pub folder: PathBuf,
+    /// The cluster's `client.toml`. Defaults to `$CANDOR_CONFIG`, then `.candor-dev/client.toml`.
+    pub client: Option<PathBuf>,
+    /// The maximum size of a request body, in bytes.
+    #[serde(default = "max_body_bytes", alias = "body_bytes")]
+    pub max_body_bytes: usize,
+    /// The maximum total size of a request's headers, in bytes.
+    #[serde(default = "max_header_bytes", alias = "header_bytes")]
+    pub max_header_bytes: usize,
+    /// The maximum number of concurrent calls. Further calls are rejected.
+    #[serde(default = "max_in_flight", alias = "open_calls")]
+    pub max_in_flight: usize,
+    /// The maximum total size of the request bodies in memory. Further calls are rejected.
+    #[serde(default = "max_buffered_bytes")]
+    pub max_buffered_bytes: usize,
+    /// The maximum size of the journal. Once it is reached, calls are rejected.
+    #[serde(default = "max_journal_bytes")]
+    pub max_journal_bytes: u64,
+    /// Whether to store ingested prompts and responses as encrypted contents.
+    #[serde(default, alias = "keep_told")]
+    pub store_ingested_content: bool,
+    /// The server certificate. Without one, the gateway speaks plain HTTP.
+    pub tls: Option<TlsSettings>,
+    /// The actors that may use the gateway. Without this table, callers are not authenticated.
+    pub auth: Option<AuthSettings>,
+    /// Token prices. The first entry that matches a model name applies.
+    #[serde(default)]
+    pub(crate) prices: Vec<PriceRule>,
+    /// The upstreams. Each is served at `/r/NAME/v1`, and the first also at `/v1`.
+    pub routes: Vec<RouteSettings>,
+}
+
+/// The PEM files of the gateway's server certificate.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TlsSettings {
+    /// The certificate, followed by any intermediate certificates.
+    pub certificate: PathBuf,
+    /// The private key.
+    pub key: PathBuf,
+}
+
+/// The actors that may use each part of the gateway. A trailing `*` matches any suffix.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AuthSettings {
+    /// The actors that may call models, on routes without a list of their own.
+    #[serde(default)]
+    pub callers: Vec<String>,
+    /// The actors that may use the ingestion endpoints.
+    #[serde(default)]
+    pub ingesters: Vec<String>,
+    /// The actors that may read `/metrics`.
+    #[serde(default)]
+    pub monitors: Vec<String>,
+    /// The seconds for which a token stays accepted while the cluster cannot confirm it.
+    #[serde(default = "grace_s")]
+    pub grace_s: u64,
+}
+
+/// A configuration file that is unreadable or invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("`{}`: {problem}", path.display())]
+pub struct ConfigError {
+    /// The path of the file.
+    pub path: PathBuf,
+    /// The description of the error, with its location.
+    pub problem: String,
+}
+
+impl Settings {
+    /// Reads and validates a file. Relative paths in it are resolved against its directory.
+    ///
+    /// # Errors
+    /// Returns a [`ConfigError`] that names the invalid key.
+    pub fn read(path: &Path) -> Result<Self, ConfigError> {
+        let mut settings: Self = parse(path)?;
+        let resolve = resolver(path);
+        resolve(&mut settings.folder);
+        settings.client.iter_mut().for_each(&resolve);
+        let keys = settings.routes.iter_mut();
+        keys.flat_map(|route| &mut route.key_file)
+            .for_each(&resolve);
+        if let Some(tls) = &mut settings.tls {
+            resolve(&mut tls.certificate);
+            resolve(&mut tls.key);
+        }
+        settings.validate().map_err(invalid_file(path))?;
+        Ok(settings)
+    }
+
+    /// Creates a default configuration with a single route.
+    pub fn for_upstream(upstream: String, cache: CacheMode) -> Self {
+        Config::for_upstream(upstream, cache).into()
+    }
+
+    /// Checks the listening address, the limits and the routes.
+    ///
+    /// # Errors
+    /// Returns a message that names the invalid value and says what is expected.
+    pub fn validate(&self) -> Result<(), String> {
+        if !self.listen.ip().is_loopback() && (self.tls.is_none() || self.auth.is_none()) {
+            return Err(format!(
+                "invalid `listen` address `{}`: to listen beyond loopback, the gateway needs a \
+                 certificate in `[tls]` and the permitted callers in `[auth]`",
+                self.listen
+            ));
+        }
+        if self.max_in_flight > MAX_IN_FLIGHT_LIMIT {
+            return Err(format!(
+                "invalid `max_in_flight` {}: expected at most {MAX_IN_FLIGHT_LIMIT}",
+                self.max_in_flight
+            ));
+        }
+        if self.routes.is_empty() {
+            let message =
+                "`routes` is empty: add at least one route with a `name` and an `upstream`";
+            return Err(message.to_owned());
+        }
+        for (index, route) in self.routes.iter().enumerate() {
+            route.validate()?;
+            let name = &route.name;
+            if self
+                .routes
+                .iter()
+                .take(index)
+                .any(|other| other.name == *name)
+            {
+                return Err(format!("duplicate route name `{name}`"));
+            }
+            if route.callers.is_some() && self.auth.is_none() {
+                return Err(format!(
+                    "route `{name}` lists `callers`, but they are not authenticated: add an \
+                     `[auth]` table"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The most permits that a semaphore can hold.
+const MAX_IN_FLIGHT_LIMIT: usize = tokio::sync::Semaphore::MAX_PERMITS;
+
+fn parse<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
+    let parse = || -> Result<T, Box<dyn std::error::Error>> {
+        let text = candor_ledger::text::read(&std::fs::read(path)?)?;
+        Ok(toml::from_str(&text)?)
+    };
+    parse().map_err(|error| invalid_file(path)(error.to_string()))
+}
+
+fn invalid_file(path: &Path) -> impl FnOnce(String) -> ConfigError {
+    let path = path.to_owned();
+    |problem| ConfigError { path, problem }
+}
+
+/// Returns a function that resolves a path against the directory of `file`.
+fn resolver(file: &Path) -> impl Fn(&mut PathBuf) {
+    let directory = file.parent().unwrap_or(Path::new(""));
+    |path| *path = directory.join(&path)
+}
+
+fn listen() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], 7480))
+}
+
+fn folder() -> PathBuf {
+    PathBuf::from("gateway")
+}
+
+fn max_body_bytes() -> usize {
+    32 << 20
+}
+
+fn max_header_bytes() -> usize {
+    64 << 10
+}
+
+fn max_in_flight() -> usize {
+    1_024
+}
+
+fn max_buffered_bytes() -> usize {
+    128 << 20
+}
+
+fn max_journal_bytes() -> u64 {
+    candor_journal::JournalOptions::DEFAULT_MAX_BYTES
+}
+
+fn grace_s() -> u64 {
+    900
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use super::*;
+
+    /// The former and the current name of each renamed key.
+    pub(crate) const RENAMED_KEYS: [(&str, &str); 6] = [
+        ("body_bytes", "max_body_bytes"),
+        ("header_bytes", "max_header_bytes"),
+        ("open_calls", "max_in_flight"),
+        ("keep_told", "store_ingested_content"),
+        ("keep_contents", "store_content"),
+        ("count_streams", "request_stream_usage"),
+    ];
+
+    const MINIMAL: &str =
+        "[[routes]]\nname = \"openai\"\nupstream = \"https://api.openai.com/v1\"\n";
+
+    fn describe(text: &str) -> String {
+        format!("{:?}", toml::from_str::<Settings>(text).unwrap())
+    }
+
+    #[test]
+    fn the_example_shows_every_key_with_its_default() {
+        let defaults = EXAMPLE.lines().map(|line| {
+            let default = line.strip_prefix('#');
+            default
+                .filter(|rest| !rest.starts_with(' '))
+                .unwrap_or(line)
+        });
+        let example = describe(&defaults.collect::<Vec<_>>().join("\n"));
+        assert_eq!(example, describe(MINIMAL));
+        let words = example.split([' ', '{']);
+        for key in words.filter_map(|word| word.strip_suffix(':')) {
+            let forms = [format!("{key} = "), format!("[{key}]")];
+            assert!(forms.iter().any(|form| EXAMPLE.contains(form)), "{key}");
+        }
+    }
+
+    #[test]
+    fn the_old_keys_and_the_released_type_give_the_same_settings() {
+        let old = "body_bytes = 1\nheader_bytes = 2\nopen_calls = 3\nkeep_told = true\n\
+                   [[routes]]\nname = \"a\"\nupstream = \"http://127.0.0.1:1\"\n\
+                   keep_contents = true\ncount_streams = false\n\
+                   [[prices]]\nmodel = \"m\"\ninput = 1\noutput = 2";
+        let mut new = old.to_owned();
+        for (old_key, new_key) in RENAMED_KEYS {
+            assert!(old.contains(old_key), "{old_key}");
+            new = new.replace(old_key, new_key);
+        }
+        assert_eq!(describe(old), describe(&new));
+        for text in [old, &new, EXAMPLE] {
+            let released = Settings::from(toml::from_str::<Config>(text).unwrap());
+            assert_eq!(format!("{released:?}"), describe(text));
+        }
+    }
+
+    #[test]
+    fn only_a_gateway_with_tls_and_authentication_listens_on_the_network() {
+        let validate = |tables: &str| {
+            let text = format!("listen = \"0.0.0.0:7480\"\n{MINIMAL}{tables}");
+            toml::from_str::<Settings>(&text).unwrap().validate()
+        };
+        let (tls, auth) = ("[tls]\ncertificate = \"c\"\nkey = \"k\"\n", "[auth]\n");
+        for tables in ["", tls, auth] {
+            assert!(validate(tables).unwrap_err().contains("beyond loopback"));
+        }
+        assert_eq!(validate(&[tls, auth].concat()), Ok(()));
+    }
+}

@@ -1,0 +1,164 @@
+//! The settings of one route.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use axum::http::HeaderName;
+use candor_ledger::fingerprint::name_problem;
+use reqwest::Url;
+use serde::Deserialize;
+
+/// One upstream, with its caching and recording policy.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RouteSettings {
+    /// The name used in paths and records.
+    pub name: String,
+    /// The provider's base URL, such as `https://api.openai.com/v1`.
+    pub upstream: String,
+    /// A file with the API key to send upstream instead of the caller's own.
+    pub key_file: Option<PathBuf>,
+    /// The actors that may use this route, in place of `auth.callers`.
+    pub callers: Option<Vec<String>>,
+    /// The calls that may be served from the cache.
+    #[serde(default)]
+    pub cache: CacheMode,
+    /// The callers that share cached responses.
+    #[serde(default)]
+    pub cache_scope: CacheScope,
+    /// More request headers that cannot change a response, and so stay out of the cache key.
+    #[serde(default)]
+    pub cache_ignore_headers: Vec<String>,
+    /// The time to live of a cached response, in seconds.
+    #[serde(default = "ttl_s")]
+    pub ttl_s: u64,
+    /// The exact model version, for model names that do not pin one.
+    pub model_version: Option<String>,
+    /// The checksum of the weights that the upstream serves.
+    pub model_checksum: Option<String>,
+    /// The hardware that the upstream runs on.
+    pub hardware_class: Option<String>,
+    /// The class of decisions that this route's calls belong to.
+    pub category: Option<String>,
+    /// The policy for calls that cannot be recorded immediately.
+    #[serde(default)]
+    pub recording: Recording,
+    /// Whether to store requests and responses as encrypted contents.
+    #[serde(default, alias = "keep_contents")]
+    pub store_content: bool,
+    /// Whether to request token counts for streams that have no `stream_options`.
+    #[serde(default = "enabled", alias = "count_streams")]
+    pub request_stream_usage: bool,
+    /// The seconds that the provider may send nothing, unless the caller announces a longer time.
+    #[serde(default = "timeout_s")]
+    pub timeout_s: u32,
+    /// The seconds between comments on an idle event stream. Zero sends none.
+    #[serde(default)]
+    pub keep_alive_s: u32,
+    /// Whether to cancel the upstream request when the caller disconnects.
+    #[serde(default = "enabled")]
+    pub cancel_on_disconnect: bool,
+}
+
+/// The calls that may be served from the cache.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CacheMode {
+    /// No calls.
+    #[default]
+    Off,
+    /// Embeddings, and calls with temperature 0 or a seed.
+    Deterministic,
+    /// All calls whose response depends only on the request.
+    All,
+}
+
+/// The callers of a route that share cached responses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CacheScope {
+    /// Callers with the same credential.
+    #[default]
+    Credential,
+    /// All callers.
+    Route,
+}
+
+/// The policy for calls that cannot be recorded immediately.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Recording {
+    /// Reject the call without forwarding it.
+    #[default]
+    Required,
+    /// Serve the call, and record it when the ledger is available again.
+    BestEffort,
+}
+
+impl RouteSettings {
+    pub(crate) fn ttl(&self) -> Duration {
+        Duration::from_secs(self.ttl_s)
+    }
+
+    /// Parses the upstream URL. The error does not repeat it, because it may contain a key.
+    pub(crate) fn upstream_url(&self) -> Result<Url, String> {
+        let url = Url::parse(&self.upstream).ok();
+        let url = url.filter(|url| ["http", "https"].contains(&url.scheme()));
+        url.ok_or_else(|| {
+            format!(
+                "route `{}` has an invalid `upstream`: expected an HTTP or HTTPS URL, such as \
+                 `https://api.openai.com/v1`",
+                self.name
+            )
+        })
+    }
+
+    pub(super) fn validate(&self) -> Result<(), String> {
+        let name = &self.name;
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        if name.is_empty() || name.len() > 64 || !name.bytes().all(is_allowed) {
+            return Err(format!(
+                "invalid route name `{name}`: expected 1 to 64 letters, digits, `-` or `_`"
+            ));
+        }
+        self.upstream_url()?;
+        let invalid = |key: &str, value: &str, problem: &str| {
+            let value = value.escape_debug();
+            Err(format!("route `{name}`: `{key}` `{value}` {problem}"))
+        };
+        for (key, value) in [
+            ("model_checksum", &self.model_checksum),
+            ("hardware_class", &self.hardware_class),
+            ("category", &self.category),
+        ] {
+            if let Some(value) = value
+                && let Some(problem) = name_problem(value)
+            {
+                return invalid(key, value, &problem);
+            }
+        }
+        for header in &self.cache_ignore_headers {
+            if HeaderName::try_from(header).is_err() {
+                return invalid("cache_ignore_headers", header, "is not a header name");
+            }
+        }
+        if self.timeout_s == 0 {
+            return invalid("timeout_s", "0", "must be at least 1");
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn enabled() -> bool {
+    true
+}
+
+pub(super) fn ttl_s() -> u64 {
+    86_400
+}
+
+pub(super) fn timeout_s() -> u32 {
+    600
+}

@@ -1,0 +1,193 @@
+//! The fields of a call's record.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use axum::http::HeaderMap;
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::entry::Metadata;
+use candor_ledger::time::Micros;
+use percent_encoding::percent_decode_str;
+use serde_json::{Map, Value, json};
+
+use crate::gateway::Gateway;
+use crate::json::non_null_fields;
+use crate::price::{PriceRule, TokenUsage};
+use crate::providers::record_name;
+use crate::proxy::call::{Call, Outcome};
+
+/// The most tool names in one record, and the longest, so that it stays within the ledger's limit.
+const TOOLS_MAX: usize = 32;
+const TOOL_NAME_LEN_MAX: usize = 80;
+
+impl Call {
+    /// Builds the fields that are known before the provider responds.
+    pub(super) fn request_fields(
+        &self,
+        gateway: &Gateway,
+        credentials: &[Vec<u8>],
+    ) -> Map<String, Value> {
+        let header = |name| header_text(&self.request.headers, name);
+        let (route, api) = (&self.route.settings, self.parsed.api);
+        // Computed here, so that the journal holds neither names nor keys.
+        let pseudonym = |name: &str| gateway.client.pseudonym(name);
+        let user = self.parsed.user.as_deref().map(pseudonym);
+        let person = header("x-candor-person").as_deref().map(pseudonym);
+        let credential = (!credentials.is_empty()).then(|| {
+            let digest = TaggedDigest::sha3(sha3_256(&credentials.join(&b'\n')));
+            pseudonym(&digest.to_string())
+        });
+        let mut fields = non_null_fields(json!({
+            "capture": "gateway",
+            "class": header("x-candor-class"),
+            "credential_pseudonym": credential,
+            "gateway_caller": self.actor,
+            "occurred": now().to_string(),
+            "operation": match api.name() {
+                "other" => record_name(&self.path).unwrap_or_else(|| "/".to_owned()),
+                name => name.to_owned(),
+            },
+            "parent_span_id": self.trace.parent_span_id,
+            "person": person.as_ref().or(user.as_ref()),
+            "provider": self.route.host().and_then(record_name),
+            "purpose": header("x-candor-purpose"),
+            "request_id": header("x-request-id").or_else(|| header("x-client-request-id")),
+            "source": gateway.journal.name(),
+            "span_id": self.trace.span_id,
+            "trace_id": self.trace.trace_id,
+            "workflow": route.name,
+        }));
+        fields.extend(non_null_fields(if api.is_inference() {
+            json!({
+                "category": route.category,
+                "hardware_class": route.hardware_class,
+                "model": self.parsed.model.as_deref().unwrap_or("none"),
+                "model_checksum": route.model_checksum,
+                "model_version": route.model_version,
+                "user_pseudonym": user,
+            })
+        } else {
+            json!({ "method": record_name(self.request.method.as_str()) })
+        }));
+        fields
+    }
+
+    /// Builds the fields that describe the outcome.
+    pub(super) fn outcome_fields(
+        &self,
+        outcome: &Outcome,
+        prices: &[PriceRule],
+    ) -> Map<String, Value> {
+        let input_hash = (!self.body.is_empty()).then(|| TaggedDigest::sha3(sha3_256(&self.body)));
+        let mut fields = non_null_fields(json!({
+            "error_type": outcome.error_type,
+            "http_status": outcome.http_status.map(|status| status.as_u16()),
+            "input_hash": input_hash.map(|digest| digest.to_string()),
+            "latency_ms": millis(self.started.elapsed()),
+            "output_hash": outcome.body.digest().map(|digest| digest.to_string()),
+            "provider_request_id": self.provider_request_id,
+            "source_seq": self.number,
+            "status": outcome.status.as_str(),
+        }));
+        if self.parsed.api.is_inference() {
+            fields.extend(self.inference_fields(outcome));
+            fields.extend(self.usage_fields(outcome, prices));
+        }
+        fields
+    }
+
+    fn inference_fields(&self, outcome: &Outcome) -> Map<String, Value> {
+        let (parsed, cached) = (&outcome.parsed, outcome.cached.as_ref());
+        let fingerprint = cached.map(|provenance| {
+            let text = provenance.fingerprint.to_string();
+            text.trim_start_matches("fingerprint:").to_owned()
+        });
+        let tools = parsed.tool_calls.iter().take(TOOLS_MAX);
+        let tools: Vec<_> = tools
+            .map(|tool| format!("{:.TOOL_NAME_LEN_MAX$}", tool.name))
+            .collect();
+        let expected = self.route.settings.model_checksum.as_ref();
+        non_null_fields(json!({
+            "amended": self.added_usage_option.then_some(true),
+            "expected_checksum": expected.filter(|_| outcome.other_weights.is_some()),
+            "fingerprint": fingerprint,
+            "finish_reasons": (!parsed.finish_reasons.is_empty()).then_some(&parsed.finish_reasons),
+            "first_chunk_ms": outcome.first_byte.map(millis),
+            "model_checksum": outcome.other_weights,
+            "observed_model": parsed.model,
+            "read_seq": cached.map(|provenance| provenance.read_seq.0),
+            "requested_tool_count": (parsed.tool_calls.len() > TOOLS_MAX).then_some(parsed.tool_calls.len()),
+            "requested_tools": (!tools.is_empty()).then_some(tools),
+            "response_id": parsed.id,
+            "served_from": cached.map(|_| "exact"),
+            "system_fingerprint": parsed.system_fingerprint,
+        }))
+    }
+
+    fn usage_fields(&self, outcome: &Outcome, prices: &[PriceRule]) -> Map<String, Value> {
+        let tokens = outcome.tokens();
+        if tokens.input.or(tokens.output).is_none() {
+            return Map::new();
+        }
+        let names = [
+            self.parsed.model.as_deref(),
+            outcome.parsed.model.as_deref(),
+        ];
+        let cost = PriceRule::find(prices, names).map(|price| price.cost(&tokens).to_string());
+        let tokens = tokens_json(tokens);
+        non_null_fields(match outcome.cached {
+            None => json!({ "cost": cost, "tokens": tokens }),
+            Some(_) => json!({ "cost_saved": cost, "tokens_saved": tokens }),
+        })
+    }
+
+    /// Builds the metadata to store with the cached response.
+    pub(super) fn cache_metadata(&self, outcome: &Outcome) -> Metadata {
+        let tokens = outcome.parsed.tokens;
+        Metadata {
+            decision: Some(self.trace.decision.clone()),
+            input_tokens: tokens.input,
+            latency_ms: Some(millis(self.started.elapsed())),
+            output_tokens: tokens.output,
+            trace_id: Some(self.trace.trace_id.clone()),
+            ..Metadata::default()
+        }
+    }
+}
+
+fn tokens_json(tokens: TokenUsage) -> Map<String, Value> {
+    non_null_fields(json!({
+        "cache_written": tokens.cache_written,
+        "cache_written_1h": tokens.cache_written_1h,
+        "input": tokens.input,
+        "output": tokens.output,
+        "provider_cached": tokens.provider_cached,
+        "reasoning": tokens.reasoning,
+    }))
+}
+
+/// Decodes a header that may hold any text. HTTP clients send UTF-8 or Latin-1, and those that can
+/// send only ASCII use the form `UTF-8''J%C3%B6rg` of RFC 8187.
+pub(super) fn header_text(headers: &HeaderMap, name: &str) -> Option<String> {
+    let bytes = headers.get(name)?.as_bytes();
+    let text = match std::str::from_utf8(bytes) {
+        Ok(text) => match text.split_once("''") {
+            Some((charset, encoded)) if charset.eq_ignore_ascii_case("utf-8") => {
+                percent_decode_str(encoded).decode_utf8_lossy().into_owned()
+            }
+            _ => text.to_owned(),
+        },
+        Err(_) => bytes.iter().copied().map(char::from).collect(),
+    };
+    Some(text).filter(|text| !text.is_empty())
+}
+
+/// Returns the time of the local clock.
+fn now() -> Micros {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now = now.unwrap_or_default();
+    Micros(u64::try_from(now.as_micros()).unwrap_or(0))
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,212 @@
+//! A route at run time: its upstream URL and its key.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::http::HeaderMap;
+use percent_encoding::percent_decode_str;
+use reqwest::Url;
+
+use crate::config::RouteSettings;
+
+/// Path segments with which both a base URL and a provider's client may name the API's root.
+const ROOT_SEGMENTS: [&str; 5] = ["api", "openai", "v1alpha", "v1beta", "v1beta1"];
+
+pub(crate) struct Route {
+    pub(crate) settings: RouteSettings,
+    base: Url,
+    /// The upstream credential from `key_file`.
+    pub(crate) key: Option<String>,
+    /// True while the upstream reports other weights than `model_checksum`.
+    has_other_weights: AtomicBool,
+}
+
+impl Route {
+    pub(crate) fn open(settings: RouteSettings) -> Result<Self, String> {
+        let key = settings
+            .key_file
+            .as_deref()
+            .map(|path| read_key(path).map_err(|error| format!("`{}`: {error}", path.display())));
+        Ok(Self {
+            base: settings.upstream_url()?,
+            key: key.transpose()?,
+            has_other_weights: AtomicBool::new(false),
+            settings,
+        })
+    }
+
+    pub(crate) fn host(&self) -> Option<&str> {
+        self.base.host_str()
+    }
+
+    /// Builds the upstream URL of a request. Only the path and the query differ from the base URL,
+    /// so no request can direct the route's key to another host.
+    pub(crate) fn url(&self, path: &str, parameters: &[&str], headers: &HeaderMap) -> Url {
+        let base = self.base.path().trim_end_matches('/');
+        // `OpenAI`'s base URLs include the version. Those of Anthropic and Gemini do not.
+        let names_version = ["anthropic-version", "x-goog-api-key"];
+        let keeps_version = base.is_empty()
+            && (path.contains(':') || names_version.iter().any(|name| headers.contains_key(*name)));
+        let path = without_segments(path, "/v1")
+            .filter(|_| !keeps_version)
+            .unwrap_or(path);
+        let mut url = self.base.clone();
+        url.set_path(&format!("{base}{}", without_overlap(base, path)));
+        let name_of = |pair: &str| pair.split('=').next().map(str::to_owned);
+        let own = self
+            .base
+            .query()
+            .into_iter()
+            .flat_map(|query| query.split('&'));
+        let own = own.filter(|pair| {
+            !parameters
+                .iter()
+                .any(|other| name_of(other) == name_of(pair))
+        });
+        let query = own
+            .chain(parameters.iter().copied())
+            .collect::<Vec<_>>()
+            .join("&");
+        url.set_query(Some(query.as_str()).filter(|query| !query.is_empty()));
+        url
+    }
+
+    /// Compares the checksum that a response reports with the route's, and returns it if it differs.
+    pub(crate) fn check_weights(&self, system_fingerprint: Option<&str>) -> Option<String> {
+        let expected = self.settings.model_checksum.as_deref()?;
+        let reported = hex_of_checksum(system_fingerprint?)?;
+        let differs =
+            hex_of_checksum(expected).is_none_or(|hex| !hex.eq_ignore_ascii_case(reported));
+        if !self.has_other_weights.swap(differs, Ordering::Relaxed) && differs {
+            let route = &self.settings.name;
+            tracing::warn!(
+                route,
+                expected,
+                reported,
+                "the upstream reports other weights; bypassing the cache"
+            );
+        }
+        differs.then(|| format!("sha256:{reported}"))
+    }
+
+    pub(crate) fn has_other_weights(&self) -> bool {
+        self.has_other_weights.load(Ordering::Relaxed)
+    }
+}
+
+/// Checks that no server can resolve `path` to something above the base path.
+pub(crate) fn stays_below_base(path: &str) -> bool {
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    // Some servers ignore what follows a `;` in a segment.
+    let is_dots = |segment: &str| matches!(segment.split(';').next(), Some("." | ".."));
+    path.is_empty()
+        || (path.starts_with('/') && !decoded.contains('\\') && !decoded.split('/').any(is_dots))
+}
+
+/// Removes a prefix that consists of complete segments.
+fn without_segments<'p>(path: &'p str, prefix: &str) -> Option<&'p str> {
+    let rest = path.strip_prefix(prefix)?;
+    (rest.is_empty() || rest.starts_with('/')).then_some(rest)
+}
+
+/// Removes the start of `path` if the base path ends with it, as `/v1beta` may.
+fn without_overlap<'p>(base: &str, path: &'p str) -> &'p str {
+    let suffixes = base
+        .match_indices('/')
+        .filter_map(|(start, _)| base.get(start..));
+    let is_root = |suffix: &&str| {
+        suffix
+            .split('/')
+            .nth(1)
+            .is_some_and(|first| ROOT_SEGMENTS.contains(&first))
+    };
+    let rest = suffixes
+        .filter(is_root)
+        .find_map(|suffix| without_segments(path, suffix));
+    rest.unwrap_or(path)
+}
+
+fn hex_of_checksum(text: &str) -> Option<&str> {
+    let hex = text.strip_prefix("sha256:").unwrap_or(text);
+    (hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(hex)
+}
+
+fn read_key(path: &Path) -> io::Result<String> {
+    let text = candor_ledger::text::read(&std::fs::read(path)?).map_err(io::Error::other)?;
+    let key = text.trim();
+    if key.is_empty()
+        || !key
+            .bytes()
+            .all(|byte| byte == b' ' || byte.is_ascii_graphic())
+    {
+        return Err(io::Error::other(
+            "expected one line with the API key, in ASCII",
+        ));
+    }
+    Ok(key.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use super::*;
+    use crate::config::{CacheMode, Settings};
+
+    #[test]
+    fn a_path_is_joined_below_the_upstream_and_never_changes_its_host() {
+        for (upstream, path, expected) in [
+            ("https://a.example/v1/", "/v1/models", "/v1/models?q=1"),
+            ("https://a.example/v1", "/models", "/v1/models?q=1"),
+            ("https://a.example", "/v1/models", "/models?q=1"),
+            ("https://a.example", "/v1beta/models", "/v1beta/models?q=1"),
+            (
+                "https://a.example",
+                "/v1.b.example/x",
+                "/v1.b.example/x?q=1",
+            ),
+            (
+                "https://a.example",
+                "/v1@b.example/x",
+                "/v1@b.example/x?q=1",
+            ),
+            ("https://a.example", "//b.example/x", "//b.example/x?q=1"),
+            (
+                "https://a.example",
+                "/v1/models/m:predict",
+                "/v1/models/m:predict?q=1",
+            ),
+            (
+                "https://a.example/v1beta",
+                "/v1beta/models",
+                "/v1beta/models?q=1",
+            ),
+            (
+                "https://a.example/openai/v1",
+                "/openai/v1/x",
+                "/openai/v1/x?q=1",
+            ),
+            (
+                "https://a.example/d/chat?v=2&q=0",
+                "/v1/chat/x",
+                "/d/chat/chat/x?v=2&q=1",
+            ),
+        ] {
+            let mut settings = Settings::for_upstream(upstream.to_owned(), CacheMode::Off);
+            let route = Route::open(settings.routes.remove(0)).unwrap();
+            let url = route.url(path, &["q=1"], &HeaderMap::new());
+            assert_eq!(url.as_str(), format!("https://a.example{expected}"));
+        }
+        for path in [
+            "/v1/../admin",
+            "/v1/%2e%2E/admin",
+            "/v1/..%2fadmin",
+            "/v1/..;/a",
+            "/v1\\a",
+            "*",
+        ] {
+            assert!(!stays_below_base(path), "{path}");
+        }
+        assert!(stays_below_base("/v1/models/meta%2Fllama-3.1..x"));
+    }
+}

@@ -1,0 +1,105 @@
+//! Accepts connections and serves HTTP/1.1 on them.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::tls::Acceptor;
+
+/// The time that calls in flight have to finish at shutdown.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
+
+/// The time in which a connection must deliver the headers of its next request. It is longer than
+/// the idle timeouts of common clients and load balancers, so that they close first.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause after a failed `accept`, which usually means that file descriptors have run out.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Serves until `stop` resolves, and then lets the calls in flight finish.
+pub(super) async fn serve(
+    listener: TcpListener,
+    tls: Option<Acceptor>,
+    app: Router,
+    stop: impl Future<Output = ()>,
+) {
+    let (tls, mut stop) = (tls.map(Arc::new), pin!(stop));
+    let (connections, stopping) = (TaskTracker::new(), CancellationToken::new());
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = &mut stop => break,
+        };
+        match accepted {
+            Ok((stream, _)) => {
+                connections.spawn(open(
+                    stream,
+                    tls.clone(),
+                    app.clone(),
+                    stopping.child_token(),
+                ));
+            }
+            Err(error) => {
+                tracing::warn!(problem = %error, "failed to accept a connection");
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+            }
+        }
+    }
+    drop(listener);
+    stopping.cancel();
+    connections.close();
+    // The next start records the calls that are still open.
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE, connections.wait()).await;
+}
+
+async fn open(
+    stream: TcpStream,
+    tls: Option<Arc<Acceptor>>,
+    app: Router,
+    stopping: CancellationToken,
+) {
+    // Otherwise a stream's small events wait for each other. Failure only costs latency.
+    let _ = stream.set_nodelay(true);
+    let Some(tls) = tls else {
+        return serve_http(stream, app, stopping).await;
+    };
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.current().accept(stream)).await {
+        Ok(Ok(stream)) => serve_http(stream, app, stopping).await,
+        Ok(Err(error)) => tracing::debug!(problem = %error, "a TLS handshake failed"),
+        Err(_) => tracing::debug!("a TLS handshake timed out"),
+    }
+}
+
+async fn serve_http<S>(stream: S, app: Router, stopping: CancellationToken)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let mut builder = Builder::new(TokioExecutor::new()).http1_only();
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT);
+    let service = TowerToHyperService::new(app);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let result = tokio::select! {
+        result = &mut connection => result,
+        () = stopping.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = result {
+        tracing::debug!(problem = %error, "a connection failed");
+    }
+}

@@ -1,0 +1,117 @@
+//! The HTTP server: its routes, startup and graceful shutdown.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::header;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use tokio::net::TcpListener;
+
+use crate::config::{AuthSettings, Settings};
+use crate::gateway::{Gateway, GatewayError};
+use crate::ingest::{self, Sender};
+use crate::providers::Api;
+use crate::proxy::body::reject;
+use crate::proxy::handler::handle;
+
+mod connections;
+mod tls;
+
+/// The time allowed at shutdown, after the calls have finished, for their records to reach the
+/// ledger.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs the gateway until `stop` resolves. Calls `ready` with the listening address.
+///
+/// # Errors
+/// Returns [`GatewayError`] if the gateway cannot start.
+pub async fn serve(
+    config: impl Into<Settings>,
+    stop: impl Future<Output = ()> + Send + 'static,
+    ready: impl FnOnce(SocketAddr),
+) -> Result<(), GatewayError> {
+    let config = config.into();
+    let address = config.listen;
+    let tls = config.tls.clone().map(tls::Acceptor::open).transpose();
+    let tls = tls.map_err(GatewayError::Settings)?;
+    let gateway = Arc::new(Gateway::open(config).await?);
+    let listener = TcpListener::bind(address).await;
+    let listener = listener.map_err(GatewayError::system(&address))?;
+    let address = listener
+        .local_addr()
+        .map_err(GatewayError::system(&address))?;
+    let recording = tokio::spawn({
+        let gateway = Arc::clone(&gateway);
+        async move { gateway.recorder.run().await }
+    });
+    ready(address);
+    connections::serve(listener, tls, app(&gateway), stop).await;
+    let drained = async {
+        // A call can outlive its connection.
+        while gateway.journal.pending_count() > 0 || calls_in_flight(&gateway) > 0 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    // The next start sends any records that remain.
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+    recording.abort();
+    Ok(())
+}
+
+/// Selects the actors that may use an endpoint.
+type Allowed = fn(&AuthSettings) -> &[String];
+
+fn app(gateway: &Arc<Gateway>) -> Router {
+    let only = |allowed: Allowed| from_fn_with_state((Arc::clone(gateway), allowed), authorize);
+    Router::new()
+        .route("/v1/traces", post(ingest::traces))
+        .route("/v1/ingest/litellm", post(ingest::litellm))
+        .route("/v1/ingest/records", post(ingest::records))
+        .route_layer(only(|auth| &auth.ingesters))
+        .route(
+            "/metrics",
+            get(metrics).route_layer(only(|auth| &auth.monitors)),
+        )
+        .route("/livez", get(async || "ok\n"))
+        .fallback(handle)
+        .with_state(Arc::clone(gateway))
+}
+
+/// Guards the gateway's own endpoints.
+async fn authorize(
+    State((gateway, allowed)): State<(Arc<Gateway>, Allowed)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (mut parts, body) = request.into_parts();
+    match gateway.authorize(Api::Other, &parts, allowed).await {
+        Ok(actor) => {
+            parts.extensions.insert(Sender(actor));
+            next.run(Request::from_parts(parts, body)).await
+        }
+        Err(api_error) => reject(&gateway, &parts.headers, body, api_error).await,
+    }
+}
+
+async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
+    let (metrics, journal) = (&gateway.metrics, &gateway.journal);
+    let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+    metrics.in_flight.set(count(calls_in_flight(&gateway)));
+    metrics.pending.set(count(journal.pending_count()));
+    metrics.journal_bytes.set(journal.size_bytes());
+    metrics
+        .journal_max_bytes
+        .set(gateway.config.max_journal_bytes);
+    metrics.dead_letters.set(journal.dead_letter_count());
+    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    ([(header::CONTENT_TYPE, content_type)], metrics.to_text())
+}
+
+fn calls_in_flight(gateway: &Gateway) -> usize {
+    gateway.config.max_in_flight - gateway.permits.available_permits()
+}

@@ -1,0 +1,94 @@
+//! The server's TLS configuration, which follows changes of its files.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::TlsAcceptor;
+
+use crate::config::TlsSettings;
+
+/// The shortest time between two reads of the files.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) struct Acceptor {
+    files: TlsSettings,
+    state: Mutex<State>,
+}
+
+struct State {
+    config: Arc<ServerConfig>,
+    /// The texts that were last read, whether or not they were usable.
+    pem: Result<[String; 2], String>,
+    read_at: Instant,
+}
+
+impl Acceptor {
+    pub(super) fn open(files: TlsSettings) -> Result<Self, String> {
+        let pem = read(&files)?;
+        let state = State {
+            config: server_config(&files, &pem)?,
+            pem: Ok(pem),
+            read_at: Instant::now(),
+        };
+        Ok(Self {
+            files,
+            state: Mutex::new(state),
+        })
+    }
+
+    /// Returns an acceptor with the newest usable certificate.
+    pub(super) fn current(&self) -> TlsAcceptor {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.read_at.elapsed() >= RELOAD_INTERVAL {
+            state.read_at = Instant::now();
+            let pem = read(&self.files);
+            if pem != state.pem {
+                match pem.clone().and_then(|pem| server_config(&self.files, &pem)) {
+                    Ok(config) => state.config = config,
+                    Err(problem) => tracing::warn!(problem, "keeping the previous certificate"),
+                }
+                state.pem = pem;
+            }
+        }
+        TlsAcceptor::from(Arc::clone(&state.config))
+    }
+}
+
+fn read(files: &TlsSettings) -> Result<[String; 2], String> {
+    let read = |path: &Path| {
+        let bytes = std::fs::read(path).map_err(|error| invalid(path, &error))?;
+        candor_ledger::text::read(&bytes).map_err(|error| invalid(path, &error))
+    };
+    Ok([read(&files.certificate)?, read(&files.key)?])
+}
+
+fn server_config(
+    files: &TlsSettings,
+    [chain, key]: &[String; 2],
+) -> Result<Arc<ServerConfig>, String> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
+    let chain = chain.ok().filter(|chain| !chain.is_empty());
+    let chain = chain.ok_or_else(|| invalid(&files.certificate, &"expected a PEM certificate"))?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
+    let key = key.map_err(|_| invalid(&files.key, &"expected an unencrypted PEM private key"))?;
+    let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
+    let mut config = config.map_err(|error| {
+        invalid(
+            &files.key,
+            &format!("cannot be used with the certificate: {error}"),
+        )
+    })?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
+}
+
+fn invalid(path: &Path, problem: &impl std::fmt::Display) -> String {
+    format!("`{}`: {problem}", path.display())
+}
