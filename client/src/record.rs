@@ -39,6 +39,7 @@ mod conceal;
 pub(crate) mod deduplicate;
 pub(crate) mod erase;
 mod erasure_request;
+mod newer;
 mod reserved;
 mod schema;
 pub(crate) mod waiting;

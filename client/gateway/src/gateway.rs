@@ -10,12 +10,13 @@ use candor_client::{Client, ClientBuilder, ConfigError, Connection, Error, find_
 use candor_journal::JournalOptions;
 use reqwest::redirect::Policy;
 use serde_json::{Map, Value};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::api_error::{ApiError, ErrorCode};
 use crate::auth::Authenticator;
 use crate::cache::Cache;
 use crate::config::{AuthSettings, Settings};
+use crate::followup::FollowUp;
 use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::metrics::Metrics;
 use crate::providers::Api;
@@ -61,7 +62,7 @@ impl GatewayError {
 
 pub(crate) struct Gateway {
     pub(crate) config: Settings,
-    routes: Vec<Arc<Route>>,
+    pub(crate) routes: Vec<Arc<Route>>,
     authenticator: Option<Authenticator>,
     pub(crate) client: Client,
     pub(crate) http: reqwest::Client,
@@ -74,10 +75,14 @@ pub(crate) struct Gateway {
     pub(crate) permits: Arc<Semaphore>,
     /// One permit for each byte of a request body that may be in memory.
     pub(crate) buffer: Arc<Semaphore>,
+    follow_ups: mpsc::Sender<FollowUp>,
 }
 
 impl Gateway {
-    pub(crate) async fn open(config: Settings) -> Result<Self, GatewayError> {
+    pub(crate) async fn open(
+        config: Settings,
+        follow_ups: mpsc::Sender<FollowUp>,
+    ) -> Result<Self, GatewayError> {
         config.validate().map_err(GatewayError::Settings)?;
         let routes = config.routes.iter().cloned();
         let routes = routes.map(|route| Route::open(route).map(Arc::new));
@@ -113,10 +118,22 @@ impl Gateway {
             metrics: Metrics::default(),
             permits: Arc::new(Semaphore::new(config.max_in_flight)),
             buffer: Arc::new(Semaphore::new(buffer.min(Semaphore::MAX_PERMITS))),
+            follow_ups,
             client,
             journal,
             config,
         })
+    }
+
+    pub(crate) fn route_named(&self, name: &str) -> Option<&Arc<Route>> {
+        self.routes.iter().find(|route| route.settings.name == name)
+    }
+
+    /// Queues work that `semantic_pending` already counts, or drops it if the queue is full.
+    pub(crate) fn queue(&self, follow_up: FollowUp) {
+        if self.follow_ups.try_send(follow_up).is_err() {
+            self.metrics.semantic_pending.dec();
+        }
     }
 
     /// Returns the route that `path` selects, if any, and the rest of the path.
@@ -124,8 +141,7 @@ impl Gateway {
         let (route, path) = match path.strip_prefix("/r/") {
             Some(rest) => {
                 let (name, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-                let mut routes = self.routes.iter();
-                (routes.find(|route| route.settings.name == name), rest)
+                (self.route_named(name), rest)
             }
             None => (self.routes.first(), path),
         };

@@ -11,6 +11,7 @@
 //! | `proxy` | handles a call, from the request to its journaled outcome |
 //! | `providers` | parses copies of requests and responses |
 //! | `cache` | looks up and stores responses, and coalesces identical calls |
+//! | `semantic` | matches similar prompts, and measures how often that is wrong |
 //! | `ingest` | turns telemetry and logs from other programs into records |
 //! | `journal` | keeps records on disk and sends them to the ledger |
 //! | `trace` | links calls into agent runs |
@@ -19,9 +20,11 @@ mod aliases;
 mod api_error;
 mod auth;
 mod cache;
+mod clock;
 mod config;
 mod credentials;
 mod events;
+mod followup;
 mod gateway;
 mod ingest;
 mod journal;
@@ -33,6 +36,7 @@ mod proxy;
 #[cfg(test)]
 mod reference;
 mod route;
+mod semantic;
 mod server;
 mod trace;
 
@@ -43,7 +47,7 @@ pub use aliases::Left;
 pub use aliases::{Repeated, repeat};
 pub use config::{
     AuthSettings, CacheMode, CacheScope, Config, ConfigError, EXAMPLE, Recording, Route,
-    RouteSettings, Settings, TlsSettings,
+    RouteSettings, SemanticMode, SemanticSettings, Settings, TlsSettings,
 };
 pub use gateway::GatewayError;
 pub use journal::{Backlog, Journal};

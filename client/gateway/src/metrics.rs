@@ -8,10 +8,11 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Metric, Registry};
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 type CounterBy<const N: usize> = Family<[(&'static str, String); N], Counter>;
+type GaugeBy<const N: usize> = Family<[(&'static str, String); N], Gauge>;
 type HistogramBy<const N: usize> = Family<[(&'static str, String); N], Histogram>;
 
 /// Histogram buckets in seconds, ranging from a cache hit to a long stream.
@@ -21,7 +22,6 @@ const DURATION_BUCKETS: [f64; 14] = [
 
 /// All metrics. The help texts describe each one and its labels.
 pub(crate) struct Metrics {
-    registry: Registry,
     pub(crate) calls: CounterBy<4>,
     pub(crate) duration: HistogramBy<2>,
     pub(crate) tokens: CounterBy<3>,
@@ -32,6 +32,12 @@ pub(crate) struct Metrics {
     pub(crate) journal_max_bytes: Gauge,
     pub(crate) dead_letters: Gauge,
     pub(crate) rejected: CounterBy<1>,
+    pub(crate) semantic_searches: CounterBy<2>,
+    pub(crate) semantic_prompts: GaugeBy<1>,
+    pub(crate) semantic_serving: GaugeBy<1>,
+    pub(crate) semantic_loaded: GaugeBy<1>,
+    pub(crate) semantic_pending: Gauge,
+    registry: Registry,
 }
 
 impl Default for Metrics {
@@ -74,7 +80,6 @@ impl Default for Metrics {
                     by error `code`";
         registry.register("rejected", help, rejected.clone());
         Self {
-            registry,
             calls,
             duration,
             tokens,
@@ -85,8 +90,40 @@ impl Default for Metrics {
             journal_max_bytes,
             dead_letters,
             rejected,
+            semantic_searches: register(
+                &mut registry,
+                "semantic_searches",
+                "Searches for a similar prompt, by `route` and `result` (served, shadow, or the reason for no match)",
+            ),
+            semantic_prompts: register(
+                &mut registry,
+                "semantic_prompts",
+                "Prompts in the semantic index, by `route`",
+            ),
+            semantic_serving: register(
+                &mut registry,
+                "semantic_serving",
+                "1 while semantic matches are served, 0 in shadow mode, by `route`",
+            ),
+            semantic_loaded: register(
+                &mut registry,
+                "semantic_index_loaded",
+                "1 once the semantic index has caught up with the ledger, by `route`",
+            ),
+            semantic_pending: register(
+                &mut registry,
+                "semantic_pending",
+                "Prompts and checks that wait for the judge",
+            ),
+            registry,
         }
     }
+}
+
+fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
 }
 
 impl Metrics {
@@ -119,12 +156,21 @@ impl Metrics {
             journal_max_bytes: _,
             dead_letters: _,
             rejected,
+            semantic_searches,
+            semantic_prompts,
+            semantic_serving,
+            semantic_loaded,
+            semantic_pending: _,
         } = &metrics;
         calls.get_or_create(&labels()).inc();
         duration.get_or_create(&labels()).observe(0.0);
         tokens.get_or_create(&labels()).inc();
         ingested.get_or_create(&labels()).inc();
         rejected.get_or_create(&labels()).inc();
+        semantic_searches.get_or_create(&labels()).inc();
+        for gauge in [semantic_prompts, semantic_serving, semantic_loaded] {
+            gauge.get_or_create(&labels()).inc();
+        }
         metrics.to_text()
     }
 }

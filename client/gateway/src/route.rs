@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::HeaderMap;
@@ -9,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 
 use crate::config::RouteSettings;
+use crate::semantic::Matcher;
 
 /// Path segments with which both a base URL and a provider's client may name the API's root.
 const ROOT_SEGMENTS: [&str; 5] = ["api", "openai", "v1alpha", "v1beta", "v1beta1"];
@@ -20,17 +22,25 @@ pub(crate) struct Route {
     pub(crate) key: Option<String>,
     /// True while the upstream reports other weights than `model_checksum`.
     has_other_weights: AtomicBool,
+    pub(crate) matcher: Option<Arc<Matcher>>,
 }
 
 impl Route {
     pub(crate) fn open(settings: RouteSettings) -> Result<Self, String> {
-        let key = settings
-            .key_file
-            .as_deref()
-            .map(|path| read_key(path).map_err(|error| format!("`{}`: {error}", path.display())));
+        let read = |path: Option<&Path>| {
+            let read = |path: &Path| {
+                read_key(path).map_err(|error| format!("`{}`: {error}", path.display()))
+            };
+            path.map(read).transpose()
+        };
+        let matcher = settings.semantic.clone().map(|semantic| {
+            let key = read(semantic.encoder_key_file.as_deref())?;
+            Matcher::new(&settings.name, semantic, settings.ttl(), key).map(Arc::new)
+        });
         Ok(Self {
             base: settings.upstream_url()?,
-            key: key.transpose()?,
+            key: read(settings.key_file.as_deref())?,
+            matcher: matcher.transpose()?,
             has_other_weights: AtomicBool::new(false),
             settings,
         })

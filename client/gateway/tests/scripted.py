@@ -41,7 +41,7 @@ class Exchange(BaseHTTPRequestHandler):
             else:
                 self.server.scripts.get()(self)
 
-    do_GET = do_POST  # noqa: N815
+    do_GET = do_POST
 
     def send_json(self, body: Any, *, missing: int = 0, request_id: str = "req-0") -> None:
         """Sends a JSON response, without its last `missing` bytes."""

@@ -143,10 +143,14 @@ class Proxy(unittest.TestCase):
             ("/openai/deployments/d/chat/completions", {"api-key": "route-key"}, {}),
             ("/v1beta/models/m:generateContent", {"x-goog-api-key": "route-key"}, {}),
         ):
-            self.send("keyed", {**dict.fromkeys(names, "mine"), **extra}, f"{path}?key=mine&a=%20")
+            # A client that sends `api-key` is Azure's.
+            sent = [name for name in names if name != "api-key" or name in own]
+            self.send("keyed", {**dict.fromkeys(sent, "mine"), **extra}, f"{path}?key=mine&a=%20")
             seen = self.upstream.requests[-1]
             self.assertEqual(seen.path, f"{path}?a=%20")
-            self.assertEqual({name: seen.headers[name] for name in names if seen.headers[name]}, own)
+            self.assertEqual(
+                {name: seen.headers[name] for name in names if seen.headers[name]}, own
+            )
 
     def test_rejections_reach_a_client_that_sends_its_whole_body_first(self):
         before = len(self.upstream.requests)

@@ -7,7 +7,6 @@ import os
 import shutil
 import ssl
 import tempfile
-import tomllib
 import unittest
 import uuid
 from pathlib import Path
@@ -15,6 +14,7 @@ from pathlib import Path
 import anthropic
 import httpx
 import openai
+import tomllib
 from gateway import TIMEOUT_S, Gateway, records, route, run, wait_for
 from scripted import Scripted
 
@@ -80,14 +80,12 @@ class Shared(unittest.TestCase):
 
     def test_callers_are_recorded_as_themselves_and_their_tokens_go_no_further(self):
         decision = uuid.uuid4().hex
-        options = {
-            "base_url": self.gateway.url,
-            "default_headers": {"x-candor-decision": decision},
-            "http_client": httpx.Client(verify=self.trust),
-        }
+        options = {"base_url": self.gateway.url, "default_headers": {"x-candor-decision": decision}}
+        options["http_client"] = openai.DefaultHttpxClient(verify=self.trust)
         for name in ("team-a", "team-a", "team-b"):
             openai.OpenAI(api_key=self.tokens[name], **options).chat.completions.create(**BODY)
         self.assertEqual(self.upstream.requests[-1].headers["authorization"], "Bearer route-key")
+        options["http_client"] = anthropic.DefaultHttpxClient(verify=self.trust)
         client = anthropic.Anthropic(api_key=self.tokens["team-b"], **options)
         client.messages.with_raw_response.create(max_tokens=9, **BODY)
         own_key = {"x-candor-token": self.tokens["team-b"], "x-candor-decision": decision}

@@ -4,7 +4,7 @@
 pub(crate) const COMMON: &str = include_str!("../schemas/common-1.json");
 
 /// The schemas, by record kind.
-pub(crate) const SCHEMAS: [(&str, &str); 12] = [
+pub(crate) const SCHEMAS: [(&str, &str); 15] = [
     ("access", include_str!("../schemas/access-1.json")),
     ("agent", include_str!("../schemas/agent-1.json")),
     ("api_call", include_str!("../schemas/api_call-1.json")),
@@ -19,5 +19,17 @@ pub(crate) const SCHEMAS: [(&str, &str); 12] = [
     ("outcome", include_str!("../schemas/outcome-1.json")),
     ("removal", include_str!("../schemas/removal-1.json")),
     ("review", include_str!("../schemas/review-1.json")),
+    (
+        "semantic_block",
+        include_str!("../schemas/semantic_block-1.json"),
+    ),
+    (
+        "semantic_check",
+        include_str!("../schemas/semantic_check-1.json"),
+    ),
+    (
+        "semantic_prompt",
+        include_str!("../schemas/semantic_prompt-1.json"),
+    ),
     ("tool", include_str!("../schemas/tool-1.json")),
 ];

@@ -9,11 +9,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::http::HeaderValue;
 use bytes::Bytes;
 use candor_client::{
-    ChangeOptions, Client, Error, FieldsWithParameters, GetOptions, Lookup, Provenance, SetOptions,
+    Attested, ChangeOptions, Client, Error, Fields, FieldsWithParameters, FingerprintFields,
+    GetOptions, Lookup, Provenance, SemanticFields, SetOptions,
 };
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Metadata, Model};
-use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::entry::{Metadata, Model, SemanticMatch};
+use candor_ledger::fingerprint::{self, FieldError, Fingerprint};
 use candor_records::privacy::encode_name;
 use tokio::sync::Semaphore;
 
@@ -54,9 +55,44 @@ pub(crate) enum CacheLookup {
     Miss(Box<CacheSlot>),
 }
 
+/// The key under which a call's own response is cached.
+pub(crate) enum CacheKey {
+    Exact(FieldsWithParameters),
+    /// Has the pattern `semantic`, so that similar prompts can read the response too.
+    Canonical(FieldsWithParameters),
+}
+
+impl CacheKey {
+    fn fields_mut(&mut self) -> &mut FingerprintFields {
+        let (Self::Exact(key) | Self::Canonical(key)) = self;
+        &mut key.fields
+    }
+}
+
+impl Fields for CacheKey {
+    fn to_fingerprint_fields(&self) -> Result<fingerprint::FingerprintFields, FieldError> {
+        match self {
+            Self::Exact(key) => key.to_fingerprint_fields(),
+            Self::Canonical(key) => identical(key).to_fingerprint_fields(),
+        }
+    }
+
+    fn semantic_match(&self) -> Result<Option<SemanticMatch>, FieldError> {
+        match self {
+            Self::Exact(_) => Ok(None),
+            Self::Canonical(key) => identical(key).semantic_match(),
+        }
+    }
+}
+
+/// Describes a prompt as its own canonical prompt.
+fn identical(key: &FieldsWithParameters) -> SemanticFields {
+    key.clone().semantic(&key.fields.prompt_hash, "1")
+}
+
 /// The cache key of a call, with the state needed to store its response.
 pub(crate) struct CacheSlot {
-    fields: FieldsWithParameters,
+    key: CacheKey,
     /// Identical calls wait until this guard is dropped.
     leader: Option<Leader>,
     /// True if the new response replaces the cached one.
@@ -98,11 +134,11 @@ impl Cache {
     pub(crate) async fn look_up(
         &self,
         route: &RouteSettings,
-        fields: FieldsWithParameters,
+        key: CacheKey,
         max_age: Option<u64>,
     ) -> Result<CacheLookup, Error> {
         let mut slot = CacheSlot {
-            fields,
+            key,
             leader: None,
             is_refresh: max_age == Some(0),
         };
@@ -110,16 +146,14 @@ impl Cache {
             return Ok(CacheLookup::Miss(Box::new(slot)));
         }
         // Computed before the version is filled in, which the first call may be about to learn.
-        let flight = self.client.fingerprint(&slot.fields)?;
+        let flight = self.client.fingerprint(&slot.key)?;
         let mut has_waited = self.in_flight.wait(flight).await;
         loop {
-            let key = &mut slot.fields.fields;
-            if route.model_version.is_none()
-                && let Some(version) = self.versions.current(&route.name, &key.model_name)
-            {
+            let key = slot.key.fields_mut();
+            if let Some(version) = self.version(route, &key.model_name) {
                 key.model_version = version;
             }
-            match self.get(&slot.fields).await? {
+            match self.get(&slot.key).await? {
                 Some(cached) if max_age.is_none_or(|limit| age(&cached.provenance) <= limit) => {
                     return Ok(CacheLookup::Hit(Box::new(cached)));
                 }
@@ -135,7 +169,16 @@ impl Cache {
         }
     }
 
-    async fn get(&self, fields: &FieldsWithParameters) -> Result<Option<CachedResponse>, Error> {
+    /// Returns the version under which the route's responses from `model` are cached, if it is known.
+    pub(crate) fn version(&self, route: &RouteSettings, model: &str) -> Option<String> {
+        let pinned = route.model_version.clone();
+        pinned.or_else(|| self.versions.current(&route.name, model))
+    }
+
+    pub(crate) async fn get(
+        &self,
+        fields: &(impl Fields + Sync),
+    ) -> Result<Option<CachedResponse>, Error> {
         // The SDK batches only those lookups that have the default options.
         let lookup = Box::pin(self.client.get(fields, GetOptions::default()));
         let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
@@ -157,33 +200,40 @@ impl Cache {
         }))
     }
 
-    /// Stores a response. Unless the route pins a version, the key uses the reported one.
+    /// Stores a response. Unless the route pins a version, the key uses the reported one. Returns the
+    /// write and that version, or `None` if the response was not stored.
     pub(crate) async fn set(
         &self,
         route: &RouteSettings,
         mut slot: CacheSlot,
         response: NewResponse,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<(Attested, String)>, Error> {
         let kib = u32::try_from(response.value.len() / 1024 + STORE_OVERHEAD_KIB);
         let Ok(_budget) = self.store_budget.try_acquire_many(kib.unwrap_or(u32::MAX)) else {
-            return Ok(());
+            return Ok(None);
         };
-        let observed = response.observed.as_deref();
-        let Some(observed) = observed.filter(|_| route.model_version.is_none()) else {
-            return self.write(route, &slot, &response).await;
-        };
-        let model = slot.fields.fields.model_name.clone();
-        let mut result = Ok(());
-        for _ in 0..MAX_GENERATION_STEPS {
-            let name = self.versions.name(&model, observed);
-            slot.fields.fields.model_version.clone_from(&name);
-            result = self.write(route, &slot, &response).await;
-            if !is_refused(&result, "model_superseded") {
-                break;
+        let observed = response
+            .observed
+            .as_deref()
+            .filter(|_| route.model_version.is_none());
+        let mut steps = 1;
+        loop {
+            let key = slot.key.fields_mut();
+            if let Some(observed) = observed {
+                key.model_version = self.versions.name(&key.model_name, observed);
             }
-            self.versions.retire(&model, observed, &name);
+            let (model, version) = (key.model_name.clone(), key.model_version.clone());
+            let result = self.write(route, &slot, &response).await;
+            let Some(observed) = observed.filter(|_| is_refused(&result, "model_superseded"))
+            else {
+                return Ok(result?.map(|written| (written, version)));
+            };
+            self.versions.retire(&model, observed, &version);
+            if steps == MAX_GENERATION_STEPS {
+                return result.map(|_| None);
+            }
+            steps += 1;
         }
-        result
     }
 
     async fn write(
@@ -191,7 +241,7 @@ impl Cache {
         route: &RouteSettings,
         slot: &CacheSlot,
         response: &NewResponse,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Attested>, Error> {
         let options = SetOptions {
             media_type: Some(response.media_type.clone()),
             told: response.metadata.clone(),
@@ -200,18 +250,18 @@ impl Cache {
         };
         let set = || {
             self.client
-                .set(&slot.fields, &response.value, route.ttl(), options.clone())
+                .set(&slot.key, &response.value, route.ttl(), options.clone())
         };
         match set().await {
             Err(Error::Conflict { held, .. }) if slot.is_refresh => {
-                self.revoke(self.client.fingerprint(&slot.fields)?, &held)
+                self.revoke(self.client.fingerprint(&slot.key)?, &held)
                     .await?;
-                set().await.map(drop)
+                set().await.map(Some)
             }
             // On a conflict the first response stays: the model is less deterministic than the
             // caller assumed.
-            Ok(_) | Err(Error::Conflict { .. }) => Ok(()),
-            Err(error) => Err(error),
+            Err(Error::Conflict { .. }) => Ok(None),
+            result => result.map(Some),
         }
     }
 
@@ -268,7 +318,7 @@ impl Cache {
     }
 }
 
-fn is_refused(result: &Result<(), Error>, code: &str) -> bool {
+fn is_refused<T>(result: &Result<T, Error>, code: &str) -> bool {
     matches!(result, Err(Error::Refused { reason, .. }) if reason == code)
 }
 

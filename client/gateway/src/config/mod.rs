@@ -9,9 +9,11 @@ use crate::price::PriceRule;
 
 mod released;
 mod route;
+mod semantic;
 
 pub use released::{Config, Route};
 pub use route::{CacheMode, CacheScope, Recording, RouteSettings};
+pub use semantic::{SemanticMode, SemanticSettings};
 
 /// An example configuration that documents every key and its default.
 pub const EXAMPLE: &str = include_str!("example.toml");
@@ -111,6 +113,13 @@ impl Settings {
         let keys = settings.routes.iter_mut();
         keys.flat_map(|route| &mut route.key_file)
             .for_each(&resolve);
+        let semantic = settings
+            .routes
+            .iter_mut()
+            .flat_map(|route| &mut route.semantic);
+        semantic
+            .flat_map(|semantic| &mut semantic.encoder_key_file)
+            .for_each(&resolve);
         if let Some(tls) = &mut settings.tls {
             resolve(&mut tls.certificate);
             resolve(&mut tls.key);
@@ -157,6 +166,17 @@ impl Settings {
                 .any(|other| other.name == *name)
             {
                 return Err(format!("duplicate route name `{name}`"));
+            }
+            let judge = route
+                .semantic
+                .as_ref()
+                .and_then(|semantic| semantic.judge_route.as_ref());
+            if let Some(judge) =
+                judge.filter(|judge| self.routes.iter().all(|other| other.name != **judge))
+            {
+                return Err(format!(
+                    "route `{name}`: `judge_route` `{judge}` is not one of the `routes`"
+                ));
             }
             if route.callers.is_some() && self.auth.is_none() {
                 return Err(format!(
@@ -257,7 +277,7 @@ pub(crate) mod tests {
         assert_eq!(example, describe(MINIMAL));
         let words = example.split([' ', '{']);
         for key in words.filter_map(|word| word.strip_suffix(':')) {
-            let forms = [format!("{key} = "), format!("[{key}]")];
+            let forms = [format!("{key} = "), format!("{key}]")];
             assert!(forms.iter().any(|form| EXAMPLE.contains(form)), "{key}");
         }
     }

@@ -183,6 +183,7 @@ impl From<Route> for RouteSettings {
             timeout_s: timeout_s(),
             keep_alive_s: 0,
             cancel_on_disconnect: true,
+            semantic: None,
         }
     }
 }

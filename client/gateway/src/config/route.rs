@@ -8,6 +8,8 @@ use candor_ledger::fingerprint::name_problem;
 use reqwest::Url;
 use serde::Deserialize;
 
+use super::semantic::SemanticSettings;
+
 /// One upstream, with its caching and recording policy.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -59,6 +61,8 @@ pub struct RouteSettings {
     /// Whether to cancel the upstream request when the caller disconnects.
     #[serde(default = "enabled")]
     pub cancel_on_disconnect: bool,
+    /// The rules for serving the response to a similar prompt. Without them, matching is exact.
+    pub semantic: Option<SemanticSettings>,
 }
 
 /// The calls that may be served from the cache.
@@ -147,7 +151,19 @@ impl RouteSettings {
         if self.timeout_s == 0 {
             return invalid("timeout_s", "0", "must be at least 1");
         }
-        Ok(())
+        let Some(semantic) = &self.semantic else {
+            return Ok(());
+        };
+        if self.cache == CacheMode::Off {
+            return invalid(
+                "cache",
+                "off",
+                "leaves `[routes.semantic]` nothing to serve",
+            );
+        }
+        semantic
+            .validate()
+            .map_err(|problem| format!("route `{name}`: {problem}"))
     }
 }
 

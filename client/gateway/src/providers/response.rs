@@ -137,7 +137,18 @@ impl ParsedResponse {
     /// Returns the output text of a stream, unless it is empty or over the limit. Blank lines
     /// separate several choices.
     pub(crate) fn text(&self) -> Option<&str> {
-        Some(self.text.as_str()).filter(|text| !text.is_empty())
+        let is_stream = self.progress != Progress::NotStreamed;
+        Some(self.text.as_str()).filter(|text| is_stream && !text.is_empty())
+    }
+
+    /// Returns the output in the form in which two responses are compared, if there is any.
+    pub(crate) fn comparable_text(&self) -> Option<String> {
+        let tools = self
+            .tool_calls
+            .iter()
+            .map(|tool| ["\n[calls the tool ", &tool.name, "]"].concat());
+        let text: String = [self.text.clone()].into_iter().chain(tools).collect();
+        Some(text).filter(|text| !text.is_empty())
     }
 
     pub(crate) fn ending(&self) -> Ending {
@@ -204,13 +215,12 @@ impl ParsedResponse {
         }
     }
 
-    /// Adds output text. It is retained only for a stream, whose raw events are hard to read.
+    /// Adds output text.
     pub(super) fn add_text(&mut self, choice: u64, text: Option<&str>) {
         let Some(text) = text else { return };
         self.add_output(Output::Harmless);
         self.text_bytes = self.text_bytes.saturating_add(text.len());
-        if self.progress != Progress::NotStreamed
-            && self.text_bytes <= MAX_TEXT_BYTES
+        if self.text_bytes <= MAX_TEXT_BYTES
             && let Some(choice) = self.choice(choice)
         {
             choice.text.push_str(text);

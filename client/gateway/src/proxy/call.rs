@@ -8,18 +8,21 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use bytes::Bytes;
 use candor_client::Provenance;
 use candor_ledger::digest::sha3_256;
+use candor_ledger::time::Micros;
 use serde_json::{Map, Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use crate::api_error::ApiError;
 use crate::cache::{CacheSlot, age};
+use crate::clock::now;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
 use crate::price::TokenUsage;
 use crate::providers::{Api, CONTENT_FILTER, Ending, ParsedRequest, ParsedResponse};
 use crate::proxy::capture::CapturedBody;
 use crate::route::Route;
+use crate::semantic::Attempt;
 use crate::trace::{CallerKey, TraceContext};
 
 /// The `error_type` of a call whose caller left before the response was complete.
@@ -33,7 +36,16 @@ pub(super) struct Admission {
     pub(super) api: Api,
     /// The authenticated caller, if the gateway authenticates callers.
     pub(super) actor: Option<String>,
+    pub(super) semantic_role: Option<SemanticRole>,
     pub(super) permit: OwnedSemaphorePermit,
+}
+
+/// The purpose of a call that the semantic cache makes itself.
+#[derive(Clone, Copy, Debug, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum SemanticRole {
+    Check,
+    Judge,
 }
 
 /// A call in flight.
@@ -47,6 +59,8 @@ pub(super) struct Call {
     pub(super) parsed: ParsedRequest,
     pub(super) actor: Option<String>,
     pub(super) caller: CallerKey,
+    /// The pseudonym of the person concerned.
+    pub(super) person: Option<String>,
     pub(super) trace: TraceContext,
     pub(super) started: Instant,
     /// The record fields that are known before the provider responds.
@@ -54,6 +68,10 @@ pub(super) struct Call {
     /// The cache slot for the response, if it may be stored.
     pub(super) cache_slot: Option<Box<CacheSlot>>,
     pub(super) cache: CacheStatus,
+    /// The search for a similar prompt, if there was one.
+    pub(super) attempt: Option<Attempt>,
+    pub(super) semantic_role: Option<SemanticRole>,
+    pub(super) occurred: Micros,
     /// True if the gateway added `include_usage` to the request.
     pub(super) added_usage_option: bool,
     /// The provider's ID for the request, from its response headers.
@@ -139,6 +157,7 @@ impl Call {
             path,
             api,
             actor,
+            semantic_role,
             permit,
         } = admission;
         let (query, headers) = (request.uri.query(), &request.headers);
@@ -161,6 +180,10 @@ impl Call {
             started: Instant::now(),
             initial_fields: Map::new(),
             cache_slot: None,
+            attempt: None,
+            person: None,
+            occurred: now(),
+            semantic_role,
             added_usage_option: false,
             provider_request_id: None,
             route,
@@ -174,6 +197,11 @@ impl Call {
             _permit: permit,
         };
         call.initial_fields = call.request_fields(gateway, &credentials);
+        call.person = call
+            .initial_fields
+            .get("person")
+            .and_then(Value::as_str)
+            .map(str::to_owned);
         call
     }
 
@@ -229,6 +257,12 @@ impl Call {
         if let Some(id) = &self.provider_request_id {
             set("x-candor-provider-request-id", id);
         }
+        if let Some(attempt) = &self.attempt {
+            set("x-candor-semantic", attempt.outcome());
+            if let Some(similarity) = attempt.similarity().filter(|_| attempt.is_served) {
+                set("x-candor-similarity", &similarity);
+            }
+        }
         if let Some(provenance) = cached {
             set("x-candor-fingerprint", &provenance.fingerprint.to_string());
             set("x-candor-entry", &provenance.read_seq.to_string());
@@ -272,7 +306,9 @@ impl Outcome {
                 (Status::Refused, Some(error_type))
             }
             // An error page is not expected to be JSON.
-            Ending::Failed(error_type) if is_success || error_type != "invalid_json" => (Status::Error, Some(error_type)),
+            Ending::Failed(error_type) if is_success || error_type != "invalid_json" => {
+                (Status::Error, Some(error_type))
+            }
             Ending::Complete if is_success => (Status::Ok, None),
             Ending::Incomplete if is_success => (Status::Incomplete, None),
             _ => (Status::Error, None),

@@ -1,11 +1,10 @@
 //! The fields of a call's record.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Metadata;
-use candor_ledger::time::Micros;
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
@@ -41,7 +40,7 @@ impl Call {
             "class": header("x-candor-class"),
             "credential_pseudonym": credential,
             "gateway_caller": self.actor,
-            "occurred": now().to_string(),
+            "occurred": self.occurred.to_string(),
             "operation": match api.name() {
                 "other" => record_name(&self.path).unwrap_or_else(|| "/".to_owned()),
                 name => name.to_owned(),
@@ -63,6 +62,7 @@ impl Call {
                 "model": self.parsed.model.as_deref().unwrap_or("none"),
                 "model_checksum": route.model_checksum,
                 "model_version": route.model_version,
+                "semantic_role": self.semantic_role,
                 "user_pseudonym": user,
             })
         } else {
@@ -92,6 +92,9 @@ impl Call {
             fields.extend(self.inference_fields(outcome));
             fields.extend(self.usage_fields(outcome, prices));
         }
+        if let Some((matcher, attempt)) = self.route.matcher.as_ref().zip(self.attempt.as_ref()) {
+            fields.extend(non_null_fields(matcher.describe(attempt)));
+        }
         fields
     }
 
@@ -118,7 +121,7 @@ impl Call {
             "requested_tool_count": (parsed.tool_calls.len() > TOOLS_MAX).then_some(parsed.tool_calls.len()),
             "requested_tools": (!tools.is_empty()).then_some(tools),
             "response_id": parsed.id,
-            "served_from": cached.map(|_| "exact"),
+            "served_from": cached.map(|_| if self.attempt.is_some() { "semantic" } else { "exact" }),
             "system_fingerprint": parsed.system_fingerprint,
         }))
     }
@@ -179,13 +182,6 @@ pub(super) fn header_text(headers: &HeaderMap, name: &str) -> Option<String> {
         Err(_) => bytes.iter().copied().map(char::from).collect(),
     };
     Some(text).filter(|text| !text.is_empty())
-}
-
-/// Returns the time of the local clock.
-fn now() -> Micros {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.unwrap_or_default();
-    Micros(u64::try_from(now.as_micros()).unwrap_or(0))
 }
 
 fn millis(time: Duration) -> u64 {

@@ -8,12 +8,14 @@ use serde_json::{Value, json};
 use crate::api_error::{ApiError, ErrorCode};
 use crate::cache::NewResponse;
 use crate::config::{CacheMode, Recording};
+use crate::followup::{FollowUp, ModelResponse};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::json::non_null_fields;
 use crate::providers::ToolResult;
-use crate::proxy::call::{Call, Outcome, Status};
+use crate::proxy::call::{Call, Outcome, SemanticRole, Status};
 use crate::proxy::contents::{Content, fit};
+use crate::semantic::Origin;
 
 impl Call {
     /// Writes the outcome of the call to the journal.
@@ -73,19 +75,43 @@ impl Call {
             let previous = gateway.cache.observe(&route.settings, &model, &observed)?;
             Some((model, previous, observed))
         });
+        let text = self
+            .attempt
+            .as_ref()
+            .and_then(|_| outcome.parsed.comparable_text());
         let write = self
             .cache_slot
             .take()
             .and_then(|slot| Some((slot, self.cacheable(outcome)?)));
-        if change.is_none() && write.is_none() {
+        let mut follow_up = text.and_then(|text| {
+            self.follow_up(
+                &gateway,
+                ModelResponse::Known {
+                    text,
+                    written: None,
+                },
+            )
+        });
+        if change.is_none() && write.is_none() && follow_up.is_none() {
             return;
         }
         tokio::spawn(async move {
             // First, because a refused write shows that the version needs a new generation.
-            if let Some((slot, response)) = write
-                && let Err(error) = gateway.cache.set(&route.settings, *slot, response).await
-            {
-                tracing::warn!(problem = %error, "failed to cache a response");
+            if let Some((slot, response)) = write {
+                let result = gateway.cache.set(&route.settings, *slot, response).await;
+                let result = result.inspect_err(
+                    |error| tracing::warn!(problem = %error, "failed to cache a response"),
+                );
+                if let Some(FollowUp {
+                    response: ModelResponse::Known { written, .. },
+                    ..
+                }) = &mut follow_up
+                {
+                    *written = result.ok().flatten().map(Box::new);
+                }
+            }
+            if let Some(follow_up) = follow_up {
+                gateway.queue(follow_up);
             }
             if let Some((model, previous, observed)) = change
                 && let Err(error) = gateway.cache.supersede(&model, &previous, &observed).await
@@ -93,6 +119,47 @@ impl Call {
                 tracing::warn!(problem = %error, "failed to supersede a model version");
             }
         });
+    }
+
+    /// Queues a check for a sample of the semantic hits.
+    pub(super) fn sample(mut self, gateway: &Gateway) {
+        let rate = self
+            .route
+            .matcher
+            .as_ref()
+            .map(|matcher| matcher.settings.check_rate);
+        if self.attempt.is_none() || !rate.is_some_and(rand::random_bool) {
+            return;
+        }
+        let response = ModelResponse::Missing {
+            path: self.path.clone(),
+            request: Box::new(self.request.clone()),
+            body: self.body.clone(),
+        };
+        if let Some(follow_up) = self.follow_up(gateway, response) {
+            gateway.queue(follow_up);
+        }
+    }
+
+    /// Hands the semantic attempt over to background work, which counts as pending from now on.
+    fn follow_up(&mut self, gateway: &Gateway, response: ModelResponse) -> Option<FollowUp> {
+        let attempt = self.attempt.take()?;
+        gateway.metrics.semantic_pending.inc();
+        let origin = Origin {
+            decision: self.trace.decision.clone(),
+            person: self.person.clone(),
+            trace_id: self.trace.trace_id.clone(),
+            span_id: self.trace.span_id.clone(),
+            occurred: self.occurred,
+            source: gateway.journal.name().to_owned(),
+        };
+        Some(FollowUp {
+            route: Arc::clone(&self.route),
+            actor: self.actor.clone(),
+            origin,
+            attempt,
+            response,
+        })
     }
 
     fn cacheable(&self, outcome: Outcome) -> Option<NewResponse> {
@@ -112,7 +179,10 @@ impl Call {
         let mut fields = std::mem::take(&mut self.initial_fields);
         fields.extend(self.outcome_fields(outcome, &gateway.config.prices));
         let mut contents = Vec::new();
-        if self.route.settings.store_content {
+        // A judge's request quotes another call's response, which erasing that call would not reach.
+        if self.route.settings.store_content
+            && !matches!(self.semantic_role, Some(SemanticRole::Judge))
+        {
             let is_complete;
             (contents, is_complete) = fit(self.contents(outcome));
             if !is_complete || outcome.body.is_truncated() {
@@ -192,6 +262,13 @@ impl Call {
         let labels = [("route", route.clone()), ("cache", cache.to_owned())];
         let seconds = self.started.elapsed().as_secs_f64();
         metrics.duration.get_or_create(&labels).observe(seconds);
+        if let Some(attempt) = &self.attempt {
+            let labels = [
+                ("route", route.clone()),
+                ("result", attempt.outcome().to_owned()),
+            ];
+            metrics.semantic_searches.get_or_create(&labels).inc();
+        }
         let tokens = outcome.tokens();
         let kind = if outcome.cached.is_some() {
             "saved"

@@ -7,17 +7,16 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
-use candor_client::{Error, HARDWARE_UNDISCLOSED};
 use candor_ledger::entry::Subject;
 use tokio_util::sync::CancellationToken;
 
 use crate::api_error::{ApiError, ErrorCode};
-use crate::cache::{CacheLookup, CachedResponse, UNPINNED, scope};
 use crate::config::Recording;
 use crate::gateway::Gateway;
 use crate::providers::Api;
 use crate::proxy::body::{read_body, reject};
-use crate::proxy::call::{Admission, CacheStatus, Call};
+use crate::proxy::call::{Admission, Call};
+use crate::proxy::lookup::look_up;
 use crate::proxy::respond::{forward, serve_cached};
 use crate::route::stays_below_base;
 
@@ -85,6 +84,7 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
         path: path.to_owned(),
         api,
         actor,
+        semantic_role: None,
         permit,
     })
 }
@@ -111,7 +111,11 @@ fn check_headers(api: Api, headers: &HeaderMap) -> Result<(), ApiError> {
     Err(ApiError::new(api, ErrorCode::InvalidHeader, message))
 }
 
-async fn serve(gateway: Arc<Gateway>, mut call: Box<Call>) -> Result<Response, ApiError> {
+/// Serves an admitted call.
+pub(super) async fn serve(
+    gateway: Arc<Gateway>,
+    mut call: Box<Call>,
+) -> Result<Response, ApiError> {
     let api = call.parsed.api;
     let unavailable = |message: &str| {
         gateway.count_rejection(ErrorCode::AuditUnavailable);
@@ -147,39 +151,4 @@ fn describe_journal_error(error: &io::Error) -> &'static str {
     } else {
         "the gateway cannot write to its journal, so the call was not forwarded: retry later"
     }
-}
-
-/// Looks the call up in the cache. A failed lookup only bypasses the cache.
-async fn look_up(gateway: &Gateway, call: &mut Call) -> Option<Box<CachedResponse>> {
-    match call.unless_disconnected(try_look_up(gateway, call)).await? {
-        Ok(CacheLookup::Hit(cached)) => {
-            call.cache = CacheStatus::Hit;
-            return Some(cached);
-        }
-        Ok(CacheLookup::Miss(slot)) => {
-            call.cache = CacheStatus::Miss;
-            call.cache_slot = Some(slot);
-        }
-        Err(error) => tracing::warn!(problem = %error, "cache lookup failed; bypassing the cache"),
-    }
-    None
-}
-
-async fn try_look_up(gateway: &Gateway, call: &Call) -> Result<CacheLookup, Error> {
-    let settings = &call.route.settings;
-    let version = settings.model_version.as_deref().unwrap_or(UNPINNED);
-    let hardware = settings
-        .hardware_class
-        .as_deref()
-        .unwrap_or(HARDWARE_UNDISCLOSED);
-    let mut fields = call.parsed.cache_fields(&call.body, version, hardware)?;
-    let scope = scope(&call.route, &call.caller, &call.path, &call.request);
-    fields.parameters = fields.parameters.with_digest_of("candor_scope", &scope);
-    if let Some(checksum) = &settings.model_checksum {
-        fields.parameters = fields.parameters.with("candor_checksum", checksum.as_str());
-    }
-    gateway
-        .cache
-        .look_up(settings, fields, call.parsed.max_age)
-        .await
 }

@@ -7,6 +7,8 @@ mod contents;
 mod fields;
 mod finish;
 pub(crate) mod handler;
+mod lookup;
 mod respond;
 mod stream;
 mod upstream;
+pub(crate) mod worker;

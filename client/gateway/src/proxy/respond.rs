@@ -38,6 +38,7 @@ pub(super) async fn serve_cached(
     let headers = response.headers_mut();
     call.add_headers(headers, outcome.cached.as_ref());
     headers.insert(header::CONTENT_TYPE, cached.media_type);
+    call.sample(gateway);
     Ok(response)
 }
 

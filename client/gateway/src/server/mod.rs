@@ -11,13 +11,18 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use crate::config::{AuthSettings, Settings};
+use crate::followup::QUEUE_LEN;
 use crate::gateway::{Gateway, GatewayError};
 use crate::ingest::{self, Sender};
 use crate::providers::Api;
 use crate::proxy::body::reject;
 use crate::proxy::handler::handle;
+use crate::proxy::worker::work;
+use crate::semantic;
 
 mod connections;
 mod tls;
@@ -39,16 +44,28 @@ pub async fn serve(
     let address = config.listen;
     let tls = config.tls.clone().map(tls::Acceptor::open).transpose();
     let tls = tls.map_err(GatewayError::Settings)?;
-    let gateway = Arc::new(Gateway::open(config).await?);
+    let (follow_ups, queue) = mpsc::channel(QUEUE_LEN);
+    let gateway = Arc::new(Gateway::open(config, follow_ups).await?);
     let listener = TcpListener::bind(address).await;
     let listener = listener.map_err(GatewayError::system(&address))?;
     let address = listener
         .local_addr()
         .map_err(GatewayError::system(&address))?;
-    let recording = tokio::spawn({
+    // Dropping the set ends its tasks.
+    let mut background = JoinSet::new();
+    background.spawn({
         let gateway = Arc::clone(&gateway);
         async move { gateway.recorder.run().await }
     });
+    background.spawn(work(Arc::clone(&gateway), queue));
+    for matcher in gateway
+        .routes
+        .iter()
+        .filter_map(|route| route.matcher.clone())
+    {
+        let source = gateway.journal.name().to_owned();
+        background.spawn(semantic::follow(matcher, gateway.client.clone(), source));
+    }
     ready(address);
     connections::serve(listener, tls, app(&gateway), stop).await;
     let drained = async {
@@ -59,7 +76,6 @@ pub async fn serve(
     };
     // The next start sends any records that remain.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
-    recording.abort();
     Ok(())
 }
 
@@ -108,6 +124,19 @@ async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
         .journal_max_bytes
         .set(gateway.config.max_journal_bytes);
     metrics.dead_letters.set(journal.dead_letter_count());
+    for route in &gateway.routes {
+        let Some(matcher) = &route.matcher else {
+            continue;
+        };
+        let labels = [("route", route.settings.name.clone())];
+        for (gauge, value) in [
+            (&metrics.semantic_prompts, count(matcher.prompt_count())),
+            (&metrics.semantic_serving, matcher.is_serving().into()),
+            (&metrics.semantic_loaded, matcher.is_loaded().into()),
+        ] {
+            gauge.get_or_create(&labels).set(value);
+        }
+    }
     let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, content_type)], metrics.to_text())
 }

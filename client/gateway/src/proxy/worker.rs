@@ -1,0 +1,171 @@
+//! Runs the semantic cache's background work, and makes the model calls that it needs.
+
+use std::sync::Arc;
+
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Request, header};
+use bytes::Bytes;
+use serde_json::Value;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::followup::{FollowUp, ModelResponse};
+use crate::gateway::Gateway;
+use crate::providers::{Api, Ending, ParsedResponse};
+use crate::proxy::call::{Admission, Call, SemanticRole};
+use crate::proxy::capture::MAX_CAPTURE_BYTES;
+use crate::proxy::handler::serve;
+use crate::route::Route;
+use crate::semantic::{Chat, Lesson, Origin};
+
+/// The number of follow-ups that run at once.
+const CONCURRENCY: usize = 16;
+
+const JUDGE_PATH: &str = "/v1/chat/completions";
+
+/// Makes calls on behalf of the call that a follow-up belongs to. They are recorded and priced like
+/// any other.
+struct Caller<'a> {
+    gateway: &'a Arc<Gateway>,
+    actor: Option<String>,
+    origin: &'a Origin,
+    judge_route: Option<Arc<Route>>,
+}
+
+/// Works through the queue for ever.
+pub(crate) async fn work(gateway: Arc<Gateway>, mut queue: mpsc::Receiver<FollowUp>) {
+    let mut running = JoinSet::new();
+    while let Some(follow_up) = queue.recv().await {
+        if running.len() >= CONCURRENCY {
+            running.join_next().await;
+        }
+        let gateway = Arc::clone(&gateway);
+        running.spawn(async move {
+            run(&gateway, follow_up).await;
+            gateway.metrics.semantic_pending.dec();
+        });
+    }
+}
+
+async fn run(gateway: &Arc<Gateway>, follow_up: FollowUp) -> Option<()> {
+    let FollowUp {
+        route,
+        actor,
+        origin,
+        attempt,
+        response,
+    } = follow_up;
+    let matcher = route.matcher.as_ref()?;
+    let judge_route = matcher.settings.judge_route.as_deref();
+    let caller = Caller {
+        judge_route: judge_route
+            .and_then(|name| gateway.route_named(name))
+            .cloned(),
+        origin: &origin,
+        gateway,
+        actor,
+    };
+    let (text, written) = match response {
+        ModelResponse::Known { text, written } => (text, written.map(|written| *written)),
+        ModelResponse::Missing {
+            path,
+            request,
+            body,
+        } => {
+            let role = SemanticRole::Check;
+            (
+                caller
+                    .call(Arc::clone(&route), role, path, *request, body)
+                    .await?,
+                None,
+            )
+        }
+    };
+    let lesson = Lesson {
+        matcher,
+        client: &gateway.client,
+        journal: &gateway.journal,
+        judge: &caller,
+        origin: &origin,
+        attempt: &attempt,
+    };
+    lesson.learn(&text, written).await;
+    Some(())
+}
+
+impl Caller<'_> {
+    /// Returns the text of the response, or `None` unless it is complete.
+    async fn call(
+        &self,
+        route: Arc<Route>,
+        role: SemanticRole,
+        path: String,
+        mut request: Parts,
+        body: Bytes,
+    ) -> Option<String> {
+        let Origin {
+            decision,
+            trace_id,
+            span_id,
+            person,
+            ..
+        } = self.origin;
+        let headers = &mut request.headers;
+        // These name the caller's own request.
+        for name in ["idempotency-key", "x-client-request-id", "x-request-id"] {
+            headers.remove(name);
+        }
+        let traceparent = format!("00-{trace_id}-{span_id}-01");
+        for (name, value) in [
+            ("cache-control", "no-store"),
+            ("traceparent", &traceparent),
+            ("x-candor-decision", decision),
+            ("x-candor-person", person.as_deref().unwrap_or_default()),
+        ] {
+            headers.insert(name, HeaderValue::try_from(value).ok()?);
+        }
+        let api = Api::detect(&request.method, &path, &request.headers);
+        let admission = Admission {
+            route,
+            path,
+            api,
+            actor: self.actor.clone(),
+            semantic_role: Some(role),
+            permit: Arc::clone(&self.gateway.permits)
+                .acquire_owned()
+                .await
+                .ok()?,
+        };
+        let call = Call::new(
+            self.gateway,
+            admission,
+            request,
+            body,
+            CancellationToken::new(),
+        );
+        let response = serve(Arc::clone(self.gateway), Box::new(call)).await.ok()?;
+        let (parts, body) = response.into_parts();
+        let body = axum::body::to_bytes(body, MAX_CAPTURE_BYTES).await.ok()?;
+        let media_type = parts.headers.get(header::CONTENT_TYPE)?.to_str().ok()?;
+        let parsed = ParsedResponse::parse(api, media_type, &body);
+        let is_complete = parts.status.is_success() && parsed.ending() == Ending::Complete;
+        parsed.comparable_text().filter(|_| is_complete)
+    }
+}
+
+impl Chat for Caller<'_> {
+    async fn complete(&self, request: Value) -> Option<String> {
+        let head = Request::post(JUDGE_PATH).header(header::CONTENT_TYPE, "application/json");
+        let (head, ()) = head.body(()).ok()?.into_parts();
+        let (route, body) = (self.judge_route.clone()?, request.to_string().into());
+        self.call(
+            route,
+            SemanticRole::Judge,
+            JUDGE_PATH.to_owned(),
+            head,
+            body,
+        )
+        .await
+    }
+}

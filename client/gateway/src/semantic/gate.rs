@@ -1,0 +1,117 @@
+//! Decides from blocks of checks whether a route's matches are good enough to serve.
+
+/// The chance that a block passes although the true rate of wrong hits exceeds its bound.
+const RISK: f64 = 0.05;
+
+pub(super) struct Gate {
+    /// The number of checks in a block, and the most failures with which it passes. `None` if the
+    /// route has no budget.
+    limits: Option<(u32, u32)>,
+    /// Whether the last block passed.
+    pub(super) is_open: bool,
+    checks: u32,
+    failures: u32,
+}
+
+/// A finished block of checks.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Block {
+    pub(super) checks: u32,
+    pub(super) failures: u32,
+    pub(super) has_passed: bool,
+}
+
+impl Gate {
+    pub(super) fn new(budget: f64, block_checks: u32) -> Self {
+        let passing = distribution(block_checks, budget).take_while(|chance| *chance <= RISK);
+        let allowed = || {
+            u32::try_from(passing.count())
+                .unwrap_or(0)
+                .saturating_sub(1)
+        };
+        let limits = (budget < 1.0).then(|| (block_checks, allowed()));
+        Self {
+            is_open: limits.is_none(),
+            limits,
+            checks: 0,
+            failures: 0,
+        }
+    }
+
+    /// Counts a check. A block ends when it is full, or as soon as it can no longer pass.
+    pub(super) fn count(&mut self, has_failed: bool) -> Option<Block> {
+        let (size, allowed) = self.limits?;
+        self.checks += 1;
+        self.failures += u32::from(has_failed);
+        let has_passed = self.failures <= allowed;
+        if has_passed && self.checks < size {
+            return None;
+        }
+        self.is_open = has_passed;
+        Some(Block {
+            checks: std::mem::take(&mut self.checks),
+            failures: std::mem::take(&mut self.failures),
+            has_passed,
+        })
+    }
+}
+
+impl Block {
+    /// Returns the one-sided 95% Clopper-Pearson bound of the rate of wrong hits.
+    pub(super) fn upper_bound(self) -> f64 {
+        let failures = usize::try_from(self.failures).unwrap_or(usize::MAX);
+        let (mut low, mut high) = (0.0, 1.0);
+        for _ in 0..40 {
+            let rate = f64::midpoint(low, high);
+            match distribution(self.checks, rate).nth(failures) {
+                Some(chance) if chance <= RISK => high = rate,
+                _ => low = rate,
+            }
+        }
+        high
+    }
+}
+
+/// Yields the chances of at most 0, 1, ... `checks - 1` failures, if each has the chance `rate`.
+fn distribution(checks: u32, rate: f64) -> impl Iterator<Item = f64> {
+    // In logarithms, because the first terms of a large block are too small for a float.
+    let odds = rate.ln() - (-rate).ln_1p();
+    let (mut term, mut sum) = (f64::from(checks) * (-rate).ln_1p(), 0.0);
+    (0..checks).map(move |failures| {
+        sum += term.exp();
+        term += odds + (f64::from(checks - failures) / f64::from(failures + 1)).ln();
+        sum
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_passes_only_if_its_upper_bound_is_within_the_budget() {
+        // From SciPy: `beta.ppf(0.95, failures + 1, checks - failures)`.
+        for (checks, failures, bound) in [
+            (99, 0, 0.029_807),
+            (300, 3, 0.025_641),
+            (300, 4, 0.030_251),
+            (4, 4, 1.0),
+        ] {
+            let block = Block {
+                checks,
+                failures,
+                has_passed: false,
+            };
+            assert!(
+                (block.upper_bound() - bound).abs() < 1e-6,
+                "{block:?}: {}",
+                block.upper_bound()
+            );
+        }
+        let mut gate = Gate::new(0.03, 300);
+        assert!((0..299).all(|check| gate.count(check < 3).is_none() && !gate.is_open));
+        assert!(gate.count(false).is_some_and(|block| block.has_passed) && gate.is_open);
+        assert!((0..3).all(|_| gate.count(true).is_none() && gate.is_open));
+        assert!(gate.count(true).is_some_and(|block| block.checks == 4) && !gate.is_open);
+    }
+}

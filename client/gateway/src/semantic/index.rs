@@ -1,0 +1,202 @@
+//! The stored prompts of one route, and the search for the nearest ones.
+//!
+//! The search is a full scan. It is exact, which the margin requires, and takes a few milliseconds
+//! at the size that a route may have.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use candor_client::WaitingRecord;
+use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::time::Micros;
+
+use super::judge::Answer;
+
+/// The number of nearest groups that a new prompt is compared with.
+const GROUPS_MAX: usize = 3;
+
+/// An embedding of length 1.
+#[derive(Clone, Debug)]
+pub(super) struct Vector(Box<[f32]>);
+
+/// A prompt whose response is in the cache.
+#[derive(Debug)]
+pub(super) struct Row {
+    /// The fingerprint of everything in the request but the prompt.
+    pub(super) scope: Fingerprint,
+    /// The fingerprint of the cached response.
+    pub(super) fingerprint: Fingerprint,
+    /// The fingerprint of the first prompt whose response agrees with this one.
+    pub(super) group: Fingerprint,
+    /// The digest of the cached response, by which it is revoked.
+    pub(super) output: [u8; 32],
+    pub(super) prompt_hash: String,
+    pub(super) model_version: String,
+    pub(super) text: String,
+    pub(super) vector: Vector,
+    pub(super) answer: Answer,
+    pub(super) occurred: Micros,
+    pub(super) expires: Micros,
+    /// The decision and the person whose erasure covers the row.
+    pub(super) owner: WaitingRecord,
+}
+
+/// A stored prompt with its similarity to a new one.
+#[derive(Clone, Debug)]
+pub(super) struct Neighbour {
+    pub(super) row: Arc<Row>,
+    pub(super) similarity: f32,
+}
+
+/// The result of a search, nearest first.
+#[derive(Debug, Default)]
+pub(super) struct Neighbours {
+    /// The two nearest prompts.
+    pub(super) prompts: Vec<Neighbour>,
+    /// The nearest prompt of each of the nearest groups.
+    pub(super) groups: Vec<Neighbour>,
+}
+
+#[derive(Default)]
+pub(super) struct Index {
+    scopes: HashMap<Fingerprint, HashMap<Fingerprint, Arc<Row>>>,
+    len: usize,
+}
+
+impl Vector {
+    /// Normalizes an embedding. Returns `None` if it has no direction.
+    pub(super) fn new(mut values: Vec<f32>) -> Option<Self> {
+        let length = values.iter().map(|value| value * value).sum::<f32>().sqrt();
+        for value in &mut values {
+            *value /= length;
+        }
+        length.is_normal().then(|| Self(values.into()))
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (values, _) = bytes.as_chunks();
+        Self::new(values.iter().copied().map(f32::from_le_bytes).collect())
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        self.0
+            .iter()
+            .flat_map(|value| value.to_le_bytes())
+            .collect()
+    }
+
+    /// Returns the cosine similarity, or `None` if the dimensions differ.
+    fn similarity(&self, other: &Self) -> Option<f32> {
+        if self.0.len() != other.0.len() {
+            return None;
+        }
+        // Independent sums let the compiler use SIMD.
+        let ((left, left_rest), (right, right_rest)) =
+            (self.0.as_chunks::<16>(), other.0.as_chunks::<16>());
+        let mut sums = [0.0_f32; 16];
+        for (left, right) in left.iter().zip(right) {
+            for ((sum, left), right) in sums.iter_mut().zip(left).zip(right) {
+                *sum += left * right;
+            }
+        }
+        let rest = left_rest
+            .iter()
+            .zip(right_rest)
+            .map(|(left, right)| left * right);
+        Some(rest.chain(sums).sum::<f32>().clamp(-1.0, 1.0))
+    }
+}
+
+impl Index {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Adds a row, or replaces an older one for the same response.
+    pub(super) fn insert(&mut self, row: Arc<Row>) {
+        let rows = self.scopes.entry(row.scope).or_default();
+        match rows.get(&row.fingerprint) {
+            Some(known) if known.occurred > row.occurred => {}
+            _ => self.len += usize::from(rows.insert(row.fingerprint, row).is_none()),
+        }
+    }
+
+    /// Removes the row of a response, unless it is newer than `until`.
+    pub(super) fn remove(&mut self, scope: Fingerprint, fingerprint: Fingerprint, until: Micros) {
+        if let Some(rows) = self.scopes.get_mut(&scope)
+            && rows
+                .get(&fingerprint)
+                .is_some_and(|row| row.occurred <= until)
+        {
+            rows.remove(&fingerprint);
+            self.len -= 1;
+        }
+    }
+
+    pub(super) fn remove_expired(&mut self, now: Micros) {
+        self.scopes.retain(|_, rows| {
+            rows.retain(|_, row| row.expires > now);
+            !rows.is_empty()
+        });
+        self.len = self.scopes.values().map(HashMap::len).sum();
+    }
+
+    pub(super) fn rows(&self) -> Vec<Arc<Row>> {
+        self.scopes
+            .values()
+            .flat_map(HashMap::values)
+            .cloned()
+            .collect()
+    }
+
+    /// Searches one scope. If the model's version is known, rows of other versions do not count.
+    pub(super) fn search(
+        &self,
+        scope: Fingerprint,
+        version: Option<&str>,
+        vector: &Vector,
+    ) -> Neighbours {
+        let mut found = Neighbours::default();
+        for row in self
+            .scopes
+            .get(&scope)
+            .into_iter()
+            .flat_map(HashMap::values)
+        {
+            let Some(similarity) = vector.similarity(&row.vector) else {
+                continue;
+            };
+            let is_nearer = |list: &[Neighbour], len: usize| {
+                list.get(len - 1)
+                    .is_none_or(|last| similarity > last.similarity)
+            };
+            let is_relevant = is_nearer(&found.prompts, 2) || is_nearer(&found.groups, GROUPS_MAX);
+            if is_relevant && version.is_none_or(|version| version == row.model_version) {
+                found.add(Neighbour {
+                    row: Arc::clone(row),
+                    similarity,
+                });
+            }
+        }
+        found
+    }
+}
+
+impl Neighbours {
+    fn add(&mut self, new: Neighbour) {
+        match self
+            .groups
+            .iter_mut()
+            .find(|known| known.row.group == new.row.group)
+        {
+            Some(known) if known.similarity >= new.similarity => {}
+            Some(known) => *known = new.clone(),
+            None => self.groups.push(new.clone()),
+        }
+        self.prompts.push(new);
+        for (list, len) in [(&mut self.prompts, 2), (&mut self.groups, GROUPS_MAX)] {
+            list.sort_by(|left, right| right.similarity.total_cmp(&left.similarity));
+            list.truncate(len);
+        }
+    }
+}

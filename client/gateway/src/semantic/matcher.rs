@@ -1,0 +1,287 @@
+//! Matches a route's prompts with stored ones.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use candor_client::{Client, Error, FieldsWithParameters, SemanticFields};
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::fingerprint::Fingerprint;
+use serde_json::{Value, json};
+
+use super::encoder::Encoder;
+use super::gate::Gate;
+use super::index::{Index, Neighbour, Neighbours, Vector};
+use super::records::digest;
+use super::{guards, prompt};
+use crate::config::{SemanticMode, SemanticSettings};
+use crate::providers::ParsedRequest;
+
+/// The semantic cache of one route.
+pub(crate) struct Matcher {
+    pub(super) route: String,
+    pub(crate) settings: SemanticSettings,
+    pub(super) ttl: Duration,
+    encoder: Encoder,
+    index: RwLock<Index>,
+    gate: Mutex<Gate>,
+    /// False until the index has caught up with the ledger. A partial index could lack the very
+    /// neighbour that disagrees.
+    pub(super) is_loaded: AtomicBool,
+}
+
+/// The last user message of a request that can be matched.
+#[derive(Clone, Debug)]
+pub(crate) struct Prompt {
+    pub(super) text: String,
+    pub(super) scope: Fingerprint,
+    /// The request's cache key, with the encoder and the threshold.
+    pub(crate) fields: FieldsWithParameters,
+}
+
+/// The search for one prompt's match.
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    pub(super) prompt: Prompt,
+    pub(super) vector: Option<Vector>,
+    /// The match, or the reason why there is none.
+    pub(super) result: Result<Neighbour, &'static str>,
+    nearest: Option<f32>,
+    /// The lead of the nearest prompt over the nearest one of another group.
+    margin: Option<f32>,
+    pub(crate) is_served: bool,
+}
+
+impl Matcher {
+    pub(crate) fn new(
+        route: &str,
+        settings: SemanticSettings,
+        ttl: Duration,
+        encoder_key: Option<String>,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            route: route.to_owned(),
+            ttl,
+            encoder: Encoder::new(&settings, encoder_key)?,
+            index: RwLock::default(),
+            gate: Mutex::new(Gate::new(settings.false_hit_budget, settings.block_checks)),
+            is_loaded: AtomicBool::new(false),
+            settings,
+        })
+    }
+
+    /// Returns the request's prompt, if it can be matched. `fields` is its exact cache key.
+    pub(crate) fn prompt(
+        &self,
+        client: &Client,
+        (request, body): (&ParsedRequest, &[u8]),
+        fields: &FieldsWithParameters,
+        person: Option<&str>,
+    ) -> Result<Option<Prompt>, Error> {
+        let settings = &self.settings;
+        let is_conversation = !["embeddings", "completions"].contains(&request.api.name());
+        let split = is_conversation.then(|| prompt::split(body)).flatten();
+        let Some((text, rest)) = split.filter(|(text, _)| {
+            text.chars().count() <= settings.max_prompt_chars && guards::is_readable(text)
+        }) else {
+            return Ok(None);
+        };
+        let mut fields = fields.clone();
+        fields.parameters = fields
+            .parameters
+            .with("candor_encoder", settings.encoder())
+            .with("candor_threshold", settings.threshold.to_string());
+        let mut scope = fields.clone();
+        let key = &fields.fields;
+        let rest = request.cache_fields(&rest, &key.model_version, &key.hardware_class)?;
+        scope.fields.prompt_hash = rest.fields.prompt_hash;
+        if !settings.across_persons {
+            scope.parameters = scope
+                .parameters
+                .with_digest_of("candor_person", person.unwrap_or_default().as_bytes());
+        }
+        let scope = client.fingerprint(&scope)?;
+        Ok(Some(Prompt {
+            text,
+            scope,
+            fields,
+        }))
+    }
+
+    /// Searches for a match. `version` is the model's current version, if it is known.
+    pub(crate) async fn search(
+        self: &Arc<Self>,
+        http: &reqwest::Client,
+        prompt: Prompt,
+        version: Option<String>,
+    ) -> Attempt {
+        let vector = self.encoder.encode(http, &prompt.text).await;
+        let found = match &vector {
+            Some(vector) => self.neighbours(prompt.scope, version, vector.clone()).await,
+            None => Neighbours::default(),
+        };
+        let similarity = |index: usize| found.groups.get(index).map(|group| group.similarity);
+        let margin = similarity(0)
+            .zip(similarity(1))
+            .map(|(first, second)| first - second);
+        let result = match vector {
+            None => Err("encoder_unavailable"),
+            Some(_) if !self.is_loaded() => Err("index_loading"),
+            Some(_) => self.select(&prompt.text, &found.prompts, margin),
+        };
+        Attempt {
+            nearest: similarity(0),
+            prompt,
+            vector,
+            result,
+            margin,
+            is_served: false,
+        }
+    }
+
+    pub(super) async fn neighbours(
+        self: &Arc<Self>,
+        scope: Fingerprint,
+        version: Option<String>,
+        vector: Vector,
+    ) -> Neighbours {
+        let matcher = Arc::clone(self);
+        let search = move || matcher.index().search(scope, version.as_deref(), &vector);
+        tokio::task::spawn_blocking(search)
+            .await
+            .unwrap_or_default()
+    }
+
+    /// Applies the rule: the two nearest prompts have agreeing responses, no other response is
+    /// near, and one of the two passes the threshold and the guards.
+    fn select(
+        &self,
+        text: &str,
+        nearest: &[Neighbour],
+        margin: Option<f32>,
+    ) -> Result<Neighbour, &'static str> {
+        let settings = &self.settings;
+        let near = nearest
+            .iter()
+            .filter(|item| f64::from(item.similarity) >= settings.threshold);
+        let mut selected = Err("below_threshold");
+        for candidate in near.rev() {
+            match guards::refusal(text, &candidate.row.text) {
+                None => selected = Ok(candidate),
+                Some(refusal) if selected.is_err() => selected = Err(refusal),
+                Some(_) => {}
+            }
+        }
+        let selected = selected?;
+        if !matches!(nearest, [first, second] if first.row.group == second.row.group) {
+            return Err("no_agreement");
+        }
+        if margin.is_some_and(|margin| f64::from(margin) < settings.margin) {
+            return Err("within_margin");
+        }
+        Ok(selected.clone())
+    }
+
+    /// Checks whether matches are served at present.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.settings.mode == SemanticMode::Serve && self.gate().is_open
+    }
+
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.is_loaded.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn prompt_count(&self) -> usize {
+        self.index().len()
+    }
+
+    /// Drops a match whose response turned out to be revoked, erased or superseded.
+    pub(crate) fn discard(&self, attempt: &mut Attempt) {
+        if let Ok(Neighbour { row, .. }) = &attempt.result {
+            self.index_mut()
+                .remove(row.scope, row.fingerprint, row.occurred);
+            attempt.result = Err("withdrawn");
+        }
+    }
+
+    /// Returns the fields that describe an attempt in its call's record.
+    pub(crate) fn describe(&self, attempt: &Attempt) -> Value {
+        let canonical = attempt.result.as_ref().ok();
+        let similarity = canonical.map(|found| found.similarity).or(attempt.nearest);
+        json!({
+            "semantic_encoder": self.settings.encoder(),
+            "semantic_guards": guards::VERSION,
+            "semantic_margin": attempt.margin.map(decimal),
+            "semantic_match": canonical.map(|found| digest(found.row.fingerprint)),
+            "semantic_result": attempt.outcome(),
+            "semantic_threshold": self.settings.threshold.to_string(),
+            "similarity": similarity.map(decimal),
+        })
+    }
+
+    /// Returns the digest of the settings that a measured error rate depends on.
+    pub(super) fn rule(&self) -> String {
+        let settings = &self.settings;
+        let rule = json!([
+            settings.encoder(),
+            settings.threshold,
+            settings.margin,
+            guards::VERSION,
+            settings.judge_route,
+            settings.judge_model,
+            settings.false_hit_budget,
+            settings.across_persons,
+            settings.max_prompt_chars,
+        ]);
+        TaggedDigest::sha3(sha3_256(rule.to_string().as_bytes())).to_string()
+    }
+
+    /// Returns the decision under which the route's blocks of checks are recorded.
+    pub(super) fn decision(&self) -> String {
+        format!("semantic-cache-{}", self.route)
+    }
+
+    pub(super) fn gate(&self) -> MutexGuard<'_, Gate> {
+        self.gate.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn index(&self) -> RwLockReadGuard<'_, Index> {
+        self.index.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn index_mut(&self) -> RwLockWriteGuard<'_, Index> {
+        self.index.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Attempt {
+    /// Returns `served`, `shadow` for a match that was not served, or the reason for no match.
+    pub(crate) fn outcome(&self) -> &'static str {
+        match self.result {
+            Ok(_) if self.is_served => "served",
+            Ok(_) => "shadow",
+            Err(reason) => reason,
+        }
+    }
+
+    /// Returns the match's similarity, as it is recorded.
+    pub(crate) fn similarity(&self) -> Option<String> {
+        self.result
+            .as_ref()
+            .ok()
+            .map(|found| decimal(found.similarity))
+    }
+
+    /// Returns the cache key of the match's response.
+    pub(crate) fn canonical_key(&self) -> Option<SemanticFields> {
+        let Neighbour { row, similarity } = self.result.as_ref().ok()?;
+        let mut fields = self.prompt.fields.clone();
+        let original = std::mem::replace(&mut fields.fields.prompt_hash, row.prompt_hash.clone());
+        fields.fields.model_version.clone_from(&row.model_version);
+        Some(fields.semantic(original, decimal(*similarity)))
+    }
+}
+
+pub(super) fn decimal(value: impl Into<f64>) -> String {
+    format!("{:.4}", value.into())
+}

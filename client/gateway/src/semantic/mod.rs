@@ -1,0 +1,23 @@
+//! The semantic cache: serves the response to a similar prompt, and measures how often that is
+//! wrong.
+//!
+//! Similarity alone is not enough, because prompts with opposite meanings can be very close. A
+//! match is served only if its neighbours got the same response, no different response is near, and
+//! the guards find no trap. The index holds only prompts; the responses stay in the verified cache.
+
+mod encoder;
+mod gate;
+mod guards;
+mod index;
+mod judge;
+mod learn;
+mod matcher;
+mod prompt;
+mod records;
+mod sync;
+
+pub(crate) use judge::Chat;
+pub(crate) use learn::Lesson;
+pub(crate) use matcher::{Attempt, Matcher};
+pub(crate) use records::Origin;
+pub(crate) use sync::follow;

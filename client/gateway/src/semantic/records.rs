@@ -1,0 +1,156 @@
+//! The records through which gateways share a semantic cache, and which make it auditable.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use candor_client::{NewRecord, WaitingRecord};
+use candor_ledger::canonical::Object;
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::time::Micros;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::index::{Row, Vector};
+use super::judge::Answer;
+use crate::journal::PendingRecord;
+use crate::json::non_null_fields;
+
+/// The kind of a stored prompt's record, and the role of its content.
+pub(super) const PROMPT: &str = "semantic_prompt";
+
+/// The kind of the record that compares a match with the model's own response.
+pub(super) const CHECK: &str = "semantic_check";
+
+/// The kind of the record of a finished block of checks.
+pub(super) const BLOCK: &str = "semantic_block";
+
+/// The call that a record belongs to.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    pub(crate) decision: String,
+    /// The pseudonym of the person concerned.
+    pub(crate) person: Option<String>,
+    pub(crate) trace_id: String,
+    pub(crate) span_id: String,
+    pub(crate) occurred: Micros,
+    /// The name of the gateway's journal.
+    pub(crate) source: String,
+}
+
+/// The erasable part of a row. The vector is in it because text can be recovered from embeddings.
+#[derive(Deserialize, Serialize)]
+struct Stored {
+    text: String,
+    /// Little-endian 32-bit floats, in base64.
+    vector: String,
+    prompt_hash: String,
+    model_version: String,
+    output: String,
+    answer: Answer,
+}
+
+impl Origin {
+    /// Builds a record under this call's decision.
+    pub(super) fn record(&self, kind: &str, route: &str, fields: Value) -> PendingRecord {
+        let mut fields = non_null_fields(fields);
+        fields.extend(non_null_fields(json!({
+            "capture": "gateway",
+            "occurred": self.occurred.to_string(),
+            "parent_span_id": self.span_id,
+            "person": self.person,
+            "source": self.source,
+            "trace_id": self.trace_id,
+            "workflow": route,
+        })));
+        PendingRecord {
+            subject: self.decision.clone(),
+            kind: kind.to_owned(),
+            record: Value::Object(fields).to_string(),
+            contents: Vec::new(),
+        }
+    }
+
+    pub(super) fn owner(&self) -> Option<WaitingRecord> {
+        let subject = candor_records::parse_subject(&self.decision).ok()?;
+        Some(owner(subject, self.person.as_deref(), self.occurred))
+    }
+}
+
+fn owner(subject: Subject, person: Option<&str>, occurred: Micros) -> WaitingRecord {
+    let mut record = NewRecord {
+        subject,
+        kind: PROMPT.to_owned(),
+        schema: String::new(),
+        record: Object::new(),
+        contents: Vec::new(),
+    };
+    if let Some(person) = person {
+        record.record.insert("person".to_owned(), person.into());
+    }
+    WaitingRecord::new(&record, occurred)
+}
+
+impl Row {
+    pub(super) fn to_record(&self, origin: &Origin, route: &str, encoder: &str) -> PendingRecord {
+        let stored = Stored {
+            text: self.text.clone(),
+            vector: STANDARD.encode(self.vector.to_bytes()),
+            prompt_hash: self.prompt_hash.clone(),
+            model_version: self.model_version.clone(),
+            output: hex::encode(self.output),
+            answer: self.answer.clone(),
+        };
+        let fields = json!({
+            "expires": self.expires.to_string(),
+            "fingerprint": digest(self.fingerprint),
+            "semantic_encoder": encoder,
+            "semantic_group": digest(self.group),
+            "semantic_scope": digest(self.scope),
+        });
+        let content = STANDARD.encode(json!(stored).to_string());
+        PendingRecord {
+            contents: vec![(PROMPT.to_owned(), "application/json".to_owned(), content)],
+            ..origin.record(PROMPT, route, fields)
+        }
+    }
+
+    /// Rebuilds a row from its record's entry, fields and content.
+    pub(super) fn from_record(entry: &Entry, fields: &Object, content: &[u8]) -> Option<Self> {
+        let stored: Stored = serde_json::from_slice(content).ok()?;
+        let occurred = time(fields, "occurred")?;
+        Some(Self {
+            scope: fingerprint(fields, "semantic_scope")?,
+            fingerprint: fingerprint(fields, "fingerprint")?,
+            group: fingerprint(fields, "semantic_group")?,
+            output: hex::decode_to_array(&stored.output).ok()?,
+            prompt_hash: stored.prompt_hash,
+            model_version: stored.model_version,
+            text: stored.text,
+            vector: Vector::from_bytes(&STANDARD.decode(stored.vector).ok()?)?,
+            answer: stored.answer,
+            occurred,
+            expires: time(fields, "expires")?,
+            owner: owner(entry.subject.clone(), text(fields, "person"), occurred),
+        })
+    }
+}
+
+/// Formats a fingerprint for a record's field.
+pub(super) fn digest(fingerprint: Fingerprint) -> String {
+    TaggedDigest::sha3(fingerprint.0).to_string()
+}
+
+pub(super) fn text<'a>(fields: &'a Object, name: &str) -> Option<&'a str> {
+    fields.get(name)?.as_str()
+}
+
+pub(super) fn time(fields: &Object, name: &str) -> Option<Micros> {
+    Micros::parse(text(fields, name)?).ok()
+}
+
+pub(super) fn fingerprint(fields: &Object, name: &str) -> Option<Fingerprint> {
+    Some(Fingerprint(
+        TaggedDigest::parse(text(fields, name)?).ok()?.bytes,
+    ))
+}
