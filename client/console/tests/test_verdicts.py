@@ -336,6 +336,32 @@ class Verdicts(unittest.TestCase):
         sql = "SELECT field(line, 'guardrails.0.verdict') AS v FROM decisions WHERE decision = $id"
         self.assertEqual(self.rows("sql", sql, "--param", "id=failed-guardrail"), [{"v": "failed"}])
 
+    def test_the_semantic_cache_page_subtracts_the_cost_of_checking(self) -> None:
+        base = {"decision": "semantic", "workflow": "desk"}
+        call = {**base, "kind": "inference", "model": "desk-llm"}
+        check = {**base, "kind": "semantic_check", "fingerprint": "ab" * 32}
+        judge = {**call, "workflow": "judge", "semantic_role": "judge"}
+        block = {"checks": 300, "failed_checks": 3, "verdict": "within_budget"}
+        block |= {"false_hit_bound": 0.0256, "false_hit_budget": 0.03, "semantic_mode": "serving"}
+        self.add(
+            [
+                {**call, "span_id": "a", "semantic_result": "served", "cost_saved": 5},
+                {**call, "span_id": "b", "semantic_result": "shadow", "cost": 5},
+                *({**call, "span_id": span, "semantic_result": "no_agreement"} for span in "cd"),
+                {**call, "parent_span_id": "a", "semantic_role": "check", "cost": 2},
+                {**judge, "parent_span_id": "b", "cost": 0.5},
+                {**judge, "parent_span_id": "c"},
+                {**check, "semantic_result": "served", "verdict": "differs"},
+                {**check, "semantic_result": "served", "verdict": "agrees"},
+                {**base, "kind": "semantic_block", **block},
+            ],
+            self.service,
+        )
+        self.await_text("/dashboards/semantic", "desk 300 3 2.56 3.0 serving")
+        page = text(self.get("/dashboards/semantic"))
+        self.assertIn("desk 4 1 25.0 1 5.0 3 2.5 2.5 1", page)
+        self.assertIn("desk served 2 1 0 50.0", page)
+
     def test_a_form_needs_its_token_and_the_consoles_own_origin(self) -> None:
         form = {"id": "good", "action": "lift", "approver": "legal", "reason": ""}
         signed = {**form, "token": self.token()}

@@ -18,10 +18,15 @@ use crate::sql::output::csv;
 use crate::sql::saved::{self, Parameter, SavedQuery};
 
 /// The dashboards: URL name, title and saved queries.
-const DASHBOARDS: [(&str, &str, &[&str]); 4] = [
+const DASHBOARDS: [(&str, &str, &[&str]); 5] = [
     ("reviews", "Reviews", &["waiting-for-review", "overrides"]),
     ("calls", "Calls", &["calls-by-hour", "latency", "anomalies"]),
     ("cache", "Cache and savings", &["cache"]),
+    (
+        "semantic",
+        "Semantic cache",
+        &["semantic-savings", "semantic-checks", "semantic-blocks"],
+    ),
     (
         "models",
         "Models",
