@@ -230,7 +230,8 @@ fn format_match(recorded: &Recorded) -> String {
     let entry = &recorded.entry;
     let kind = match &entry.body {
         Body::RecordAdd(record) => record.kind.as_str(),
-        _ => "result",
+        Body::Write(_) => "result",
+        _ => entry.op().as_str(),
     };
     let time = time_of(recorded).to_string();
     let time = time.split('.').next().unwrap_or(&time);
