@@ -57,6 +57,7 @@ fn check_demo_steps(printed: &str) {
         ("step 2", ["found in the ledger", "are identical"]),
         ("step 3", ["exit 1", "entry "]),
         ("step 4", ["exit 0", "proved"]),
+        ("step 5", ["report     misbehaviour", "audit misbehaviour"]),
     ] {
         let lines = printed.lines().skip_while(|line| !line.starts_with(step));
         let is_next = |(at, line): &(usize, &str)| *at == 0 || line.starts_with("  ");
@@ -86,7 +87,7 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
     let temp_dir = tempfile::tempdir().unwrap();
     let folder = temp_dir.path();
     let candor = |folder: &Path| installed.candor(folder);
-    let base_port = free_ports(9).to_string();
+    let base_port = free_ports(71).to_string();
 
     // `--fresh` replaces an older cluster, and the new one serves after the demo.
     let old = create_older_cluster(folder);
@@ -131,8 +132,7 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
     cache_commands(folder);
     audit_commands(&installed, folder);
     check_killed_node_restarts(&mut serving.0, folder);
-    let settled = candor(folder).args(["cluster", "settle"]).output().unwrap();
-    assert!(settled.status.success(), "{}", output_text(&settled));
+    check_watcher_cosigns_after_a_kill(&mut serving.0, folder);
 
     // Ctrl-C stops `candor dev` and its nodes.
     shell(folder, &format!("kill -INT {}", serving.0.id()));
@@ -194,6 +194,26 @@ fn check_killed_node_restarts(serving: &mut Child, folder: &Path) {
         "{text}"
     );
     assert!(!pid().is_empty() && pid() != killed, "{} {killed}", pid());
+}
+
+/// Checks that the anchor and the watcher work together, also after the watcher was killed.
+fn check_watcher_cosigns_after_a_kill(serving: &mut Child, folder: &Path) {
+    shell(folder, "kill -9 $(cat .candor-dev/watcher.pid)");
+    wait_for(serving, folder, "the watcher to restart", || {
+        read(folder, "err").contains("watcher is back")
+    });
+    let candor = env!("CARGO_BIN_EXE_candor");
+    let verified = shell(
+        folder,
+        &format!(
+            "{candor} cluster settle && {candor} record add loan-1 --field model=m && \
+             {candor} evidence decision:loan-1 --wait-for-witness --out witnessed.json && \
+             {candor} audit verify witnessed.json --trust .candor-dev/witnessed.policy"
+        ),
+    );
+    let text = output_text(&verified);
+    assert!(verified.status.success(), "{text}");
+    assert!(text.contains("replayed by the checker watcher"), "{text}");
 }
 
 /// Runs the cache commands against the serving cluster.
@@ -335,7 +355,7 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     // The evidence contains ciphertext. Plaintext goes to a separate file, and only on request.
     let command = format!("evidence {fingerprint} --value");
     let evidence = run(&format!(
-        "{command} --output evidence.json --plain-text opened"
+        "{command} --no-anchors --output evidence.json --plain-text opened"
     ));
     let words = output_text(&evidence);
     assert!(evidence.status.success(), "{words}");

@@ -1,4 +1,4 @@
-//! The four demo steps. Each prints what it did and measured, and fails on an unexpected result.
+//! The five demo steps. Each prints what it did and measured, and fails on an unexpected result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::operator::messages::SettledNode;
-use candor_client::{Client, ClientBuilder, Fields as _};
+use candor_client::{ChangeOptions, Client, ClientBuilder, Fields as _, NewRecord};
+use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_local::load::Load;
@@ -17,7 +18,7 @@ use super::auditor::{AuditRun, Auditor};
 use super::directory::DevDirectory;
 use super::load::{self, Ack, Workload};
 use super::supervisor::with_log_tail;
-use super::{WORKERS, tamper};
+use super::{WORKERS, outside, rewrite, tamper};
 use crate::common::output::{Count, HumanDuration, write_data};
 use crate::replay::trace::{self, Request};
 use crate::replay::{self, Latencies, ReplayOptions, ReplayStats};
@@ -41,7 +42,7 @@ pub(crate) struct Demo<'a> {
     pub(crate) auditor: &'a Auditor,
 }
 
-/// The cached result that the last two steps use.
+/// The cached result that steps 3 and 4 use.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DemoSubject {
     pub(crate) fingerprint: Fingerprint,
@@ -206,6 +207,103 @@ impl Demo<'_> {
             "  took       {}, including process startup",
             HumanDuration(took)
         ))
+    }
+
+    /// Step 5: demonstrates what only an outsider can detect.
+    pub(crate) async fn rewrite(&mut self) -> anyhow::Result<()> {
+        let subject = Subject::Decision("demo-loan".to_owned());
+        let fields = r#"{"model": "demo-model", "prediction": "declined"}"#;
+        let record = NewRecord::new(subject, "decision", "candor.decision/1", fields)?;
+        let recorded = self
+            .client()?
+            .add_record(record, ChangeOptions::default())
+            .await?;
+        let seq = recorded.entry.seq;
+        print_line(format!(
+            "step 5  rewrite history with the operator's keys: the loan in entry {seq} becomes approved"
+        ))?;
+        self.settle().await?;
+        let copy = self.folder.path("rewritten");
+        if copy.exists() {
+            std::fs::remove_dir_all(&copy).context("cannot delete the copy from an earlier run")?;
+        }
+        rewrite::forge(
+            self.cluster,
+            seq,
+            ("prediction", "approved"),
+            &copy.join("ledger"),
+        )?;
+        let path = |name: &str| self.folder.path(name).display().to_string();
+        let (policy, forged) = (path("policy"), path("rewritten/ledger"));
+        // A watcher of its own, because one that has seen a fork never cosigns again.
+        let state = path("rewritten/watcher");
+        let watch = ["watch", "--once", "--state", &state, "--trust", &policy];
+        let (token, nodes) = (
+            path(outside::WATCHER_TOKEN),
+            outside::node_urls(self.cluster),
+        );
+        let mut genuine = [watch.as_slice(), &["--token-file", &token]].concat();
+        genuine.extend(nodes.iter().map(String::as_str));
+        let run = self
+            .audit(&genuine, 0, "the watcher rejected the genuine ledger")
+            .await?;
+        print_line(format!(
+            "  watcher    {}",
+            run.line_with("replayed").unwrap_or_default()
+        ))?;
+
+        let audit = ["ledger", &forged, "--trust", &policy];
+        print_run(
+            &self
+                .audit(&audit, 0, "the forgery is not valid by itself")
+                .await?,
+        )?;
+        print_line(
+            "  forgery    valid by itself: the operator holds every key that signs the ledger",
+        )?;
+
+        let run = self
+            .audit(
+                &[watch.as_slice(), &[&forged]].concat(),
+                1,
+                "the watcher missed it",
+            )
+            .await?;
+        print_run(&run)?;
+        let finding = run.line_with("misbehaviour").unwrap_or_default();
+        print_line(format!("  report     {finding}"))?;
+        let proof = run
+            .text
+            .lines()
+            .find_map(|line| line.strip_prefix("proof "));
+        let check = [
+            "misbehaviour",
+            proof.unwrap_or_default().trim_start(),
+            "--trust",
+            &policy,
+        ];
+        print_run(
+            &self
+                .audit(&check, 1, "the watcher's file proves nothing")
+                .await?,
+        )
+    }
+
+    /// Runs the auditor, and fails with `problem` unless it exits with `status`.
+    async fn audit(
+        &self,
+        arguments: &[&str],
+        status: i32,
+        problem: &str,
+    ) -> anyhow::Result<AuditRun> {
+        let run = self
+            .auditor
+            .run(arguments, &std::env::current_dir()?)
+            .await?;
+        if run.exit_code != Some(status) {
+            return Err(run.unexpected(problem));
+        }
+        Ok(run)
     }
 
     /// Builds a verifying client for `service-a`.

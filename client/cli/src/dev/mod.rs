@@ -1,4 +1,4 @@
-//! `candor dev`: a local cluster of real processes, with a four-step demo.
+//! `candor dev`: a local cluster of real processes, with a five-step demo.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -21,14 +21,16 @@ mod demo;
 mod directory;
 mod gateway;
 mod load;
+mod outside;
 mod programs;
+mod rewrite;
 mod summary;
 mod supervisor;
 mod tamper;
 
 use auditor::Auditor;
 use directory::{DevDirectory, RequestedLayout};
-
+use outside::Outside;
 use supervisor::{supervise_all, with_log_tail};
 
 /// Exit status after Ctrl-C during the demo: 128 + SIGINT, as in shells.
@@ -41,11 +43,13 @@ const WORKERS: NonZeroUsize = NonZeroUsize::new(16).expect("invariant: 16 is not
 /// Run a local cluster with a built-in demo.
 ///
 /// Creates or reopens a directory with the nodes' data, keys, tokens, a trust policy and a client
-/// configuration, and starts each node as a separate process on localhost.
+/// configuration, and starts each node as a separate process on localhost. It also runs
+/// `candor anchor` with its index, and a watcher that replays the ledger and cosigns its heads.
 ///
-/// The demo has four steps, with measured timings: (1) replay a trace of real inferences through
+/// The demo has five steps, with measured timings: (1) replay a trace of real inferences through
 /// the cache; (2) kill the leader with SIGKILL under load; (3) change one byte in a copy of the
-/// ledger, which the auditor detects; (4) verify the original evidence using only public keys. The
+/// ledger, which the auditor detects; (4) verify the original evidence using only public keys; (5)
+/// rewrite a record and sign the ledger again with the cluster's keys, which a watcher detects. The
 /// command fails if any step has an unexpected result.
 ///
 /// The cluster then serves until Ctrl-C and restarts any node that exits. To try that, run `kill -9
@@ -84,6 +88,9 @@ pub(crate) struct Arguments {
     /// Also run `candor-console`, the web interface for browsing records and running SQL queries.
     #[arg(long, conflicts_with = "exit")]
     console: bool,
+    /// Run neither the anchor nor the watcher, so that no heads or index runs are recorded.
+    #[arg(long)]
+    no_anchor: bool,
     /// Delete the directory first and start over. Only a directory that `candor dev` created is
     /// ever deleted.
     #[arg(long)]
@@ -110,6 +117,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     };
     let mut folder = DevDirectory::open(&arguments.dir, requested, arguments.fresh)?;
     let mut cluster = folder.cluster()?;
+    outside::add_tokens(&folder)?;
     session::block_on(async {
         let mut shutdown = ShutdownSignal::listen()?;
         let outcome = demo_and_serve(
@@ -143,6 +151,19 @@ async fn demo_and_serve(
     if arguments.exit {
         return Ok(ExitCode::SUCCESS);
     }
+    let outside = if arguments.no_anchor {
+        None
+    } else {
+        let outside = Outside::prepare(folder, cluster, auditor).await?;
+        eprintln!("{}", outside.describe());
+        Some(outside)
+    };
+    let outside = async {
+        match outside {
+            Some(outside) => outside.run().await,
+            None => std::future::pending().await,
+        }
+    };
     let (stop_gateway, stopped) = oneshot::channel::<()>();
     let stopped = async move {
         // Nothing is ever sent: dropping the sender is the signal.
@@ -170,6 +191,7 @@ async fn demo_and_serve(
     );
     tokio::select! {
         error = supervise_all(cluster) => match error? {},
+        error = outside => match error? {},
         result = &mut gateway => result?,
         result = console_task => result?,
         () = shutdown.received() => {
@@ -231,5 +253,6 @@ async fn start_and_demo(
     demo.kill_leader().await.context("demo step 2")?;
     demo.tamper(&subject).await.context("demo step 3")?;
     demo.verify(&subject).await.context("demo step 4")?;
+    demo.rewrite().await.context("demo step 5")?;
     summary::print(folder, auditor, &subject, arguments.exit)
 }

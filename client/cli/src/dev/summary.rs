@@ -25,9 +25,10 @@ pub(crate) fn print(
         "\nproved      every request acknowledged in step 2 is in the ledger, although the leader was killed\n\
          \x20           anyone with the public keys can detect a changed byte and identify its entry\n\
          \x20           each hit was verified before use: three signatures, a majority of nodes, an inclusion proof\n\
+         \x20           a watcher detects a history that the operator rewrote, and can prove that to anyone\n\
          not proved  that an output is correct, or that a caller reported its model or identity truthfully\n\
-         \x20           that a subject has no newer events: that requires auditing the entire ledger\n\
-         \x20           safety if all nodes collude: here they share one machine; that requires external witnesses\n\
+         \x20           that a subject has no newer events: that takes a proof of completeness, or a full audit\n\
+         \x20           independence: here the nodes and the watcher share one machine\n\
          {TRY}\n  {}\n",
         commands.join("\n  ")
     );

@@ -1,4 +1,4 @@
-//! Restarts nodes that exit while the cluster is serving.
+//! Restarts processes that exit while the cluster is serving.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(crate) async fn supervise_all(cluster: &mut Cluster) -> anyhow::Result<Infal
 }
 
 /// Supervises one process, and reports restarts on standard error.
-async fn supervise(process: &mut Process<impl Service>) -> anyhow::Result<Infallible> {
+pub(super) async fn supervise(process: &mut Process<impl Service>) -> anyhow::Result<Infallible> {
     let name = process.service().name();
     let mut delay = RESTART_AFTER;
     loop {
