@@ -14,12 +14,13 @@ mod links;
 mod modules;
 
 /// The workspace crates that each workspace crate may have as normal dependencies.
-const DIRECTION: [(&str, &[&str]); 19] = [
+const DIRECTION: [(&str, &[&str]); 20] = [
     ("candor-mock-upstream", &[]),
     ("candor-proto", &[]),
     ("candor-store", &[]),
     ("candor-verify", &[]),
     ("candor-ledger", &["candor-verify"]),
+    ("candor-verifier", &["candor-verify"]),
     ("candor-node", &["candor-proto", "candor-ledger"]),
     ("candor-records", &["candor-ledger"]),
     ("candor-index", &["candor-ledger"]),

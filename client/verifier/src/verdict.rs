@@ -1,0 +1,135 @@
+//! Passes the files to the trusted core, as `candor-audit verify` does. It decides nothing itself.
+
+use candor_verify::digest::TaggedDigest;
+use candor_verify::entry::Subject;
+use candor_verify::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
+use candor_verify::fingerprint::Fingerprint;
+use candor_verify::ids::Seq;
+use candor_verify::index::{
+    ExpectedIndex, IndexEvidence, Name, is_index_evidence, verify_index_evidence,
+};
+use candor_verify::outside::{AuditOptions, OutsideReport};
+use candor_verify::policy::{POLICY_LEN_MAX, Policy};
+use candor_verify::text;
+use candor_verify::verify::{ExpectedEvidence, Report, verify_evidence_file};
+
+/// The two files, and what the reader asked for.
+pub(crate) struct Request {
+    pub(crate) evidence: Vec<u8>,
+    pub(crate) policy: Vec<u8>,
+    pub(crate) subject: Option<String>,
+    pub(crate) tenant: Option<String>,
+    pub(crate) origin: Option<String>,
+    pub(crate) require_complete: bool,
+}
+
+/// The core's reports on a file that could be read.
+pub(crate) struct Verified {
+    pub(crate) policy: Policy,
+    pub(crate) report: Report,
+    pub(crate) outside: OutsideReport,
+    /// What a completeness proof states.
+    pub(crate) completeness: Option<String>,
+    pub(crate) entries: Vec<(Seq, String)>,
+    /// The number of RFC 3161 tokens in the file, which the core cannot verify by itself.
+    pub(crate) timestamps: usize,
+}
+
+/// Verifies the evidence. The error says which input is unreadable, and why.
+pub(crate) fn verify(request: &Request) -> Result<Verified, String> {
+    let policy = read(&request.policy, POLICY_LEN_MAX)
+        .and_then(|text| Policy::parse(&text).map_err(|error| error.to_string()))
+        .map_err(|problem| format!("The trust policy cannot be read: {problem}"))?;
+    let unreadable = |problem| format!("The evidence cannot be read: {problem}");
+    let text = read(&request.evidence, EVIDENCE_LEN_MAX).map_err(unreadable)?;
+    if is_index_evidence(text.as_bytes()) {
+        let file = IndexEvidence::parse(text.as_bytes()).map_err(|e| unreadable(e.to_string()))?;
+        return verify_completeness(file, policy, request);
+    }
+    let file = EvidenceFile::parse(text.as_bytes()).map_err(|e| unreadable(e.to_string()))?;
+    Ok(verify_evidence(file, policy, request))
+}
+
+fn read(bytes: &[u8], len_max: usize) -> Result<String, String> {
+    if bytes.len() > len_max {
+        return Err(format!("it exceeds the limit of {len_max} bytes"));
+    }
+    text::read(bytes).map_err(|error| error.to_string())
+}
+
+fn verify_evidence(file: EvidenceFile, policy: Policy, request: &Request) -> Verified {
+    let expected = ExpectedEvidence {
+        origin: request.origin.clone(),
+        tenant: request.tenant.clone(),
+        subject: request.subject.as_deref().map(full_subject),
+    };
+    let (mut report, outside) =
+        verify_evidence_file(&file, &policy, &expected, &AuditOptions::default());
+    if request.require_complete {
+        report = report.require_complete();
+    }
+    let entries = file.evidence.entries.into_iter();
+    Verified {
+        policy,
+        report,
+        outside,
+        completeness: None,
+        entries: entries.map(|entry| (entry.index, entry.line)).collect(),
+        timestamps: file.outside.timestamps.len(),
+    }
+}
+
+fn verify_completeness(
+    file: IndexEvidence,
+    policy: Policy,
+    request: &Request,
+) -> Result<Verified, String> {
+    let mut expected = ExpectedIndex::default();
+    expected.origin.clone_from(&request.origin);
+    expected.tenant.clone_from(&request.tenant);
+    expected
+        .names
+        .extend(request.subject.as_deref().map(name).transpose()?);
+    let index = verify_index_evidence(&file, &policy, &expected, &AuditOptions::default());
+    let matches = index.matches.unwrap_or_default();
+    let entries = file
+        .entries
+        .into_iter()
+        .map(|entry| (entry.index, entry.line));
+    Ok(Verified {
+        policy,
+        report: index.report,
+        outside: index.outside,
+        completeness: Some(index.statement),
+        entries: entries
+            .filter(|(seq, _)| matches.binary_search(seq).is_ok())
+            .collect(),
+        timestamps: file.outside.timestamps.len(),
+    })
+}
+
+/// Expands a bare digest to a `fingerprint:` subject.
+fn full_subject(subject: &str) -> String {
+    match (Subject::parse(subject), Fingerprint::parse(subject)) {
+        (Err(_), Ok(fingerprint)) => fingerprint.to_string(),
+        _ => subject.to_owned(),
+    }
+}
+
+/// Parses the name that a completeness proof must be about.
+fn name(subject: &str) -> Result<Name, String> {
+    let name = match (Fingerprint::parse(subject), subject.split_once(':')) {
+        (Ok(fingerprint), _) => Some(Name::fingerprint(&fingerprint)),
+        // An id is not a pseudonym, and would be absent from every ledger.
+        (_, Some(("person", pseudonym))) => {
+            TaggedDigest::parse_tagged(pseudonym).map(|digest| Name::person(&digest.to_string()))
+        }
+        (_, Some((by, text))) => Name::parse(by, text),
+        (_, None) => None,
+    };
+    name.ok_or_else(|| {
+        "The subject is invalid: expected decision:ID, model:NAME/VERSION, trace:ID, \
+         person:PSEUDONYM or a fingerprint"
+            .to_owned()
+    })
+}

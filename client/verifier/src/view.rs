@@ -1,0 +1,112 @@
+//! The report as JSON for the page. All text from the files is escaped, so that invisible and
+//! right-to-left characters cannot disguise it.
+
+use candor_verify::canonical::{Object, Value};
+use candor_verify::escape::escaped;
+use candor_verify::policy::Policy;
+use candor_verify::verify::{Finding, Judgement, NoteReport, Outcome, Tests};
+
+use crate::verdict::Verified;
+
+/// Longer lists would stall the page, and nobody reads them there.
+const ENTRIES_MAX: usize = 500;
+
+pub(crate) fn of(result: &Result<Verified, String>) -> Value {
+    match result {
+        Ok(verified) => report(verified),
+        Err(problem) => object([
+            ("outcome", Outcome::CouldNotCheck.as_str().into()),
+            ("problem", text(problem)),
+        ]),
+    }
+}
+
+fn report(verified: &Verified) -> Value {
+    let report = &verified.report;
+    let claims = report.claims.iter();
+    let claims = claims.map(|claim| judgement(&claim.statement, &claim.judgement));
+    let completeness = verified.completeness.iter();
+    let completeness = completeness.map(|stated| judgement(stated, &report.tests.complete));
+    let entries = verified.entries.iter().take(ENTRIES_MAX);
+    let entries = entries.map(|(seq, line)| object([("seq", number(seq)), ("line", text(line))]));
+    object([
+        ("outcome", report.outcome.as_str().into()),
+        ("origin", text(&report.origin)),
+        ("tenant", text(&report.tenant)),
+        ("subject", text(&report.subject)),
+        ("size", number(report.size)),
+        ("outside", list(verified.outside.summary())),
+        ("claims", list(claims.chain(completeness))),
+        ("tests", tests(&report.tests)),
+        ("checkpoints", list(report.notes.iter().map(checkpoint))),
+        ("findings", list(report.findings.iter().map(finding))),
+        ("caveats", list(report.caveats.clone())),
+        ("keysets", keysets(&verified.policy)),
+        ("entries", list(entries)),
+        ("entry_count", number(verified.entries.len())),
+        ("timestamps", number(verified.timestamps)),
+    ])
+}
+
+fn tests(tests: &Tests) -> Value {
+    list([
+        judgement(
+            "nothing was changed, removed or reordered",
+            &tests.tamper_evident,
+        ),
+        judgement(
+            "the signatures are by keys that you trust",
+            &tests.independently_verifiable,
+        ),
+        judgement("no record is missing", &tests.complete),
+    ])
+}
+
+fn checkpoint(note: &NoteReport) -> Value {
+    let size = note.size.map(|size| format!(" of {size} entries"));
+    let sealed = note
+        .sealed
+        .map(|time| format!(", dated {time} by the operator"));
+    let (size, sealed) = (size.unwrap_or_default(), sealed.unwrap_or_default());
+    judgement(&format!("the checkpoint{size}{sealed}"), &note.judgement)
+}
+
+/// The core has already escaped statements, reasons and findings.
+fn judgement(statement: &str, judgement: &Judgement) -> Value {
+    object([
+        ("statement", statement.into()),
+        ("verdict", judgement.verdict.in_words().into()),
+        ("reasons", list(judgement.reasons.clone())),
+    ])
+}
+
+fn finding(finding: &Finding) -> Value {
+    object([
+        ("code", finding.code.into()),
+        ("text", finding.to_string().into()),
+    ])
+}
+
+fn keysets(policy: &Policy) -> Value {
+    list(policy.keysets().iter().map(|keys| {
+        let (id, origin) = (hex::encode(keys.id()), escaped(keys.origin()));
+        format!("sha3-256:{id} of {origin}")
+    }))
+}
+
+fn object<const N: usize>(members: [(&str, Value); N]) -> Value {
+    Object::from(members).into()
+}
+
+fn list(items: impl IntoIterator<Item = impl Into<Value>>) -> Value {
+    Value::Array(items.into_iter().map(Into::into).collect())
+}
+
+fn text(untrusted: &str) -> Value {
+    escaped(untrusted).to_string().into()
+}
+
+/// Numbers travel as text, because a file may state one that JSON cannot hold.
+fn number(number: impl std::fmt::Display) -> Value {
+    number.to_string().into()
+}
