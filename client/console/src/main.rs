@@ -137,11 +137,12 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::ParquetToJson => unreachable!("it needs no replica, and has returned above"),
         Command::Analysis(command) => run_analysis(&replica, folder, command).await,
         Command::Retention(command) => run_retention(&replica, folder, command).await,
-        Command::Sql { sql, args } => run_query(&replica, &sql, args).await,
+        Command::Sql { sql, args } => run_query(&replica, &sql, None, args).await,
         Command::Query { name, args } => {
             let saved_query = saved::find(&name.unwrap_or_default())?;
             let params = saved_query.bind(&replica.client, &args.params)?;
-            run_query(&replica, saved_query.sql, QueryArgs { params, ..args }).await
+            let args = QueryArgs { params, ..args };
+            run_query(&replica, saved_query.sql, Some(saved_query), args).await
         }
         Command::Serve { listen, link, oidc } => {
             let provider = oidc.as_deref().map(Provider::read).transpose()?;
@@ -299,7 +300,12 @@ async fn run_analysis(
     Ok(())
 }
 
-async fn run_query(replica: &Replica, sql: &str, args: QueryArgs) -> anyhow::Result<()> {
+async fn run_query(
+    replica: &Replica,
+    sql: &str,
+    saved_query: Option<saved::SavedQuery>,
+    args: QueryArgs,
+) -> anyhow::Result<()> {
     replica.refresh().await?;
     let limits = Limits {
         memory_bytes: args.memory << 20,
@@ -309,7 +315,10 @@ async fn run_query(replica: &Replica, sql: &str, args: QueryArgs) -> anyhow::Res
     let tenant = (!args.all_tenants).then(|| replica.client.tenant());
     let tables = Engine::new(limits)?.tables(&snapshot, tenant, None).await?;
     let max_rows = matches!(args.format, Format::Table).then_some(TABLE_ROWS_MAX);
-    let batches = tables.query(sql, args.params, max_rows).await?;
+    let mut batches = tables.query(sql, args.params, max_rows).await?;
+    if let (Some(saved_query), Format::Csv) = (saved_query, args.format) {
+        batches = saved_query.in_csv_order(&batches)?;
+    }
     output::write(&batches, args.format)?;
     let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
     if max_rows == Some(rows) {

@@ -333,6 +333,8 @@ class Verdicts(unittest.TestCase):
         self.assertIn("llm 2 1 50.0 2.0 2.0", savings)
         models = text(self.get("/dashboards/models"))
         self.assertIn("unlisted deployment_approved board anna@example.com", models)
+        columns = self.get("/queries/model-changes?format=csv").splitlines()[0]
+        self.assertEqual(columns, "time,model,model_version,event,actor,occurred,late,stated_by")
         sql = "SELECT field(line, 'guardrails.0.verdict') AS v FROM decisions WHERE decision = $id"
         self.assertEqual(self.rows("sql", sql, "--param", "id=failed-guardrail"), [{"v": "failed"}])
 

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, anyhow, bail};
 use candor_client::Client;
 use candor_ledger::time::Micros;
+use datafusion::arrow::array::RecordBatch;
 
 macro_rules! saved_queries {
     ($($name:literal)*) => {
@@ -114,6 +115,21 @@ impl SavedQuery {
             Ok((name.to_owned(), value))
         };
         self.parameters().map(bind).collect()
+    }
+
+    /// Moves the columns that this query did not have at first to the end, because programs read
+    /// CSV by position.
+    pub(crate) fn in_csv_order(&self, batches: &[RecordBatch]) -> anyhow::Result<Vec<RecordBatch>> {
+        let is_later = |column: &str| {
+            ["late", "occurred", "stated_by"].contains(&column)
+                || (self.name, column) == ("without-approval", "calls")
+        };
+        let reorder = |batch: &RecordBatch| {
+            let mut columns: Vec<_> = (0..batch.num_columns()).collect();
+            columns.sort_by_key(|column| is_later(batch.schema_ref().field(*column).name()));
+            batch.project(&columns)
+        };
+        Ok(batches.iter().map(reorder).collect::<Result<_, _>>()?)
     }
 
     fn header_lines(&self) -> impl Iterator<Item = &'static str> {

@@ -154,7 +154,7 @@ pub(super) async fn run_saved(
     if wants_csv {
         let batches = batches_result.unwrap_or_else(|| Ok(Vec::new()))?;
         return Ok(file(
-            csv(&batches)?,
+            csv(&saved_query.in_csv_order(&batches)?)?,
             "text/csv; charset=utf-8",
             &format!("{name}.csv"),
         ));
