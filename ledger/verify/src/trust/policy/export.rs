@@ -4,7 +4,7 @@ use core::fmt;
 use std::collections::BTreeSet;
 
 use super::outside::Version2;
-use super::parse::{HEADER, HEADER_V2, NONE};
+use super::parse::{HEADER, HEADER_V2, NONE, PolicyError};
 use super::{Cosigner, Group, Policy, Role, Threshold};
 use crate::format::text::base64;
 
@@ -25,6 +25,20 @@ const WARNING_V2: &str = "; it leaves out retired key sets, head keys, time-stam
      `witnessed` line";
 
 impl Policy {
+    /// Returns this policy with more lines, which may be those of version 2.
+    ///
+    /// # Errors
+    /// [`PolicyError`], whose line number counts from the first of `lines`.
+    pub fn with_lines(&self, lines: &str) -> Result<Self, PolicyError> {
+        let own = self.to_text().replacen(HEADER, HEADER_V2, 1);
+        let mut policy = Self::parse(&format!("{own}{lines}")).map_err(|error| PolicyError {
+            line: error.line.saturating_sub(own.lines().count()).max(1),
+            ..error
+        })?;
+        policy.distrusted.clone_from(&self.distrusted);
+        Ok(policy)
+    }
+
     /// Renders the policy in a canonical form, which [`Policy::parse`] reads back as the same
     /// policy. Comments and distrusted algorithms are omitted. The text is of version 1, which
     /// earlier releases can read, unless the policy needs version 2.

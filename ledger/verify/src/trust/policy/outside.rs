@@ -3,8 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::parse::{HEADER, HEADER_V2};
-use super::{Pin, Policy, PolicyError, Role, WitnessCosignature};
+use super::{Pin, Policy, Role, WitnessCosignature};
 use crate::format::ids::TreeSize;
 use crate::tree::NodeHash;
 use crate::trust::checkpoint::{NoteError, check_line, refuse_repeated_lines};
@@ -92,20 +91,6 @@ impl Policy {
             });
         }
         policy
-    }
-
-    /// Returns this policy with more lines, which may be those of version 2.
-    ///
-    /// # Errors
-    /// [`PolicyError`], whose line number counts from the first of `lines`.
-    pub fn with_lines(&self, lines: &str) -> Result<Self, PolicyError> {
-        let own = self.to_text().replacen(HEADER, HEADER_V2, 1);
-        let mut policy = Self::parse(&format!("{own}{lines}")).map_err(|error| PolicyError {
-            line: error.line.saturating_sub(own.lines().count()).max(1),
-            ..error
-        })?;
-        policy.distrusted.clone_from(&self.distrusted);
-        Ok(policy)
     }
 
     /// The keys that sign heads.
