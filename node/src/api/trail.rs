@@ -24,6 +24,8 @@ pub(super) const DENIED: &str = "denied";
 /// Returns the event name for a call that reads the ledger in bulk, or `None` for any other call.
 pub(super) fn bulk_read(call: &str, principal: &Principal) -> Option<&'static str> {
     match short_name(call) {
+        // The index follows the ledger, and hands nothing out in bulk.
+        "list_range" if principal.may(Right::Anchor) => Some("ledger_read"),
         "list_range" => Some("export"),
         "list_checkpoints" | "get_values" => Some("backup"),
         "list_entries" if principal.may(Right::Backup) => Some("backup"),
