@@ -508,7 +508,7 @@ class Pages(unittest.TestCase):
     def test_a_dishonest_node_is_reported_and_results_stay_correct(self) -> None:
         config = Path(os.environ["CANDOR_CONFIG"])
         text = config.read_text()
-        honest = re.findall(r"http://127\.0\.0\.1:(\d+)", text)
+        honest = re.findall(r"http://127\.0\.0\.1:(\d+)", re.search("endpoints = .*", text)[0])
         with TamperingProxy(int(honest[0])) as proxy:
             for at, endpoints in enumerate(([proxy.port], [proxy.port, honest[1]])):
                 options = ", ".join(f'"http://127.0.0.1:{port}"' for port in endpoints)

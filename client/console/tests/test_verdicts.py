@@ -146,7 +146,7 @@ class Verdicts(unittest.TestCase):
     def await_token(cls, config: str) -> None:
         """Waits until every node has loaded a configuration's token."""
         until = time.monotonic() + TIMEOUT_S
-        for endpoint in re.findall(r'"http://[^"]*"', config):
+        for endpoint in re.findall(r'"http://[^"]*"', re.search("endpoints = .*", config)[0]):
             single = re.sub("endpoints = .*", f"endpoints = [{endpoint}]", config)
             find = ["record", "find", "--kind", "model", "--config", cls.write("one.toml", single)]
             while (

@@ -159,7 +159,6 @@ class Semantic(unittest.TestCase):
             "request",
             "--approver",
             "dpo",
-            "--yes",
         )
         for gateway in gateways:
             self.wait(gateway, "prompts", 2)

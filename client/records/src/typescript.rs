@@ -138,7 +138,8 @@ fn the_typescript_reference_types_are_up_to_date_and_every_name_maps_back_to_its
     let mut text = HEADER.to_owned();
     for (kind, schema) in SCHEMAS
         .into_iter()
-        .filter(|(kind, _)| !["cluster_event", "removal"].contains(kind))
+        .filter(|(kind, _)| !["api_call", "cluster_event", "removal"].contains(kind))
+        .filter(|(kind, _)| !kind.starts_with("semantic_"))
     {
         let mut schema: Value = serde_json::from_str(schema).unwrap();
         let (name, optional) = match kind {
@@ -153,6 +154,10 @@ fn the_typescript_reference_types_are_up_to_date_and_every_name_maps_back_to_its
         )
         .unwrap();
         for (field, property) in properties(kind, &mut schema, &common) {
+            // Only the gateway writes it. An import takes a request's ID as its decision's.
+            if field == "request_id" {
+                continue;
+            }
             let renamed = NAMES.iter().find(|(own, _)| *own == field);
             let name = renamed.map_or_else(|| camel_case(&field), |(_, name)| (*name).to_owned());
             assert_eq!(

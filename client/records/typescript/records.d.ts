@@ -20,6 +20,8 @@ export interface AccessRecord {
   decisionId: string;
   /** Deployment environment, such as `production`. */
   environment?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
   /** Time of the event, as opposed to the time when it was recorded. */
   timestamp?: string;
   /** Span id of the step that caused this one. */
@@ -65,6 +67,8 @@ export interface AgentRecord {
   environment?: string;
   /** Type of the error, if any. */
   errorType?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
   /** Duration in milliseconds. */
   latencyMs?: number;
   /** Name of the model. */
@@ -136,6 +140,8 @@ export interface AIDecisionLog {
   inputFeatures?: Json;
   /** Reasons why the model stopped, in the provider's terms. */
   finishReasons?: Array<string>;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
   /** Guardrail checks and their verdicts. */
   guardrails?: Array<{ name: string; verdict: string }>;
   /** Hardware that the model ran on. */
@@ -223,6 +229,8 @@ export interface HoldRecord {
   decisionId: string;
   /** Deployment environment, such as `production`. */
   environment?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
   /** Time of the event, as opposed to the time when it was recorded. */
   timestamp?: string;
   /** Span id of the step that caused this one. */
@@ -256,6 +264,8 @@ export interface InferenceRecord {
   callId?: Json;
   /** How the record was captured. */
   capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
+  /** Class of decisions that the call belongs to. */
+  decisionCategory?: string;
   /** The caller's classification, from `x-candor-class`. */
   class?: Json;
   /** Sources that the model was given, such as retrieved documents. */
@@ -266,6 +276,8 @@ export interface InferenceRecord {
   cost?: number;
   /** Cost avoided by a cache hit. */
   costSaved?: number;
+  /** Pseudonym of the API key or token that the caller presented. */
+  credentialPseudonym?: string;
   /** Id of the decision. */
   decisionId: string;
   /** Inference engine. */
@@ -274,12 +286,16 @@ export interface InferenceRecord {
   environment?: string;
   /** Type of the error, if any. */
   errorType?: string;
+  /** Checksum that the route expects, if the server reported other weights. */
+  expectedChecksum?: string;
   /** Fingerprint of the cached result. */
   fingerprint?: string;
   /** Reasons why the model stopped, in the provider's terms. */
   finishReasons?: Array<string>;
   /** Milliseconds until the first streamed chunk. */
   firstChunkMs?: number;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
   /** Guardrail checks and their verdicts. */
   guardrails?: Array<{ name: string; verdict: string }>;
   /** Hardware that the model ran on. */
@@ -314,12 +330,34 @@ export interface InferenceRecord {
   policy?: string | { id: string; version?: string; outcome?: string };
   /** Model provider. */
   provider?: string;
+  /** The provider's id for the request. */
+  providerRequestId?: string;
   /** Purpose of the processing. */
   purpose?: string;
+  /** Number of tool calls, if `requested_tools` lists only the first. */
+  requestedToolCount?: number;
+  /** Names of the tools that the model called. */
+  requestedTools?: Array<string>;
   /** The provider's id for the response. */
   responseId?: string;
+  /** Embedding model and its revision. */
+  semanticEncoder?: string;
+  /** Version of the semantic guards. */
+  semanticGuards?: number;
+  /** Lead of the nearest prompt over the nearest with another response. */
+  semanticMargin?: number;
+  /** Fingerprint of the matching prompt's response. */
+  semanticMatch?: string;
+  /** Result of the semantic search: `served`, `shadow`, or the reason for no match. */
+  semanticResult?: string;
+  /** Purpose of a call that the semantic cache made itself. */
+  semanticRole?: "check" | "judge";
+  /** Lowest similarity of a match. */
+  semanticThreshold?: number;
   /** Whether the response was fresh or came from the cache. */
   servedFrom?: "fresh" | "exact" | "semantic";
+  /** Cosine similarity of the match, or of the nearest prompt. */
+  similarity?: number;
   /** The system that reported the record. */
   source?: string;
   /** Id of this step within its trace. */
@@ -342,6 +380,8 @@ export interface InferenceRecord {
   traceId?: string;
   /** Reference to the training data. */
   trainingDataRef?: string;
+  /** Pseudonym of the end user that the request body names. */
+  userPseudonym?: string;
   /** Name of the workflow or gateway route. */
   workflow?: string;
 }
@@ -373,6 +413,10 @@ export interface ModelLifecycleEvent {
   eventType: "training_started" | "training_completed" | "evaluation_completed" | "deployment_approved" | "deployed" | "rollback" | "deprecated" | "retired";
   /** Id of the event in the system that reported it. */
   eventId?: Json;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
+  /** Terms of a `deployment_approved` event: category, end, requirements, bounds, authorities and reference. */
+  mandate?: Json;
   /** Name of the model. */
   modelId: string;
   /** Version of the model. */
@@ -416,6 +460,8 @@ export interface OutcomeRecord {
   decisionId: string;
   /** Deployment environment, such as `production`. */
   environment?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
   /** Harm that resulted, if any. */
   harm?: Json;
   /** Time of the event, as opposed to the time when it was recorded. */
@@ -461,6 +507,8 @@ export interface ReviewRecord {
   durationMs?: number;
   /** Deployment environment, such as `production`. */
   environment?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
   /** Time of the event, as opposed to the time when it was recorded. */
   timestamp?: string;
   /** Span id of the step that caused this one. */
@@ -518,6 +566,8 @@ export interface ToolRecord {
   environment?: string;
   /** Type of the error, if any. */
   errorType?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
   /** Duration in milliseconds. */
   latencyMs?: number;
   /** Time of the event, as opposed to the time when it was recorded. */

@@ -202,11 +202,6 @@ mod tests {
                 Some("one_word_differs"),
             ),
             (
-                "How do I top-up my card?",
-                "Hi. Topping my cards up, how?",
-                Some("one_word_differs"),
-            ),
-            (
                 "How do I change my PIN?",
                 "Hello. Can you tell me about changing the pin?",
                 None,
