@@ -174,7 +174,7 @@ fn write_client_configs(folder: &DevDirectory, index: &str) -> anyhow::Result<()
     let text = read_text(&path)?;
     if !text.lines().any(|line| line.starts_with("index ")) {
         let key = format!("# Serves proofs of completeness.\nindex = \"http://{index}\"\n");
-        fs::write(&path, key + &text)?;
+        fs::write(&path, format!("{}\n{key}", text.trim_end()))?;
     }
     Ok(())
 }

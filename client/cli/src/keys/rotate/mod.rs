@@ -30,7 +30,7 @@ mod steps;
 #[command(after_help = "\
 Examples:
   candor keys rotate --current log.key --next log-2027.key
-  candor keys rotate --current log.key --next log-2027.key --reason 'key stolen' --skip-node 3")]
+  candor keys rotate --current log.key --next log-2027.key --reason key-stolen --skip-node 3")]
 pub(crate) struct RotateArgs {
     /// File with the log keys in force. Having them authorizes the rotation; an operator token alone
     /// does not. Optional if --next is already in force.
