@@ -68,7 +68,24 @@ impl Client {
         self.lifecycle(self.subject(subject).await?).await
     }
 
+    /// Reads a lifecycle. The genesis entry is proved by a second request, which fails if the node
+    /// answers it under a newer checkpoint. A policy that pins the entry then needs another read.
     async fn lifecycle(&self, subject: Subject) -> Result<AuditTrail, Error> {
+        const READS_MAX: usize = 5;
+        let is_pinned = self.policy().genesis(self.origin()).is_some();
+        let mut reads = 1;
+        loop {
+            let trail = self.read_lifecycle(subject.clone()).await?;
+            let checkpoint = trail.checkpoint.as_ref();
+            let lacks_genesis = checkpoint.is_some_and(|checkpoint| checkpoint.genesis.is_none());
+            if !(is_pinned && lacks_genesis) || reads == READS_MAX {
+                return Ok(trail);
+            }
+            reads += 1;
+        }
+    }
+
+    async fn read_lifecycle(&self, subject: Subject) -> Result<AuditTrail, Error> {
         let deadline = self.inner.deadline(None);
         // The ledger's own entries belong to no tenant.
         let tenant = match subject {
