@@ -191,6 +191,9 @@ class Faults(unittest.TestCase):
             # The first response of a version invalidates the previous version's results.
             self.send(model=model, prompt=uuid.uuid4().hex)
             first, again = self.send(model=model), self.send(model=model)
+            # A supersession can still be under way, and cost one more miss.
+            if again.headers["x-candor-cache"] != "hit":
+                again = self.send(model=model)
             self.assertEqual(again.headers["x-candor-cache"], "hit")
             self.assertEqual(again.json()["model"], f"{model}-{version}")
             if len(seen) < 3:

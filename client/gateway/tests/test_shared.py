@@ -60,8 +60,12 @@ class Shared(unittest.TestCase):
             + route("own-keys", base, callers=["team-b"])
         )
         cls.root = cls.gateway.url.removesuffix("/v1")
-        # The nodes load their token file every few seconds, and the last line was added last.
-        wait_for(lambda: cls.status("no-read") == 403, lambda: "the tokens were not loaded")
+        # Each node loads the token file at its own time.
+        wait_for(
+            lambda: all(cls.status(name, "/metrics", None) in (200, 403) for name in cls.tokens),
+            lambda: "the tokens were not loaded",
+        )
+        assert cls.status("no-read") == 403
 
     @classmethod
     def tearDownClass(cls):
