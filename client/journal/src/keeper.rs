@@ -22,11 +22,11 @@ const RETRIES_AT_ONCE: usize = 16;
 pub(crate) struct DeadLetterKeeper {
     journal: Arc<Journal>,
     files: DeadLetters,
-    known: BTreeMap<String, Known>,
+    known: BTreeMap<String, FileSummary>,
 }
 
-/// What is remembered about a file, so that it is read only once.
-struct Known {
+/// The cached facts about a dead-letter file, so that it is read only once.
+struct FileSummary {
     bytes: u64,
     /// `None` if the file is unreadable.
     record: Option<(WaitingRecord, Micros)>,
@@ -34,7 +34,7 @@ struct Known {
     erased: Vec<String>,
 }
 
-impl Known {
+impl FileSummary {
     fn new(letter: Option<&DeadLetter>, bytes: u64) -> Self {
         let record = letter.and_then(|letter| {
             // This version has the subject and the person, even if the record is invalid.
@@ -102,7 +102,7 @@ impl DeadLetterKeeper {
     fn write(&mut self, id: &str, letter: &DeadLetter) -> io::Result<()> {
         let bytes = self.files.write(id, letter)?;
         self.known
-            .insert(id.to_owned(), Known::new(Some(letter), bytes));
+            .insert(id.to_owned(), FileSummary::new(Some(letter), bytes));
         self.publish_count();
         Ok(())
     }
@@ -127,7 +127,8 @@ impl DeadLetterKeeper {
                     .metadata()
                     .map_or(0, |file| file.len());
                 let letter = self.files.read(&id).ok();
-                self.known.insert(id, Known::new(letter.as_ref(), bytes));
+                self.known
+                    .insert(id, FileSummary::new(letter.as_ref(), bytes));
             }
         }
         self.publish_count();

@@ -10,7 +10,7 @@ use candor_client::WaitingRecord;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::time::Micros;
 
-use super::judge::Answer;
+use super::judge::JudgedResponse;
 
 /// The number of nearest groups that a new prompt is compared with.
 const GROUPS_MAX: usize = 3;
@@ -34,7 +34,7 @@ pub(super) struct Row {
     pub(super) model_version: String,
     pub(super) text: String,
     pub(super) vector: Vector,
-    pub(super) answer: Answer,
+    pub(super) answer: JudgedResponse,
     pub(super) occurred: Micros,
     pub(super) expires: Micros,
     /// The decision and the person whose erasure covers the row.

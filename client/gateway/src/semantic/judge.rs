@@ -15,7 +15,7 @@ const INSTRUCTIONS: &str = "You compare two answers to a question. The next mess
 
 /// The parts of a response that a judge needs.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Answer {
+pub(crate) struct JudgedResponse {
     /// The SHA3-256 of the normalized text, in hex.
     digest: String,
     /// The text, if a chat model may have to read it.
@@ -37,7 +37,7 @@ pub(crate) trait Chat: Sync {
     fn complete(&self, request: Value) -> impl Future<Output = Option<String>> + Send;
 }
 
-impl Answer {
+impl JudgedResponse {
     pub(super) fn new(text: &str, has_chat_judge: bool) -> Self {
         let text = text.trim();
         // Key order and spacing do not change a structured response. Parsing long numbers would.
@@ -66,8 +66,8 @@ pub(super) async fn compare(
     chat: &impl Chat,
     model: Option<&str>,
     question: &str,
-    fresh: &Answer,
-    stored: &Answer,
+    fresh: &JudgedResponse,
+    stored: &JudgedResponse,
 ) -> Verdict {
     if fresh.digest == stored.digest {
         return Verdict::Agrees;

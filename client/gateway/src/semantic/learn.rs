@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::gate::Block;
 use super::index::{Neighbour, Row};
-use super::judge::{Answer, Chat, Verdict, compare};
+use super::judge::{Chat, JudgedResponse, Verdict, compare};
 use super::matcher::{Attempt, Matcher, decimal};
 use super::records::{BLOCK, CHECK, Origin, digest};
 use crate::journal::{Journal, PendingRecord};
@@ -30,7 +30,7 @@ impl<C: Chat> Lesson<'_, C> {
     /// Judges the attempt's match by the model's response. If that was cached as `written`, under
     /// the given model version, also indexes the prompt.
     pub(crate) async fn learn(&self, response: &str, written: Option<(Attested, String)>) {
-        let answer = Answer::new(response, self.matcher.settings.judge_model.is_some());
+        let answer = JudgedResponse::new(response, self.matcher.settings.judge_model.is_some());
         let (mut records, mut judged) = (Vec::new(), None);
         if let Ok(found) = &self.attempt.result {
             let verdict = self.compare(&answer, &found.row).await;
@@ -74,7 +74,7 @@ impl<C: Chat> Lesson<'_, C> {
         }
     }
 
-    async fn compare(&self, fresh: &Answer, stored: &Row) -> Verdict {
+    async fn compare(&self, fresh: &JudgedResponse, stored: &Row) -> Verdict {
         let model = self.matcher.settings.judge_model.as_deref();
         compare(
             self.judge,
@@ -87,7 +87,11 @@ impl<C: Chat> Lesson<'_, C> {
     }
 
     /// Builds the prompt's row, as the first of a new group.
-    fn row(&self, (written, model_version): (Attested, String), answer: Answer) -> Option<Row> {
+    fn row(
+        &self,
+        (written, model_version): (Attested, String),
+        answer: JudgedResponse,
+    ) -> Option<Row> {
         let Body::Write(write) = &written.recorded.entry.body else {
             return None;
         };

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::index::{Row, Vector};
-use super::judge::Answer;
+use super::judge::JudgedResponse;
 use crate::journal::PendingRecord;
 use crate::json::non_null_fields;
 
@@ -47,7 +47,7 @@ struct Stored {
     prompt_hash: String,
     model_version: String,
     output: String,
-    answer: Answer,
+    answer: JudgedResponse,
 }
 
 impl Origin {
