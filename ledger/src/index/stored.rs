@@ -225,11 +225,24 @@ impl Cover {
     ) -> Result<Vec<RunProof>, IndexError> {
         let bounds = |name| Leaf::bounds(tenant, name, entries);
         let bounds: Vec<_> = names.iter().map(bounds).collect();
+        self.prove_between(&bounds, entries, limit)
+    }
+
+    /// Like [`Cover::prove`], for the leaves between any bounds, such as a group's guards.
+    ///
+    /// # Errors
+    /// See [`Cover::prove`].
+    pub fn prove_between(
+        &self,
+        bounds: &[RangeInclusive<Leaf>],
+        entries: &RangeInclusive<Seq>,
+        limit: u64,
+    ) -> Result<Vec<RunProof>, IndexError> {
         let overlaps = |run: &Run| run.from <= *entries.end() && *entries.start() <= run.to;
         let runs = || self.0.iter().filter(|(_, stored)| overlaps(&stored.run));
         let mut found = 0;
         for (_, stored) in runs() {
-            for bounds in &bounds {
+            for bounds in bounds {
                 let (first, after) = stored.find(bounds)?;
                 found += after - first;
             }
