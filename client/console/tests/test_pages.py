@@ -1,8 +1,7 @@
 """Tests the web console in a real browser, and the replica with DuckDB and MinIO.
 
-Start `candor dev` and set `$CANDOR_CONFIG` to its `client.toml`. `$CANDOR` and `$CANDOR_CONSOLE`
-are the programs, `$AXE` is `axe.min.js` from `axe-core`, `$CHROMIUM` is the browser, `$MINIO` is
-the S3 server, and `$PROVIDER` is a directory with the npm package `oidc-provider`.
+Besides the variables of `support.py`, it needs `$MINIO`, the S3 server, and `$PROVIDER`, a
+directory with the npm package `oidc-provider`.
 """
 
 from __future__ import annotations
@@ -18,7 +17,6 @@ import signal
 import socket
 import socketserver
 import subprocess
-import tempfile
 import threading
 import time
 import unittest
@@ -30,12 +28,7 @@ from unittest import mock
 import boto3
 import duckdb
 from botocore.exceptions import ClientError
-from playwright.sync_api import BrowserContext, Page, sync_playwright
-
-CANDOR = os.environ.get("CANDOR", "candor")
-CONSOLE = os.environ.get("CANDOR_CONSOLE", "candor-console")
-TIMEOUT_S = 600
-"""Generous: the machine may build and test other things at the same time."""
+from support import CANDOR, CONSOLE, TIMEOUT_S, BrowserTest, add, free_port, run, serve, wait_for
 
 PAGES = [
     "/",
@@ -62,53 +55,6 @@ HOSTILE = ["<script>document.title='obeyed'</script>", "=HYPERLINK(1)", "';DROP"
 
 EXPLANATION = "Too little income. \u202egpj.exe <b onclick=alert(1)>"
 """Contains a right-to-left override character."""
-
-
-def run(program: str, *arguments: str, code: int = 0) -> str:
-    """Runs a command, checks its exit status, and returns its output."""
-    done = subprocess.run([program, *arguments], capture_output=True, text=True, check=False)
-    assert done.returncode == code, (arguments, done.returncode, done.stdout, done.stderr)
-    return done.stdout + done.stderr
-
-
-def add(records: list[dict[str, Any]]) -> None:
-    """Imports the records and waits until they are sealed."""
-    with tempfile.NamedTemporaryFile("w", suffix=".jsonl") as file:
-        file.writelines(json.dumps(record) + "\n" for record in records)
-        file.flush()
-        run(CANDOR, "record", "import", file.name)
-
-
-def serve(
-    folder: Path, *options: str, entries: int = 64
-) -> tuple[subprocess.Popen[bytes], str, str]:
-    """Starts a console, and returns the process, its URL and its sign-in path."""
-    log = folder.with_suffix(".log")
-    command = [CONSOLE, "--folder", str(folder), "--entries", str(entries), *options]
-    with log.open("w") as stderr:
-        served = [*command, "serve", "--listen", "127.0.0.1:0", "--link"]
-        console = subprocess.Popen(served, stderr=stderr)
-    until = time.monotonic() + TIMEOUT_S
-    while not (found := re.search(r"(http://[^/]*)(/sign-in\?code=\w+)\n", log.read_text())):
-        assert time.monotonic() < until and console.poll() is None, log.read_text()
-        time.sleep(0.1)
-    return console, *found.groups()
-
-
-def free_port() -> int:
-    """Returns an unused port."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
-
-
-def wait_for(port: int) -> None:
-    """Waits until the port accepts connections."""
-    until = time.monotonic() + TIMEOUT_S
-    while time.monotonic() < until:
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1):
-            return
-        time.sleep(0.1)
-    raise TimeoutError(port)
 
 
 class TamperingProxy(socketserver.ThreadingTCPServer):
@@ -147,15 +93,12 @@ class ProxyHandler(socketserver.BaseRequestHandler):
             target.shutdown(socket.SHUT_WR)
 
 
-class Pages(unittest.TestCase):
+class Pages(BrowserTest):
     """Tests that share one console."""
-
-    folder: Path
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.folder = Path(tempfile.mkdtemp())
-        cls.addClassCleanup(shutil.rmtree, cls.folder)
+        super().setUpClass()
         cls.case = f"loan {uuid.uuid4().hex}".replace(" ", "-")
         cls.version = uuid.uuid4().hex[:8]
         model = {"model": "credit-risk", "model_version": cls.version}
@@ -175,73 +118,17 @@ class Pages(unittest.TestCase):
                 *({"decision": text, "prediction": text, **model} for text in HOSTILE),
             ]
         )
-        console, cls.url, link = serve(cls.folder / "replica")
-        cls.addClassCleanup(console.wait)
-        cls.addClassCleanup(console.send_signal, signal.SIGINT)
-        cls.playwright = sync_playwright().start()
-        cls.addClassCleanup(cls.playwright.stop)
-        browser = os.environ.get("CHROMIUM", "/usr/bin/chromium")
-        cls.browser = cls.playwright.chromium.launch(executable_path=browser, args=["--no-sandbox"])
-        cls.addClassCleanup(cls.browser.close)
-        cls.signed_in = cls.context()
-        cls.signed_in.new_page().goto(cls.url + link)
-
-    @classmethod
-    def context(cls) -> BrowserContext:
-        """Returns an isolated browser context with a generous timeout."""
-        context = cls.browser.new_context()
-        context.set_default_timeout(TIMEOUT_S * 1000)
-        return context
-
-    def page(self) -> Page:
-        """Returns a new page in the signed-in session."""
-        page = self.signed_in.new_page()
-        self.addCleanup(page.close)
-        return page
+        cls.start_console(cls.folder / "replica")
 
     def test_every_page_is_accessible_and_fits_every_viewport(self) -> None:
-        axe = Path(os.environ["AXE"]).read_text()
         page = self.page()
-        shots = os.environ.get("SHOTS")
         for path in PAGES:
             address = path.replace("CASE", self.case).replace("VERSION", self.version)
             response = page.goto(self.url + address)
             assert response
             self.assertEqual(response.status, 200, path)
             self.assertNotIn("obeyed", page.title())
-            # The pages block scripts, so inject axe through the debugger.
-            page.evaluate(axe + "; 0")
-            for form in ("wide", "phone", "print"):
-                for scheme in ("light", "dark"):
-                    if (form, scheme) == ("print", "dark"):
-                        continue
-                    with self.subTest(page=path, form=form, scheme=scheme):
-                        size = {"width": 390 if form == "phone" else 1280, "height": 900}
-                        page.set_viewport_size(size)
-                        media = "print" if form == "print" else "screen"
-                        page.emulate_media(media=media, color_scheme=scheme)
-                        if (form, scheme) in {
-                            ("wide", "light"),
-                            ("wide", "dark"),
-                            ("phone", "light"),
-                        }:
-                            # Only colours differ in dark mode. Details of passes take long.
-                            options = {"resultTypes": ["violations"]}
-                            if scheme == "dark":
-                                options["runOnly"] = ["color-contrast", "link-in-text-block"]
-                            found = page.evaluate(
-                                "async o => (await axe.run(o)).violations", options
-                            )
-                            output = [
-                                (one["id"], [node["html"] for node in one["nodes"]])
-                                for one in found
-                            ]
-                            self.assertEqual(output, [])
-                        overflow = "document.documentElement.scrollWidth - innerWidth"
-                        self.assertLessEqual(page.evaluate(overflow), 0)
-                        if shots:
-                            name = re.sub(r"\W+", "-", path.split("?")[0]) + f"-{form}-{scheme}.png"
-                            page.screenshot(path=f"{shots}/{name}", full_page=True)
+            self.assert_accessible(page, path)
 
     def test_a_case_can_be_found_and_overridden_by_keyboard(self) -> None:
         page = self.page()
@@ -258,7 +145,7 @@ class Pages(unittest.TestCase):
                     return
             self.fail(f"the keyboard cannot reach `{text}`")
 
-        tab_to("Find a case")
+        tab_to("Cases")
         page.keyboard.press("Enter")
         page.wait_for_url("**/cases")
         tab_to("person:")

@@ -23,7 +23,7 @@ import uuid
 from pathlib import Path
 
 import duckdb
-from test_pages import CANDOR, CONSOLE, TIMEOUT_S, run, serve
+from support import CANDOR, CONSOLE, TIMEOUT_S, run, serve
 
 MANDATE = {
     "category": "loan",
