@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
-use axum::middleware::{from_fn, map_response};
+use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use candor_client::Story;
@@ -21,11 +21,14 @@ mod case;
 mod checks;
 mod error;
 mod findings;
+pub(crate) mod frame;
 mod monitoring;
+pub(crate) mod navigation;
 mod oidc;
 mod origin;
 mod overview;
 mod queries;
+pub(crate) mod range;
 mod report;
 mod retention;
 mod session;
@@ -184,6 +187,7 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/sheets/{name}", get(queries::dashboard))
         .fallback(not_found)
         .layer(from_fn(origin::refuse_foreign))
+        .layer(from_fn_with_state(Arc::clone(console), frame::provide))
         .layer(map_response(add_security_headers))
         .with_state(Arc::clone(console))
 }

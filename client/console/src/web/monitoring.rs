@@ -6,10 +6,12 @@ use anyhow::{Context as _, anyhow};
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
+use candor_ledger::time::Micros;
 use serde::Deserialize;
 
 use super::Shared;
 use super::error::{PageResult, render};
+use super::frame::Frame;
 use super::session::User;
 use crate::governance::Judge;
 use crate::monitoring::fairness::{Analysis, GROUP_MIN, Row};
@@ -108,8 +110,11 @@ pub(super) async fn fairness(
 pub(super) async fn drift(
     State(console): Shared,
     _: User,
-    Query(selection): Query<Selection>,
+    Query(mut selection): Query<Selection>,
 ) -> PageResult {
+    let range = &Frame::current().range;
+    let text = |time: Option<Micros>| time.map(|time| time.to_string()).unwrap_or_default();
+    (selection.since, selection.until) = (text(range.since), text(range.until));
     let view = console.view().await?;
     let judge = Judge::load(&view.tables, &view.snapshot, &console.folder).await?;
     let rows = drift::measure(&view.tables, &judge.approvals, &selection).await?;

@@ -183,7 +183,7 @@ pub(super) async fn callback(
     let secure = secure_attribute_at(&provider.settings.address);
     let session = console
         .sessions
-        .open(client(&console, token.trim()).await?, secure);
+        .open(client(&console, token.trim()).await?, person, secure);
     // A redirect would still count as cross-site, so the browser would omit the session cookie.
     let cookies = session.headers().get(header::SET_COOKIE).cloned();
     let mut page = render(&SignedIn {})?.into_response();

@@ -2,6 +2,7 @@
 //! enforce its rights.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::{Client, ClientBuilder, Config, Connection};
-use candor_ledger::digest::sha256_parts;
+use candor_ledger::digest::{sha3_256_parts, sha256_parts};
 use serde::Deserialize;
 
 use super::error::{PageError, PageResult, render};
@@ -35,6 +36,8 @@ pub(super) struct Sessions {
 #[derive(Clone)]
 struct Session {
     client: Client,
+    /// The user's name in the frame.
+    name: String,
     form_token: String,
     since: Instant,
     /// The time of the last access check.
@@ -73,9 +76,10 @@ pub(super) async fn sign_in_page(
 ) -> Result<Response, PageError> {
     let is_valid = console.sessions.link.is_some() && params.code == console.sessions.link;
     if is_valid {
+        let (client, name) = (console.replica.client.clone(), own_name(&console));
         return Ok(console
             .sessions
-            .open(console.replica.client.clone(), secure_attribute(&headers)));
+            .open(client, name, secure_attribute(&headers)));
     }
     let error = params
         .code
@@ -93,8 +97,9 @@ pub(super) async fn sign_in(
     headers: HeaderMap,
     Form(params): Form<TokenForm>,
 ) -> Result<Response, PageError> {
-    match client(&console, params.token.trim()).await {
-        Ok(client) => Ok(console.sessions.open(client, secure_attribute(&headers))),
+    let (token, secure) = (params.token.trim(), secure_attribute(&headers));
+    match client(&console, token).await {
+        Ok(client) => Ok(console.sessions.open(client, token_name(token), secure)),
         Err(error) => {
             let page: PageResult = render(&Page {
                 error: Some(format!("{error:#}")),
@@ -110,6 +115,23 @@ pub(super) async fn sign_out(State(console): Shared, parts: HeaderMap) -> Redire
         open.remove(&secret);
     }
     Redirect::to("/sign-in")
+}
+
+/// Names a token by the start of its line in the token file. Nodes do not tell a caller its actor.
+fn token_name(token: &str) -> String {
+    let id = hex::encode(sha3_256_parts(&[b"candor.token.v1\n", token.as_bytes()]));
+    format!("token {}", id.get(..8).unwrap_or_default())
+}
+
+/// Names the console's own token after its file.
+fn own_name(console: &Console) -> String {
+    let read = || {
+        let config = std::fs::read_to_string(&console.config).ok()?;
+        let config: toml::Table = toml::from_str(&config).ok()?;
+        let file = Path::new(config.get("token_file")?.as_str()?);
+        Some(file.file_stem()?.to_string_lossy().into_owned())
+    };
+    read().unwrap_or_else(|| "the console's token".to_owned())
 }
 
 /// Creates a client with the user's token, and checks that it may read the replica's data.
@@ -149,13 +171,14 @@ impl Sessions {
     }
 
     /// Starts a session. `secure` is the last attribute of its cookie.
-    pub(super) fn open(&self, client: Client, secure: &str) -> Response {
+    pub(super) fn open(&self, client: Client, name: String, secure: &str) -> Response {
         let secret = new_secret();
         if let Ok(mut open) = self.open.lock() {
             open.retain(|_, session| session.since.elapsed() < SESSION_LIFETIME);
             let now = Instant::now();
             let session = Session {
                 client,
+                name,
                 form_token: new_secret(),
                 since: now,
                 allowed: now,
@@ -164,6 +187,11 @@ impl Sessions {
         }
         let cookie = format!("{COOKIE}={secret}; HttpOnly; SameSite=Strict; Path=/{secure}");
         ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response()
+    }
+
+    /// Returns the name of the user whose session cookie a request has.
+    pub(super) fn name(&self, headers: &HeaderMap) -> Option<String> {
+        Some(self.session(&secret(headers)?)?.name)
     }
 
     fn session(&self, secret: &str) -> Option<Session> {

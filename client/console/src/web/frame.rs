@@ -1,0 +1,136 @@
+//! The frame around every page: tenant, user, navigation, search and time range.
+//!
+//! It is a task-local of the request, so that a page needs no field for it.
+
+use std::sync::Arc;
+
+use axum::extract::{Query, Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+
+use super::error::PageError;
+use super::range::Range;
+use super::{Shared, navigation};
+
+/// The URL parameters that select the time range.
+const RANGE_PARAMS: [&str; 3] = ["range", "since", "until"];
+
+tokio::task_local! {
+    static FRAME: Arc<Frame>;
+}
+
+/// The context of the request that is being answered.
+#[derive(Default)]
+pub(crate) struct Frame {
+    /// `None` if nobody is signed in.
+    pub(crate) identity: Option<Identity>,
+    pub(crate) path: String,
+    params: Vec<(String, String)>,
+    /// The selected range. Pages on which time has no meaning only pass it on in their links.
+    pub(crate) range: Range,
+}
+
+pub(crate) struct Identity {
+    pub(crate) tenant: String,
+    pub(crate) user: String,
+}
+
+/// The middleware that provides [`Frame::current`].
+pub(super) async fn provide(State(console): Shared, request: Request, next: Next) -> Response {
+    let identify = |user| Identity {
+        tenant: console.replica.client.tenant().to_owned(),
+        user,
+    };
+    let params = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
+    let mut frame = Frame {
+        identity: console.sessions.name(request.headers()).map(identify),
+        path: request.uri().path().to_owned(),
+        params: params.map(|params| params.0).unwrap_or_default(),
+        range: Range::default(),
+    };
+    let mut refusal = None;
+    match frame.requested_range() {
+        Ok(range) => frame.range = range,
+        Err(error) => refusal = frame.has_range().then_some(error),
+    }
+    let respond = async move {
+        match refusal {
+            Some(error) => PageError::from(error).into_response(),
+            None => next.run(request).await,
+        }
+    };
+    FRAME.scope(Arc::new(frame), respond).await
+}
+
+impl Frame {
+    /// Returns the frame of this task's request, or an empty one outside a request.
+    pub(crate) fn current() -> Arc<Self> {
+        FRAME.try_with(Arc::clone).unwrap_or_default()
+    }
+
+    /// Returns the value of a URL parameter, which is empty if it is absent.
+    pub(crate) fn param(&self, name: &str) -> &str {
+        let found = self.params.iter().find(|(key, _)| key == name);
+        found.map_or("", |(_, value)| value)
+    }
+
+    /// Returns whether the time range applies to this page.
+    pub(crate) fn has_range(&self) -> bool {
+        self.identity.is_some() && self.is_at("/drift")
+    }
+
+    pub(crate) fn is_at(&self, item: &str) -> bool {
+        navigation::item_of(&self.path) == item
+    }
+
+    /// Adds the time range to a URL of the console.
+    pub(crate) fn link(&self, url: &str) -> String {
+        if self.range.key.is_empty() {
+            return url.to_owned();
+        }
+        let separator = if url.contains('?') { '&' } else { '?' };
+        format!("{url}{separator}range={}", encode(&self.range.key))
+    }
+
+    /// Returns the URL of this page for another range.
+    pub(crate) fn with_range(&self, key: &str) -> String {
+        let mut params = self.without_range();
+        params.push(("range", key));
+        url(&self.path, &params)
+    }
+
+    /// Returns the URL parameters that stay when the range changes.
+    pub(crate) fn without_range(&self) -> Vec<(&str, &str)> {
+        self.params_except(|name| RANGE_PARAMS.contains(&name) || name.ends_with("-page"))
+    }
+
+    pub(crate) fn params_except(&self, is_dropped: impl Fn(&str) -> bool) -> Vec<(&str, &str)> {
+        let kept = self.params.iter().filter(|(name, _)| !is_dropped(name));
+        kept.map(|(name, value)| (name.as_str(), value.as_str()))
+            .collect()
+    }
+
+    fn requested_range(&self) -> anyhow::Result<Range> {
+        let (since, until) = (self.param("since"), self.param("until"));
+        // On other pages, such as the drill, these names have a meaning of their own.
+        if self.has_range() && !(since.is_empty() && until.is_empty()) {
+            return Range::between(since, until);
+        }
+        Range::parse(self.param("range"))
+    }
+}
+
+/// Builds a URL from a path and the parameters that are not empty.
+pub(crate) fn url(path: &str, params: &[(&str, &str)]) -> String {
+    let given = params.iter().filter(|(_, value)| !value.is_empty());
+    let pairs = given.map(|(name, value)| format!("{}={}", encode(name), encode(value)));
+    match pairs.collect::<Vec<_>>().join("&") {
+        query if query.is_empty() => path.to_owned(),
+        query => format!("{path}?{query}"),
+    }
+}
+
+fn encode(text: &str) -> String {
+    let Ok(encoded) = askama::filters::urlencode(text);
+    encoded.to_string()
+}

@@ -1,0 +1,109 @@
+//! The time range of a page, by when events occurred.
+
+use anyhow::{Context as _, ensure};
+use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+
+use crate::replica::now;
+use crate::sql::saved::time_bound;
+
+const HOUR_MICROS: u64 = 3_600_000_000;
+
+/// A range that ends now.
+pub(crate) struct Preset {
+    pub(crate) key: &'static str,
+    pub(crate) label: &'static str,
+    hours: Option<u64>,
+}
+
+const fn preset(key: &'static str, label: &'static str, hours: Option<u64>) -> Preset {
+    Preset { key, label, hours }
+}
+
+const ALL_TIME: Preset = preset("", "All time", None);
+
+pub(crate) const PRESETS: [Preset; 7] = [
+    preset("1h", "Last hour", Some(1)),
+    preset("24h", "Last 24 hours", Some(24)),
+    preset("7d", "Last 7 days", Some(7 * 24)),
+    preset("30d", "Last 30 days", Some(30 * 24)),
+    preset("90d", "Last 90 days", Some(90 * 24)),
+    preset("365d", "Last 365 days", Some(365 * 24)),
+    ALL_TIME,
+];
+
+/// A period with inclusive bounds. The default is all time, so that nothing is hidden unasked.
+#[derive(Clone)]
+pub(crate) struct Range {
+    /// The value of the URL parameter `range`: a preset's key, or `FIRST..LAST`.
+    pub(crate) key: String,
+    pub(crate) label: String,
+    pub(crate) since: Option<Micros>,
+    pub(crate) until: Option<Micros>,
+}
+
+impl Default for Range {
+    fn default() -> Self {
+        Self::of_preset(&ALL_TIME)
+    }
+}
+
+impl Range {
+    pub(super) fn parse(key: &str) -> anyhow::Result<Self> {
+        if let Some((since, until)) = key.split_once("..") {
+            return Self::between(since, until);
+        }
+        let preset = PRESETS.iter().find(|preset| preset.key == key);
+        preset.map(Self::of_preset).with_context(|| {
+            let expected = "expected 1h, 24h, 7d, 30d, 90d, 365d or 2026-01-01..2026-03-31";
+            format!("invalid `range` `{}`: {expected}", escaped(key))
+        })
+    }
+
+    /// Parses two dates or times. An empty one is unlimited.
+    pub(super) fn between(since: &str, until: &str) -> anyhow::Result<Self> {
+        let (since, until) = (since.trim(), until.trim());
+        let label = match (since, until) {
+            ("", "") => return Ok(Self::default()),
+            (since, "") => format!("Since {since}"),
+            ("", until) => format!("Until {until}"),
+            (since, until) => format!("{since} to {until}"),
+        };
+        let first = Micros::parse(&time_bound("since", since)?)?;
+        let last = Micros::parse(&time_bound("until", until)?)?;
+        ensure!(
+            first <= last,
+            "the time range {label} ends before it starts"
+        );
+        Ok(Self {
+            key: format!("{since}..{until}"),
+            label,
+            since: (!since.is_empty()).then_some(first),
+            until: (!until.is_empty()).then_some(last),
+        })
+    }
+
+    fn of_preset(preset: &Preset) -> Self {
+        let start = |hours: u64| Micros(now().0.saturating_sub(hours * HOUR_MICROS));
+        Self {
+            key: preset.key.to_owned(),
+            label: preset.label.to_owned(),
+            since: preset.hours.map(start),
+            until: None,
+        }
+    }
+
+    pub(crate) fn first_day(&self) -> String {
+        day(self.since)
+    }
+
+    pub(crate) fn last_day(&self) -> String {
+        day(self.until)
+    }
+}
+
+fn day(time: Option<Micros>) -> String {
+    time.map_or_else(String::new, |time| {
+        time.to_string().chars().take(10).collect()
+    })
+}
