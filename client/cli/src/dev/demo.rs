@@ -211,9 +211,9 @@ impl Demo<'_> {
 
     /// Step 5: demonstrates what only an outsider can detect.
     pub(crate) async fn rewrite(&mut self) -> anyhow::Result<()> {
-        let subject = Subject::Decision("demo-loan".to_owned());
-        let fields = r#"{"model": "demo-model", "prediction": "declined"}"#;
-        let record = NewRecord::new(subject, "decision", "candor.decision/1", fields)?;
+        // An outcome, because a decision without an approval would be a violation in the console.
+        let fields = r#"{"action": "declined"}"#;
+        let record = NewRecord::new(loan(), "outcome", "candor.outcome/1", fields)?;
         let recorded = self
             .client()?
             .add_record(record, ChangeOptions::default())
@@ -230,7 +230,7 @@ impl Demo<'_> {
         rewrite::forge(
             self.cluster,
             seq,
-            ("prediction", "approved"),
+            ("action", "approved"),
             &copy.join("ledger"),
         )?;
         let path = |name: &str| self.folder.path(name).display().to_string();
@@ -377,6 +377,11 @@ impl Demo<'_> {
             .ok_or_else(|| run.unexpected(&format!("the auditor did not identify entry {seq}")))?;
         print_line(format!("  report     {finding}"))
     }
+}
+
+/// Returns the subject of the record that step 5 rewrites.
+pub(super) fn loan() -> Subject {
+    Subject::Decision("demo-loan".to_owned())
 }
 
 /// The position of all nodes after settling.

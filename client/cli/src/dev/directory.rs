@@ -2,12 +2,14 @@
 //! to the local [`Cluster`].
 
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::Config;
 use candor_local::{Cluster, Setup};
+use candor_node::principal::{Right, new_token, token_line};
 use serde::{Deserialize, Serialize};
 
 use crate::common::secrets::{fill_random, write_secret};
@@ -129,6 +131,31 @@ impl DevDirectory {
                         # Custom record fields that are permanent. All others are erasable.\n\
                         permanent_fields = []\n";
         Ok(fs::write(&config, fs::read_to_string(&config)? + settings)?)
+    }
+
+    /// Adds an actor's token, unless it exists. Call this before the nodes start.
+    pub(crate) fn add_token(
+        &self,
+        tenant: &str,
+        actor: &str,
+        rights: &[Right],
+    ) -> anyhow::Result<()> {
+        let file = self.token_path(actor);
+        if file.exists() {
+            return Ok(());
+        }
+        let mut random = [0; 32];
+        fill_random(&mut random);
+        let token = new_token(random);
+        // In this order, an interruption leaves at worst a line that no token matches.
+        let mut tokens = fs::File::options().append(true).open(self.path("tokens"))?;
+        tokens.write_all(token_line(&token, tenant, actor, rights).as_bytes())?;
+        write_secret(&file, &token)
+    }
+
+    /// Returns the path of an actor's token.
+    pub(crate) fn token_path(&self, actor: &str) -> PathBuf {
+        self.path(format!("{actor}.token"))
     }
 
     /// Marks the cluster as initialized, so that later runs reopen it.

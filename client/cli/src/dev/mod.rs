@@ -24,6 +24,7 @@ mod load;
 mod outside;
 mod programs;
 mod rewrite;
+mod sample;
 mod summary;
 mod supervisor;
 mod tamper;
@@ -62,6 +63,7 @@ const WORKERS: NonZeroUsize = NonZeroUsize::new(16).expect("invariant: 16 is not
 #[command(after_help = "\
 Examples:
   candor dev --exit
+  candor dev --console
   candor dev --no-demo --gateway --console")]
 pub(crate) struct Arguments {
     /// Directory for the cluster's files.
@@ -88,6 +90,14 @@ pub(crate) struct Arguments {
     /// Also run `candor-console`, the web interface for browsing records and running SQL queries.
     #[arg(long, conflicts_with = "exit")]
     console: bool,
+    /// Load the sample data: a synthetic year of a lender and a support assistant. This is the
+    /// default with --console, unless --no-demo is given. It is loaded once, and never into a
+    /// cluster that has data of your own.
+    #[arg(long)]
+    sample_data: bool,
+    /// Do not load the sample data.
+    #[arg(long, conflicts_with = "sample_data")]
+    no_sample_data: bool,
     /// Run neither the anchor nor the watcher, so that no heads or index runs are recorded.
     #[arg(long)]
     no_anchor: bool,
@@ -104,6 +114,12 @@ pub(crate) struct Arguments {
     price_out: Option<Price>,
 }
 
+impl Arguments {
+    fn wants_sample(&self) -> bool {
+        self.sample_data || (self.console && !self.no_demo && !self.no_sample_data)
+    }
+}
+
 /// Runs `candor dev`.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     if cfg!(debug_assertions) {
@@ -118,6 +134,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let mut folder = DevDirectory::open(&arguments.dir, requested, arguments.fresh)?;
     let mut cluster = folder.cluster()?;
     outside::add_tokens(&folder)?;
+    if arguments.wants_sample() {
+        sample::add_tokens(&folder, &cluster)?;
+    }
     session::block_on(async {
         let mut shutdown = ShutdownSignal::listen()?;
         let outcome = demo_and_serve(
@@ -240,9 +259,22 @@ async fn start_and_demo(
     }
     // A reopened cluster must elect a leader first.
     cluster.leader().await?;
-    if arguments.no_demo {
-        return Ok(());
+    if !arguments.no_demo {
+        run_demo(arguments, folder, cluster, auditor).await?;
     }
+    if arguments.wants_sample() {
+        let loaded = sample::load(folder, cluster).await;
+        loaded.context("cannot load the sample data: run the command again to resume")?;
+    }
+    Ok(())
+}
+
+async fn run_demo(
+    arguments: &Arguments,
+    folder: &DevDirectory,
+    cluster: &mut Cluster,
+    auditor: &Auditor,
+) -> anyhow::Result<()> {
     let prices = arguments.price_in.zip(arguments.price_out);
     let mut demo = demo::Demo {
         folder,

@@ -3,7 +3,6 @@
 
 use std::convert::Infallible;
 use std::fs::{self, File};
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -13,7 +12,7 @@ use candor_ledger::entry::reserved;
 use candor_ledger::policy::Policy;
 use candor_ledger::signing::HeadKey;
 use candor_local::{Cluster, Process, Service};
-use candor_node::principal::{Right, new_token, token_line};
+use candor_node::principal::Right;
 use tracing_subscriber::EnvFilter;
 
 use super::auditor::Auditor;
@@ -48,22 +47,8 @@ struct Watcher {
 /// start.
 pub(super) fn add_tokens(folder: &DevDirectory) -> anyhow::Result<()> {
     let anchor = [Right::Anchor, Right::AuditAll];
-    for (tenant, actor, rights) in [
-        (reserved::TENANT, "anchor", anchor.as_slice()),
-        ("outside", "watcher", &[Right::AuditAll]),
-    ] {
-        let file = folder.path(format!("{actor}.token"));
-        if !file.exists() {
-            let mut random = [0; 32];
-            fill_random(&mut random);
-            let token = new_token(random);
-            // In this order, an interruption leaves at worst a line that no token matches.
-            let mut tokens = File::options().append(true).open(folder.path("tokens"))?;
-            tokens.write_all(token_line(&token, tenant, actor, rights).as_bytes())?;
-            write_secret(&file, &token)?;
-        }
-    }
-    Ok(())
+    folder.add_token(reserved::TENANT, "anchor", &anchor)?;
+    folder.add_token("outside", "watcher", &[Right::AuditAll])
 }
 
 /// Returns the nodes' client ports as the auditor takes them.

@@ -1,0 +1,93 @@
+//! The lifecycles of the sample's models, from training to retirement.
+
+use anyhow::anyhow;
+use candor_ledger::entry::{Model, Subject};
+use candor_records::mandate::{Histogram, Limit, Tail};
+use serde_json::{Value, json};
+
+use super::year::{Actor, HOUR_MS, Year, digest, extend};
+
+/// The number of results in a synthetic evaluation.
+const EVALUATED: usize = 3_000;
+
+/// One version of a model.
+#[derive(Clone, Copy)]
+pub(super) struct Version {
+    pub(super) model: &'static str,
+    pub(super) number: &'static str,
+    /// The age in days of its first day in use.
+    pub(super) since: u64,
+    pub(super) accuracy: &'static str,
+}
+
+impl Version {
+    pub(super) fn checksum(self) -> String {
+        digest(&format!("{}/{}", self.model, self.number))
+    }
+
+    /// Records the version's way into production, and the retirement of the version it replaces.
+    pub(super) fn release(
+        self,
+        year: &mut Year,
+        mandate: &Value,
+        replaces: Option<Self>,
+    ) -> anyhow::Result<()> {
+        let evaluation = json!([{ "metric": "accuracy", "value": self.accuracy, "threshold": "0.8", "passed": true }]);
+        let artifact = self.checksum();
+        let steps = [
+            (
+                12,
+                json!({ "event": "training_completed", "training_data": "synthetic-data" }),
+            ),
+            (
+                8,
+                json!({ "event": "evaluation_completed", "evaluations": evaluation }),
+            ),
+            (1, json!({ "event": "deployed", "artifact": artifact })),
+        ];
+        for (days_before, fields) in steps {
+            self.event(year, Actor::Platform, self.since + days_before, fields)?;
+        }
+        let approver = Actor::Approver;
+        let mut approval = json!({ "event": "deployment_approved", "approver": approver.name() });
+        extend(
+            &mut approval,
+            json!({ "artifact": artifact, "mandate": mandate }),
+        );
+        self.event(year, approver, self.since + 3, approval)?;
+        match replaces {
+            Some(old) => old.event(
+                year,
+                Actor::Platform,
+                self.since - 7,
+                json!({ "event": "retired" }),
+            ),
+            None => Ok(()),
+        }
+    }
+
+    fn event(self, year: &mut Year, actor: Actor, age: u64, fields: Value) -> anyhow::Result<()> {
+        let subject = Subject::Model(Model {
+            name: self.model.to_owned(),
+            version: self.number.to_owned(),
+        });
+        let time = year
+            .day(age)
+            .plus_millis(year.between(9 * HOUR_MS, 17 * HOUR_MS));
+        year.add(actor, (&subject, "model"), time, fields).map(drop)
+    }
+}
+
+/// Returns a mandate's reference for one field, from values that `draw` generates.
+pub(super) fn reference(
+    field: &str,
+    tail: Tail,
+    with_bins: bool,
+    draw: impl FnMut() -> String,
+) -> anyhow::Result<Value> {
+    let values: Vec<_> = std::iter::repeat_with(draw).take(EVALUATED).collect();
+    let limit = Limit::of(field, &values, tail, 0.001).map_err(|error| anyhow!(error))?;
+    let bins = Histogram::of(field, &values).map_err(|error| anyhow!(error))?;
+    let bins = Vec::from_iter(with_bins.then(|| bins.to_json()));
+    Ok(json!({ "data": digest(&values.join("\n")), "bins": bins, "limits": [limit.to_json()] }))
+}
