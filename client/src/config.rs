@@ -129,7 +129,7 @@ struct ConfigFile {
     token_file: Option<PathBuf>,
     /// A file with the tenant key. With it, nodes see only pseudonyms and ciphertext of prompts and
     /// outputs, and the pseudonyms of people are keyed. On Unix, the file must not be accessible to
-    /// other users (mode 600).
+    /// other users (mode 600, or 640 if root owns it).
     tenant_key_file: Option<PathBuf>,
     /// The custom record fields that are stored permanently, such as `["region", "product"]`. With this
     /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
@@ -289,18 +289,20 @@ fn tenant_key(path: &Path) -> Result<TenantKey, ConfigError> {
     })
 }
 
-/// Rejects a secret file that other users can access.
+/// Rejects a secret file that other users can access. One that root owns may be readable by its
+/// group, as systemd credentials and Kubernetes Secrets are.
 fn check_secret_permissions(path: &Path) -> Result<(), ConfigError> {
     #[cfg(unix)]
     {
-        use std::os::unix::fs::PermissionsExt as _;
+        use std::os::unix::fs::MetadataExt as _;
         let unreadable = |problem| ConfigError::Unreadable {
             path: path.to_owned(),
             problem,
         };
         let metadata = fs::metadata(path).map_err(|error| unreadable(error.to_string()))?;
-        let mode = metadata.permissions().mode() & 0o777;
-        if mode & 0o077 != 0 {
+        let mode = metadata.mode() & 0o777;
+        let forbidden = if metadata.uid() == 0 { 0o037 } else { 0o077 };
+        if mode & forbidden != 0 {
             return Err(unreadable(format!(
                 "its mode is {mode:o}, but a secret must have mode 600"
             )));
@@ -395,7 +397,7 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn a_tenant_key_is_read_from_a_private_file_and_validated() {
-        use std::os::unix::fs::PermissionsExt as _;
+        use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
         let dir = tempfile::tempdir().unwrap();
         let key = TenantKey::generate("acme", &mut |bytes| bytes.fill(7)).unwrap();
         let path = dir.path().join("tenant.key");
@@ -403,6 +405,16 @@ mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         let toml = format!("{MINIMAL}tenant_key_file = \"{}\"\n", path.display());
         assert_eq!(read(&toml).unwrap().tenant_key.unwrap().id(), key.id());
+        let is_roots = fs::metadata(&path).unwrap().uid() == 0;
+        for (mode, is_accepted) in [
+            (0o660, false),
+            (0o604, false),
+            (0o640, is_roots),
+            (0o600, true),
+        ] {
+            fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
+            assert_eq!(read(&toml).is_ok(), is_accepted, "{mode:o}");
+        }
         fs::write(&path, "candor-tenant-key v1\n").unwrap();
         let error = read(&toml).err().unwrap().to_string();
         assert!(error.contains("tenant_key_file"), "{error}");

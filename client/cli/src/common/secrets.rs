@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
@@ -31,14 +31,14 @@ pub(crate) fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads a secret file, which must be accessible only to its owner.
+/// Reads a secret file, which must be accessible only to its owner. One that root owns may be
+/// readable by its group, as systemd credentials and Kubernetes Secrets are.
 pub(crate) fn read_secret(path: &Path) -> anyhow::Result<Zeroizing<String>> {
     let name = path.display();
-    let mode = fs::metadata(path)
-        .with_context(|| format!("cannot read `{name}`"))?
-        .permissions()
-        .mode();
-    if mode & 0o077 != 0 {
+    let metadata = fs::metadata(path).with_context(|| format!("cannot read `{name}`"))?;
+    let mode = metadata.mode();
+    let forbidden = if metadata.uid() == 0 { 0o037 } else { 0o077 };
+    if mode & forbidden != 0 {
         bail!(
             "`{name}` has mode {:o}, but a secret file must have mode 600",
             mode & 0o777
