@@ -14,7 +14,7 @@ mod links;
 mod modules;
 
 /// The workspace crates that each workspace crate may have as normal dependencies.
-const DIRECTION: [(&str, &[&str]); 20] = [
+const DIRECTION: [(&str, &[&str]); 21] = [
     ("candor-mock-upstream", &[]),
     ("candor-proto", &[]),
     ("candor-store", &[]),
@@ -24,6 +24,7 @@ const DIRECTION: [(&str, &[&str]); 20] = [
     ("candor-node", &["candor-proto", "candor-ledger"]),
     ("candor-records", &["candor-ledger"]),
     ("candor-index", &["candor-ledger"]),
+    ("candor-http", &["candor-ledger"]),
     (
         "candor-client",
         &["candor-proto", "candor-ledger", "candor-records"],
@@ -32,6 +33,7 @@ const DIRECTION: [(&str, &[&str]); 20] = [
         "candor-console",
         &[
             "candor-client",
+            "candor-http",
             "candor-ledger",
             "candor-records",
             "candor-store",
@@ -45,6 +47,7 @@ const DIRECTION: [(&str, &[&str]); 20] = [
         "candor-gateway",
         &[
             "candor-client",
+            "candor-http",
             "candor-journal",
             "candor-ledger",
             "candor-mock-upstream",
@@ -70,6 +73,7 @@ const DIRECTION: [(&str, &[&str]); 20] = [
             "candor-audit",
             "candor-client",
             "candor-gateway",
+            "candor-http",
             "candor-index",
             "candor-proto",
             "candor-journal",

@@ -7,7 +7,6 @@ use anyhow::Context as _;
 use candor_gateway::{CacheMode, EXAMPLE, Journal, Settings};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use crate::common::error::Usage;
@@ -114,13 +113,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
         .with_writer(std::io::stderr);
     log.init();
     block_on(async {
-        let (mut term, mut int) = (
-            signal(SignalKind::terminate())?,
-            signal(SignalKind::interrupt())?,
-        );
-        let stop = async move {
-            tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
-        };
+        let stop = candor_http::stop_signal()?;
         let ready =
             |address| eprintln!("gateway listening: set `base_url` to {scheme}://{address}/v1");
         Ok(candor_gateway::serve(config, stop, ready).await?)

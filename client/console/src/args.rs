@@ -1,10 +1,10 @@
 //! Command-line arguments and help texts.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::listener::ListenArgs;
 use crate::monitoring::Selection;
 use crate::monitoring::fairness::Analysis;
 use crate::reports::{CaseFilter, ReportArgs};
@@ -93,10 +93,8 @@ pub(crate) enum Command {
     ///
     /// Users sign in with a cluster token and act with that token's rights.
     Serve {
-        /// The address to listen on. It must be a loopback address; for remote access, use a
-        /// reverse proxy with TLS.
-        #[arg(long, default_value = "127.0.0.1:7490")]
-        listen: SocketAddr,
+        #[command(flatten)]
+        listen: ListenArgs,
         /// Print a link that signs in with the token from `client.toml`.
         #[arg(long)]
         link: bool,

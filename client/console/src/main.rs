@@ -9,7 +9,6 @@
 //! - [`reports`] and [`web`] present query results as HTML.
 #![forbid(unsafe_code)]
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -20,11 +19,11 @@ use candor_ledger::time::Micros;
 use candor_records::mandate::{Answer, Finding};
 use clap::Parser as _;
 use datafusion::arrow::array::RecordBatch;
-use tokio::net::TcpListener;
 
 mod args;
 mod bucket;
 mod governance;
+mod listener;
 mod monitoring;
 mod parquet_rows;
 mod replica;
@@ -116,7 +115,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Follow { once: false } => tokio::select! {
             () = follow(&replica, bucket.as_mut()) => Ok(()),
             // Files are written atomically, so stopping at any point is safe.
-            signal = tokio::signal::ctrl_c() => Ok(signal?),
+            () = candor_http::stop_signal()? => Ok(()),
         },
         Command::Check => {
             replica.refresh().await?;
@@ -146,7 +145,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         }
         Command::Serve { listen, link, oidc } => {
             let provider = oidc.as_deref().map(Provider::read).transpose()?;
-            let (folder, listener) = (folder.clone(), listener(listen).await?);
+            let (folder, listener) = (folder.clone(), listen.bind().await?);
             let options = ServerOptions {
                 replica,
                 folder,
@@ -326,14 +325,4 @@ async fn run_query(
     }
     eprintln!("{}", snapshot.as_of());
     Ok(())
-}
-
-async fn listener(listen: SocketAddr) -> anyhow::Result<TcpListener> {
-    anyhow::ensure!(
-        listen.ip().is_loopback(),
-        "cannot listen on {listen}: use a loopback address such as 127.0.0.1:7490, behind a \
-             reverse proxy with TLS"
-    );
-    let listener = TcpListener::bind(listen).await;
-    listener.with_context(|| format!("cannot listen on {listen}"))
 }

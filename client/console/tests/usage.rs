@@ -34,6 +34,7 @@ fn saved_queries_are_listed_and_errors_name_their_cause() {
         ("check --config gone.toml", "gone.toml"),
         ("check --config client.toml", "policy"),
         ("follow --entries 1", "64"),
+        ("serve --tls-key console.key", "--tls-certificate"),
     ] {
         let (succeeded, output) = console(arguments);
         assert!(

@@ -27,12 +27,21 @@ pub(super) struct Config {
     pub(super) client: PathBuf,
     pub(super) state: PathBuf,
     pub(super) listen: Option<SocketAddr>,
+    pub(super) metrics_token_file: Option<PathBuf>,
+    pub(super) tls: Option<Tls>,
     #[serde(default = "seconds::<10>", deserialize_with = "interval")]
     pub(super) timeout: Duration,
     pub(super) heads: Option<Heads>,
     pub(super) timestamps: Option<Timestamps>,
     pub(super) daily: Option<Daily>,
     pub(super) index: Option<Index>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Tls {
+    pub(super) certificate: PathBuf,
+    pub(super) key: PathBuf,
 }
 
 #[derive(Debug, Deserialize)]
@@ -126,8 +135,9 @@ impl Config {
         );
         if let Some(listen) = self.listen {
             ensure!(
-                listen.ip().is_loopback(),
-                "`listen` is `{listen}`: the metrics have no TLS, so use a loopback address"
+                listen.ip().is_loopback()
+                    || (self.tls.is_some() && self.metrics_token_file.is_some()),
+                "`listen` is `{listen}`: set both `[tls]` and `metrics_token_file`, or use a loopback address"
             );
         }
         if let Some(heads) = &self.heads {
@@ -160,6 +170,9 @@ impl Config {
             .flat_map(|it| &mut it.authorities);
         let paths = [&mut self.client, &mut self.state].into_iter();
         let paths = paths.chain(self.heads.as_mut().map(|heads| &mut heads.key));
+        let paths = paths.chain(&mut self.metrics_token_file);
+        let tls = self.tls.iter_mut();
+        let paths = paths.chain(tls.flat_map(|tls| [&mut tls.certificate, &mut tls.key]));
         for path in paths.chain(authorities.map(|it| &mut it.certificate)) {
             *path = base.join(&*path);
         }
@@ -260,8 +273,14 @@ mod tests {
         let key = key.verifier_key().to_string();
         let example = EXAMPLE.replace("witness.example.org+KEY_ID+BASE64", &key);
         assert!(Config::parse(&example).unwrap().index.unwrap().enabled);
+        let exposed = example.replace("127.0.0.1:7390", "0.0.0.0:7390");
+        let with_token = |text: &str| text.replace("# metrics_token_file", "metrics_token_file");
+        let with_tls = format!("{exposed}[tls]\ncertificate = \"c\"\nkey = \"k\"\n");
+        assert!(Config::parse(&with_token(&exposed)).is_err());
+        assert!(Config::parse(&with_tls).is_err());
+        Config::parse(&with_token(&with_tls)).unwrap();
         for (old, new, expected) in [
-            ("\"1m\"", "\"0s\"", "line 17: the duration"),
+            ("\"1m\"", "\"0s\"", "line 24: the duration"),
             ("quorum = 1", "quorum = 2", "`heads.quorum` is 2"),
             ("quorum = 1", "qourum = 1", "unknown field `qourum`"),
             ("127.0.0.1", "0.0.0.0", "loopback"),

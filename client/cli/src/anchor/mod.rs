@@ -9,7 +9,6 @@ use candor_ledger::policy::Policy;
 use candor_ledger::signing::HeadKey;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use self::config::{Config, EXAMPLE};
@@ -23,6 +22,7 @@ mod daily;
 mod heads;
 mod http;
 mod indexing;
+mod listener;
 mod metrics;
 mod service;
 mod task;
@@ -117,11 +117,7 @@ fn serve(args: &Arguments) -> anyhow::Result<()> {
         .with_writer(std::io::stderr)
         .init();
     block_on(async {
-        let mut terminate = signal(SignalKind::terminate())?;
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let stop = async move {
-            tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
-        };
+        let stop = candor_http::stop_signal()?;
         run_file(&args.config, args.once, stop).await
     })
 }

@@ -1,19 +1,13 @@
 //! Starts the configured tasks and the metrics listener.
 
 use std::fs::{self, File, TryLockError};
-use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use axum::Router;
-use axum::routing::get;
 use candor_client::Client;
 use candor_ledger::entry::reserved;
-use futures::future::BoxFuture;
-use prometheus_client::encoding::text::encode;
+use futures::future::{BoxFuture, FutureExt as _};
 use prometheus_client::registry::Registry;
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::authority::Authority;
@@ -22,11 +16,10 @@ use super::daily::Daily;
 use super::heads::Heads;
 use super::http::Http;
 use super::indexing::Indexing;
+use super::listener;
 use super::metrics::Metrics;
 use super::task::{self, RETRY_INTERVAL};
 use super::timestamps::Timestamps;
-
-const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Runs the configured tasks until `stop` completes or, with `once`, each of them one time.
 pub(crate) async fn run_file(
@@ -51,7 +44,7 @@ pub(crate) async fn run_file(
         if once {
             return run_once(tasks).await;
         }
-        run_forever(tasks, config.listen, registry).await
+        run_forever(tasks, &config, registry).await
     };
     let outcome = tokio::select! {
         outcome = work => outcome,
@@ -107,14 +100,13 @@ async fn run_once(tasks: Vec<BoxFuture<'static, bool>>) -> anyhow::Result<()> {
 
 async fn run_forever(
     tasks: Vec<BoxFuture<'static, bool>>,
-    listen: Option<SocketAddr>,
+    config: &Config,
     registry: Registry,
 ) -> anyhow::Result<()> {
     let mut running = JoinSet::new();
-    if let Some(address) = listen {
-        let listener = TcpListener::bind(address).await;
-        let listener = listener.with_context(|| format!("cannot listen on `{address}`"))?;
-        running.spawn(async move { axum::serve(listener, routes(registry)).await.is_ok() });
+    if let Some(address) = config.listen {
+        let served = listener::bind(address, config, registry).await?;
+        running.spawn(served.map(|()| false));
     }
     for task in tasks {
         running.spawn(task);
@@ -123,18 +115,6 @@ async fn run_forever(
     // None of them ends except by a panic. Exiting lets a supervisor start them all again.
     running.join_next().await.transpose()?;
     bail!("a task ended unexpectedly")
-}
-
-fn routes(registry: Registry) -> Router {
-    let registry = Arc::new(registry);
-    let metrics = move || {
-        let mut text = String::new();
-        encode(&mut text, &registry).expect("invariant: writing to a string cannot fail");
-        std::future::ready(([("content-type", METRICS_TYPE)], text))
-    };
-    Router::new()
-        .route("/metrics", get(metrics))
-        .route("/livez", get(async || "ok\n"))
 }
 
 /// Creates the state directory, and locks it for as long as the returned file is open.

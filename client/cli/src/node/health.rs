@@ -1,29 +1,47 @@
-//! `candor health`: a readiness check for the local node.
+//! `candor health`: a health check for the local node, or for another of our servers.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
+use anyhow::{Context as _, ensure};
 use clap::Args;
+use reqwest::{Certificate, Url};
 
 use crate::common::output::write_data;
-use crate::common::session::block_on;
+use crate::common::session::{block_on, read_text};
 
-/// Check whether the local node is ready to serve.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Check whether the local node is ready to serve, or whether another server is alive.
 ///
 /// Exits with status 0 if it is. Otherwise prints each reason and exits with status 1. Works as a
 /// health check in containers that have no shell.
 #[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor health --config node.toml
+  candor health --url https://localhost:7480/livez --ca ca.crt")]
 pub(crate) struct Arguments {
     /// Configuration file that the node runs with.
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "url")]
+    config: Option<PathBuf>,
+    /// The `/livez` address of a gateway, console, anchor or watcher.
+    #[arg(long, value_name = "URL", conflicts_with = "config")]
+    url: Option<Url>,
+    /// CA certificate for verifying the server at --url. Default: the system's certificates.
+    #[arg(long, value_name = "FILE", conflicts_with = "config")]
+    ca: Option<PathBuf>,
 }
 
 /// Runs `candor health`.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let response = block_on(async {
-        let response = candor_node::process::check_ready(&arguments.config).await;
-        Ok(response?)
+        if let Some(config) = &arguments.config {
+            return Ok(candor_node::process::check_ready(config).await?);
+        }
+        let url = arguments.url.clone().context("pass --config or --url")?;
+        check_url(url, arguments.ca.as_deref()).await
     })?;
     let (text, code) = match response {
         None => ("ready".to_owned(), ExitCode::SUCCESS),
@@ -31,4 +49,27 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     };
     write_data(text.as_bytes(), true)?;
     Ok(code)
+}
+
+/// Returns why the server is not healthy, if it is not.
+async fn check_url(url: Url, ca: Option<&Path>) -> anyhow::Result<Option<String>> {
+    // A proxy's response, or a sign-in page behind a redirect, says nothing about this server.
+    let mut client = reqwest::Client::builder()
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none())
+        .timeout(TIMEOUT);
+    if let Some(ca) = ca {
+        let roots = Certificate::from_pem_bundle(read_text(ca)?.as_bytes()).unwrap_or_default();
+        ensure!(
+            !roots.is_empty(),
+            "`{}` contains no PEM certificate",
+            ca.display()
+        );
+        client = client.tls_certs_only(roots);
+    }
+    Ok(match client.build()?.get(url).send().await {
+        Ok(response) if response.status().is_success() => None,
+        Ok(response) => Some(format!("the server responded with {}", response.status())),
+        Err(error) => Some(format!("{:#}", anyhow::Error::from(error.without_url()))),
+    })
 }

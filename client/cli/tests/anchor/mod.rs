@@ -55,8 +55,10 @@ impl World {
         let down = WitnessKey::generate("w3.example", &mut |bytes| bytes.fill(3)).unwrap();
         let algorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
         let url = Authority::new(&root.join("tsa"), algorithm, "signer_digest = sha256\n").serve();
+        fs::write(root.join("metrics.token"), "secret\n").unwrap();
         let mut config = format!(
-            "{PATHS}listen = \"127.0.0.1:{}\"\n[daily]\nto = \"anchors\"\n\
+            "{PATHS}listen = \"127.0.0.1:{}\"\nmetrics_token_file = \"metrics.token\"\n\
+             [daily]\nto = \"anchors\"\n\
              [[timestamps.authority]]\nname = \"notary\"\nurl = \"{url}\"\n\
              certificate = \"tsa/root.pem\"\n[heads]\nkey = \"head.key\"\ninterval = \"200ms\"\n",
             base + 5
@@ -239,8 +241,12 @@ fn check_the_running_process(world: &World) {
         &[],
     );
     world.run(0, "audit verify new.json --trust strict", &[]);
+    let health = format!("health --url http://127.0.0.1:{}", world.metrics_port);
+    world.run(0, &format!("{health}/livez"), &["ready"]);
+    world.run(1, &format!("{health}/metrics"), &["401 Unauthorized"]);
     let mut stream = TcpStream::connect(("127.0.0.1", world.metrics_port)).unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+    let request = b"GET /metrics HTTP/1.0\r\nAuthorization: Bearer secret\r\n\r\n";
+    stream.write_all(request).unwrap();
     let mut metrics = String::new();
     stream.read_to_string(&mut metrics).unwrap();
     for series in ["w1\",outcome=\"cosigned", "w3\",outcome=\"unreachable"] {
@@ -249,6 +255,7 @@ fn check_the_running_process(world: &World) {
     }
     world.shell(&format!("kill {}", running.0.id()));
     assert!(running.0.wait().unwrap().success());
+    world.run(1, &format!("{health}/livez"), &["refused"]);
 
     if let Some(minio) = &world.minio {
         minio.python(

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -15,7 +14,6 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use candor_client::Story;
 use candor_ledger::time::Micros;
-use tokio::net::TcpListener;
 
 mod case;
 mod checks;
@@ -35,6 +33,7 @@ mod session;
 
 use crate::bucket::recent::Uploader;
 use crate::governance::Summaries;
+use crate::listener::Listener;
 use crate::replica::{CheckResult, POLL_INTERVAL, Replica, now};
 use crate::sql::{Engine, Limits};
 use error::PageError;
@@ -103,10 +102,10 @@ pub(crate) struct ServerOptions {
     pub(crate) provider: Option<Provider>,
 }
 
-/// Serves until Ctrl-C.
+/// Serves until SIGTERM or Ctrl-C, and then lets the requests in flight finish.
 pub(crate) async fn serve(
     options: ServerOptions,
-    listener: TcpListener,
+    listener: Listener,
     link: bool,
 ) -> anyhow::Result<()> {
     let ServerOptions {
@@ -116,12 +115,17 @@ pub(crate) async fn serve(
         bucket,
         provider,
     } = options;
-    replica.refresh().await?;
-    let address = listener.local_addr()?;
+    let mut stop = std::pin::pin!(candor_http::stop_signal()?);
+    // The first refresh can take hours. It writes files atomically, so it can stop at any point.
+    tokio::select! {
+        refreshed = replica.refresh() => refreshed?,
+        () = &mut stop => return Ok(()),
+    }
+    let url = listener.url()?;
     let sessions = Sessions::new(link);
     match sessions.link() {
-        Some(code) => eprintln!("console     open http://{address}/sign-in?code={code}"),
-        None => eprintln!("console     open http://{address}/ and sign in with a token"),
+        Some(code) => eprintln!("console     open {url}/sign-in?code={code}"),
+        None => eprintln!("console     open {url}/ and sign in with a token"),
     }
     let console = Arc::new(Console {
         replica,
@@ -134,7 +138,7 @@ pub(crate) async fn serve(
         summaries: tokio::sync::Mutex::default(),
         submitted_forms: tokio::sync::Mutex::default(),
     });
-    let served = axum::serve(listener, app(&console));
+    let served = listener.serve(app(&console), stop);
     let follow = Arc::clone(&console);
     tokio::spawn(async move { follow.follow().await });
     if let Some(bucket) = bucket {
@@ -145,10 +149,8 @@ pub(crate) async fn serve(
     let judge = Arc::clone(&console);
     tokio::spawn(async move { drop(judge.judged(|_| ()).await) });
     tokio::spawn(async move { console.check().await });
-    tokio::select! {
-        served = served.into_future() => served.context("cannot serve"),
-        signal = tokio::signal::ctrl_c() => Ok(signal?),
-    }
+    served.await;
+    Ok(())
 }
 
 fn app(console: &Arc<Console>) -> Router {

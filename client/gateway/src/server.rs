@@ -10,6 +10,7 @@ use axum::http::header;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use candor_http::Acceptor;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -23,9 +24,6 @@ use crate::proxy::body::reject;
 use crate::proxy::handler::handle;
 use crate::proxy::worker::work;
 use crate::semantic;
-
-mod connections;
-mod tls;
 
 /// The time allowed at shutdown, after the calls have finished, for their records to reach the
 /// ledger.
@@ -42,8 +40,9 @@ pub async fn serve(
 ) -> Result<(), GatewayError> {
     let config = config.into();
     let address = config.listen;
-    let tls = config.tls.clone().map(tls::Acceptor::open).transpose();
-    let tls = tls.map_err(GatewayError::Settings)?;
+    let tls = config.tls.as_ref();
+    let tls = tls.map(|files| Acceptor::open(&files.certificate, &files.key));
+    let tls = tls.transpose().map_err(GatewayError::Settings)?;
     let (follow_ups, queue) = mpsc::channel(QUEUE_LEN);
     let gateway = Arc::new(Gateway::open(config, follow_ups).await?);
     let listener = TcpListener::bind(address).await;
@@ -67,7 +66,8 @@ pub async fn serve(
         background.spawn(semantic::follow(matcher, gateway.client.clone(), source));
     }
     ready(address);
-    connections::serve(listener, tls, app(&gateway), stop).await;
+    // The next start records the calls that are still open after this.
+    candor_http::serve(listener, tls, app(&gateway), stop).await;
     let drained = async {
         // A call can outlive its connection.
         while gateway.journal.pending_count() > 0 || calls_in_flight(&gateway) > 0 {

@@ -13,9 +13,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::tls::Acceptor;
+use crate::tls::Acceptor;
 
-/// The time that calls in flight have to finish at shutdown.
+/// The time that requests in flight have to finish at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
 
 /// The time in which a connection must deliver the headers of its next request. It is longer than
@@ -27,8 +27,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed `accept`, which usually means that file descriptors have run out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves until `stop` resolves, and then lets the calls in flight finish.
-pub(super) async fn serve(
+/// Serves until `stop` resolves, and then gives the requests in flight 30 seconds to finish.
+pub async fn serve(
     listener: TcpListener,
     tls: Option<Acceptor>,
     app: Router,
@@ -59,7 +59,6 @@ pub(super) async fn serve(
     drop(listener);
     stopping.cancel();
     connections.close();
-    // The next start records the calls that are still open.
     let _ = tokio::time::timeout(SHUTDOWN_GRACE, connections.wait()).await;
 }
 

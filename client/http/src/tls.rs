@@ -1,6 +1,6 @@
 //! The server's TLS configuration, which follows changes of its files.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,18 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
-use crate::config::TlsSettings;
-
 /// The shortest time between two reads of the files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) struct Acceptor {
-    files: TlsSettings,
+/// A TLS 1.3 server certificate, which is reloaded when its files change.
+pub struct Acceptor {
+    files: Files,
     state: Mutex<State>,
+}
+
+struct Files {
+    certificate: PathBuf,
+    key: PathBuf,
 }
 
 struct State {
@@ -28,7 +32,12 @@ struct State {
 }
 
 impl Acceptor {
-    pub(super) fn open(files: TlsSettings) -> Result<Self, String> {
+    /// Loads a certificate chain and its private key, both in PEM format. The error names the file.
+    pub fn open(certificate: &Path, key: &Path) -> Result<Self, String> {
+        let files = Files {
+            certificate: certificate.to_owned(),
+            key: key.to_owned(),
+        };
         let pem = read(&files)?;
         let state = State {
             config: server_config(&files, &pem)?,
@@ -42,7 +51,7 @@ impl Acceptor {
     }
 
     /// Returns an acceptor with the newest usable certificate.
-    pub(super) fn current(&self) -> TlsAcceptor {
+    pub(crate) fn current(&self) -> TlsAcceptor {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.read_at.elapsed() >= RELOAD_INTERVAL {
             state.read_at = Instant::now();
@@ -59,7 +68,7 @@ impl Acceptor {
     }
 }
 
-fn read(files: &TlsSettings) -> Result<[String; 2], String> {
+fn read(files: &Files) -> Result<[String; 2], String> {
     let read = |path: &Path| {
         let bytes = std::fs::read(path).map_err(|error| invalid(path, &error))?;
         candor_ledger::text::read(&bytes).map_err(|error| invalid(path, &error))
@@ -67,10 +76,7 @@ fn read(files: &TlsSettings) -> Result<[String; 2], String> {
     Ok([read(&files.certificate)?, read(&files.key)?])
 }
 
-fn server_config(
-    files: &TlsSettings,
-    [chain, key]: &[String; 2],
-) -> Result<Arc<ServerConfig>, String> {
+fn server_config(files: &Files, [chain, key]: &[String; 2]) -> Result<Arc<ServerConfig>, String> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
     let chain = chain.ok().filter(|chain| !chain.is_empty());
     let chain = chain.ok_or_else(|| invalid(&files.certificate, &"expected a PEM certificate"))?;
