@@ -21,7 +21,10 @@ const DIRECTION: [(&str, &[&str]); 21] = [
     ("candor-verify", &[]),
     ("candor-ledger", &["candor-verify"]),
     ("candor-verifier", &["candor-verify"]),
-    ("candor-node", &["candor-proto", "candor-ledger"]),
+    (
+        "candor-node",
+        &["candor-proto", "candor-ledger", "candor-store"],
+    ),
     ("candor-records", &["candor-ledger"]),
     ("candor-index", &["candor-ledger"]),
     ("candor-http", &["candor-ledger"]),

@@ -1,6 +1,7 @@
 //! The node's configuration: one TOML file. Unknown keys are rejected, and the example lists every
 //! key.
 
+mod archive;
 mod keys;
 mod network;
 mod overrides;
@@ -12,6 +13,7 @@ use std::net::SocketAddr;
 use serde::Deserialize;
 use tracing_subscriber::filter::LevelFilter;
 
+pub use archive::ArchiveSection;
 pub use keys::{KeysInMemory, KeysSection};
 pub use network::{AdvertiseSection, ListenSection, PeersSection, TlsSection};
 
@@ -43,6 +45,9 @@ pub struct Config {
     /// Retention of expired outputs.
     #[serde(default)]
     pub values: ValuesSection,
+    /// The archive for old entry files.
+    #[serde(default)]
+    pub archive: ArchiveSection,
     /// Checkpoint intervals.
     #[serde(default)]
     pub sealing: SealingSection,
@@ -454,6 +459,7 @@ impl Config {
         };
         network::check(self)?;
         self.log.check()?;
+        self.archive.check()?;
         let (sealing, limits, raft) = (&self.sealing, &self.limits, &self.raft);
         require(
             self.node.id > 0,

@@ -10,7 +10,7 @@ use candor_proto::{error_domain, error_metadata};
 use tonic::Status;
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use crate::data::store::StoreError;
+use crate::data::store::{ArchiveError, StoreError};
 
 // Old names, kept for compatibility.
 #[doc(hidden)]
@@ -161,6 +161,8 @@ impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
         let code = match error {
             StoreError::Beyond { .. } => ErrorCode::Behind,
+            StoreError::Archive(ArchiveError::Damaged { .. }) => ErrorCode::ArchiveDamaged,
+            StoreError::Archive(_) => ErrorCode::ArchiveUnavailable,
             _ => ErrorCode::StorageDamaged,
         };
         Self::new(code, error.to_string())
@@ -192,6 +194,8 @@ fn retry_after(code: ErrorCode) -> Option<Duration> {
             Some(Duration::from_millis(50))
         }
         ErrorCode::RateLimit
+        | ErrorCode::ArchiveDamaged
+        | ErrorCode::ArchiveUnavailable
         | ErrorCode::ClockUnsure
         | ErrorCode::NoLeader
         | ErrorCode::ShuttingDown => Some(Duration::from_millis(200)),

@@ -8,6 +8,7 @@
 use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::rules::{self, LogState, ViewError};
 
+use crate::cluster::archiver;
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::keys::store::ConfiguredSecrets;
 use crate::cluster::keys::{Keys, KeysError};
@@ -106,6 +107,7 @@ impl<E: Env> Survivor<E> {
         let opened = Ledger::open(env.disk().clone())?;
         let (engine, limits) = state::engine_in(env.disk(), &config.state);
         let reader = opened.ledger.reader();
+        archiver::attach(&env, &config.archive, &reader)?;
         let (state, _) = state::open(engine.as_ref(), limits, &reader, &opened.marker)?;
         let log = rules::log(&*SharedState::new(state, engine).read())?
             .ok_or(ForceNewClusterError::Empty)?;

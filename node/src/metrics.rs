@@ -87,6 +87,13 @@ metrics! {
     /// Labelled with `kind`. Should stay 0.
     damages: CounterBy<1>, "storage_damages",
         "Damaged locations found in this node's files, by kind of data";
+    archive_entries: Gauge, "archive_entries", "Entries that this node has moved to the archive";
+    archive_bytes: Gauge, "archive_bytes", "Compressed size of those entries";
+    archive_unavailable: Gauge, "archive_unavailable", "1 if the last access to the archive failed, otherwise 0";
+    archive_damaged: Gauge, "archive_damaged_objects", "Archived objects that were found changed or missing";
+    archive_failures: Counter, "archive_failures", "Failed attempts to archive a file that is due";
+    archive_fetched: Total, "archive_fetched_bytes", "Bytes downloaded from the archive";
+    archive_verified: Counter, "archive_verified_objects", "Archived objects that were downloaded again and found intact";
     verifier_passes: Counter, "verifier_passes", "Completed passes of the background verifier";
     verifier_repairs: Counter, "verifier_repairs", "Damaged locations repaired by the background verifier";
     verifier_size: Gauge, "verifier_entries", "Entries covered by the verifier's last pass";

@@ -12,6 +12,7 @@ use crate::api::rates::Rates;
 use crate::api::serve::{Listeners, observe, serve, wait_for_stop};
 use crate::api::tokens::Tokens;
 use crate::api::trail::Trail;
+use crate::cluster::archiver::{self, Archiver};
 use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::invitation::Invitation;
@@ -84,6 +85,9 @@ pub enum NodeError {
     /// The ledger's files cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The archive's settings cannot be used.
+    #[error("cannot use `archive.location`: {0}")]
+    Archive(#[source] std::io::Error),
     /// The state cannot be loaded or rebuilt.
     #[error(transparent)]
     State(#[from] StateError),
@@ -274,6 +278,7 @@ async fn recover<E: Env>(
         tracing::error!(%problem, "a derived file was damaged and has been rebuilt");
     }
     let (ledger, marker) = (opened.ledger, opened.marker);
+    archiver::attach(env, &config.archive, &ledger.reader()).map_err(NodeError::Archive)?;
     let genesis = StoredGenesis::load(env, recorded(&ledger.reader()).as_ref())?;
     let (engine, limits) = state::engine_in(env.disk(), &config.state);
     let (state, origin) = state::open(engine.as_ref(), limits, &ledger.reader(), &marker)?;
@@ -560,6 +565,11 @@ impl<E: Env> Running<E> {
             env.spawn("storage", disk),
             env.spawn("keys", run_until_stopped(stopping(), retired_keys)),
         ]);
+        if config.archive.location.is_some() {
+            let archiver = Archiver::new(cluster(), config.archive, self.config.verifier.heal);
+            let archiving = run_until_stopped(stopping(), archiver.run());
+            self.tasks.push(env.lane("archiver", move || archiving));
+        }
     }
 
     /// Starts the peer, client and HTTP servers.
@@ -576,6 +586,7 @@ impl<E: Env> Running<E> {
             token_files: TokenFiles::default(),
             readiness: self.readiness.clone(),
             started: env.monotonic(),
+            archive_after_s: self.config.archive.after_s,
         });
         let listeners = listen(env, &self.config).await?;
         self.tasks.extend(serve(&api, listeners));

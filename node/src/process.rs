@@ -331,6 +331,7 @@ fn read_config(file: &Path) -> Result<Config, ProcessError> {
         ProcessError::Config { path, source }
     })?;
     let base_dir = file.parent().unwrap_or(Path::new("."));
+    config.archive.resolve(base_dir);
     config.tls = config.tls.map(|tls| tls.relative_to(base_dir));
     Ok(config)
 }

@@ -92,6 +92,13 @@ error_codes! {
     /// Several fingerprints start with this prefix; the error lists them.
     AmbiguousPrefix = "AMBIGUOUS_PREFIX", InvalidArgument, false, None,
         "Give more digits.";
+    /// The response needs an archived entry whose object was changed or is missing. The message
+    /// names the object.
+    ArchiveDamaged = "ARCHIVE_DAMAGED", Unavailable, true, Unknown,
+        "[Restore the object](../operate/archive.md#restore-an-object).";
+    /// The response needs an archived entry, and the archive is unreachable or too slow.
+    ArchiveUnavailable = "ARCHIVE_UNAVAILABLE", Unavailable, true, Unknown,
+        "Retry. See [archive failures](../operate/archive.md#failures).";
     /// This node does not yet have the entries that the request or its proof needs.
     Behind = "BEHIND", Unavailable, true, Unknown,
         "Try another node.";

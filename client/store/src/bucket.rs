@@ -11,7 +11,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::signer::{SignedUrlOptions, Signer as _};
-use object_store::{ClientConfigKey, GetOptions, ObjectStore as _};
+use object_store::{ClientConfigKey, GetOptions, ObjectStore as _, RetryConfig};
 use reqwest::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -87,6 +87,19 @@ impl Bucket {
     /// Opens `s3://bucket/prefix`. With `checksums`, each upload carries a SHA-256 checksum: buckets
     /// with Object Lock demand one, and some S3-compatible stores reject it.
     pub fn open(address: &str, checksums: bool) -> anyhow::Result<Self> {
+        Self::open_with(address, checksums, RetryConfig::default())
+    }
+
+    /// Opens a bucket for readers that are waiting, so that an outage is reported quickly.
+    pub(crate) fn open_for_archive(address: &str) -> anyhow::Result<Self> {
+        let retry = RetryConfig {
+            max_retries: 2,
+            ..RetryConfig::default()
+        };
+        Self::open_with(address, true, retry)
+    }
+
+    fn open_with(address: &str, checksums: bool, retry: RetryConfig) -> anyhow::Result<Self> {
         let location = address.strip_prefix("s3://").with_context(|| {
             format!("invalid bucket address `{address}`: expected `s3://bucket/prefix`")
         })?;
@@ -94,6 +107,7 @@ impl Bucket {
         let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
+            .with_retry(retry)
             .with_config(timeout, TRANSFER_TIMEOUT);
         if checksums {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);

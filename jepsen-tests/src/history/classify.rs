@@ -119,7 +119,9 @@ pub fn class_of_code(code: ErrorCode) -> Class {
         | ErrorCode::UnknownRequest
         | ErrorCode::UnknownTile => Class::Fail,
         // Also returned for a committed entry whose line, proof or seal is unavailable.
-        ErrorCode::Behind
+        ErrorCode::ArchiveDamaged
+        | ErrorCode::ArchiveUnavailable
+        | ErrorCode::Behind
         | ErrorCode::NotSealed
         | ErrorCode::StorageDamaged
         | ErrorCode::Internal

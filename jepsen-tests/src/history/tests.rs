@@ -308,6 +308,8 @@ fn only_errors_that_certainly_appended_no_entry_are_failures() {
     assert_eq!(
         uncertain,
         [
+            "ARCHIVE_DAMAGED",
+            "ARCHIVE_UNAVAILABLE",
             "BEHIND",
             "INTERNAL",
             "NOT_SEALED",

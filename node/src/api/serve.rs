@@ -151,6 +151,15 @@ fn update_gauges<E: Env>(cluster: &Cluster<E>, is_leader: bool) {
     metrics.catch_up_done.set(progress.done);
     metrics.catch_up_needed.set(progress.total);
     metrics.catch_up_total.set(progress.total);
+    let archive = cluster.ledger.reader.archive_status();
+    metrics.archive_entries.set(archive.entries);
+    metrics.archive_bytes.set(archive.bytes);
+    let is_unavailable = archive.unavailable.is_some();
+    metrics.archive_unavailable.set(is_unavailable.into());
+    let damaged = u64::try_from(archive.damaged.len());
+    metrics.archive_damaged.set(damaged.unwrap_or(u64::MAX));
+    let fetched = &metrics.archive_fetched;
+    fetched.inc_by(archive.fetched_bytes.saturating_sub(fetched.get()));
     let syncs = cluster.env.disk().syncs();
     metrics.set_totals(syncs.files.saturating_add(syncs.dirs), progress.refused);
 }

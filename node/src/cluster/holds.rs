@@ -25,7 +25,17 @@ impl<E: Env> Cluster<E> {
         digest: &[u8; 32],
     ) -> Result<Option<LegalHold>, ApiError> {
         loop {
-            match protection(&self.ledger, tenant, digest)? {
+            let Replica { reader, state, .. } = &self.ledger;
+            let protection = match state.protection(reader, tenant, digest) {
+                // Wait for the archive here, where no lock is held.
+                Err(HoldError::Store(error)) => {
+                    reader.load_missing(error).await?;
+                    Protection::Loading
+                }
+                Err(HoldError::View(error)) => return Err(error.into()),
+                Ok(protection) => protection,
+            };
+            match protection {
                 Protection::Held(hold) => return Ok(Some(hold)),
                 Protection::Loading => tokio::task::yield_now().await,
                 Protection::None => return Ok(None),

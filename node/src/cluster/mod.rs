@@ -1,5 +1,6 @@
 //! A node as a cluster member: identity, keys, membership, peer connections, snapshots and repair.
 
+pub(crate) mod archiver;
 pub mod events;
 pub mod genesis;
 mod holds;

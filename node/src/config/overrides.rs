@@ -6,9 +6,10 @@ use toml::{Table, Value};
 use super::EXAMPLE;
 
 /// The optional keys, which the example shows only in comments.
-const OPTIONAL: [(&str, &str); 8] = [
+const OPTIONAL: [(&str, &str); 9] = [
     ("advertise", "client"),
     ("advertise", "peer"),
+    ("archive", "location"),
     ("keys", "log"),
     ("keys", "passphrase_file"),
     ("tls", "ca"),

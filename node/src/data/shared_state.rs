@@ -90,7 +90,7 @@ impl SharedState {
         let (limits, durable) = (self.read().limits(), self.0.durable.load(Ordering::Acquire));
         let (engine, durable) = (self.0.engine.as_ref(), TreeSize(durable));
         let mut rebuild = Rebuild::start(engine, limits, ledger, durable, until)?;
-        while rebuild.step()? {
+        while rebuild.step_fetching().await? {
             tokio::task::yield_now().await;
         }
         self.replace(rebuild.finish());

@@ -15,9 +15,12 @@
     reason = "this module wraps the calls that .clippy.toml bans elsewhere"
 )]
 
+mod objects;
 pub(crate) mod probe;
 pub(crate) mod process;
 pub mod real;
+#[cfg(feature = "archive")]
+mod real_objects;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 mod task;
@@ -29,12 +32,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::num::NonZero;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::server::Connected;
 
 use candor_ledger::time::Micros;
 
+pub use objects::Objects;
 pub use task::{Task, TaskEnd};
 
 /// The resources available to a node: clocks, randomness, a disk, connections and tasks.
@@ -67,6 +72,12 @@ pub trait Env: Clone + Send + Sync + 'static {
 
     /// Returns the node's data directory.
     fn disk(&self) -> &Self::Disk;
+
+    /// Opens an archive, given as a directory or as `s3://bucket/prefix`, without accessing it.
+    fn archive(&self, _location: &str) -> io::Result<Arc<dyn Objects>> {
+        let message = "this program was built without support for archives";
+        Err(io::Error::new(io::ErrorKind::Unsupported, message))
+    }
 
     /// Listens on an address. Port 0 picks a free port.
     fn listen(

@@ -69,6 +69,12 @@ impl Env for RealEnv {
         &self.disk
     }
 
+    #[cfg(feature = "archive")]
+    fn archive(&self, location: &str) -> io::Result<Arc<dyn super::Objects>> {
+        let objects = super::real_objects::RealObjects::open(self, location)?;
+        Ok(Arc::new(objects))
+    }
+
     async fn listen(&self, addr: SocketAddr) -> io::Result<RealListener> {
         TcpListener::bind(addr).await.map(RealListener)
     }

@@ -128,6 +128,62 @@ pub struct GetStatusResponse {
     /// Version of the ledger's rules in force; 0 before genesis.
     #[prost(uint32, tag = "24")]
     pub rules: u32,
+    /// What this node stores on its disk and in the archive.
+    #[prost(message, optional, tag = "33")]
+    pub storage: ::core::option::Option<StorageStatus>,
+}
+/// The storage tiers of one node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StorageStatus {
+    /// Entries in this node's own files: all that are not archived.
+    #[prost(uint64, tag = "1")]
+    pub local_entries: u64,
+    /// Bytes of those files, with their offsets.
+    #[prost(uint64, tag = "2")]
+    pub local_entry_bytes: u64,
+    /// Bytes of the Merkle tree, which is never archived.
+    #[prost(uint64, tag = "3")]
+    pub tree_bytes: u64,
+    /// Bytes of the files that hold cached outputs and record contents, which are never archived.
+    #[prost(uint64, tag = "4")]
+    pub value_bytes: u64,
+    /// Absent if this node has no archive configured and has never archived anything.
+    #[prost(message, optional, tag = "5")]
+    pub archive: ::core::option::Option<ArchiveStatus>,
+}
+/// The part of the ledger that a node has moved to its archive.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArchiveStatus {
+    /// A directory or `s3://bucket/prefix`; empty if the configuration no longer names one.
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    /// Age in seconds at which a complete entry file is archived.
+    #[prost(uint64, tag = "2")]
+    pub after_s: u64,
+    /// Archived entries. They are the first of the ledger.
+    #[prost(uint64, tag = "3")]
+    pub entries: u64,
+    /// Objects that hold them.
+    #[prost(uint64, tag = "4")]
+    pub objects: u64,
+    /// Compressed bytes of those objects. Still growing shortly after the node has started.
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    /// Bytes that the node stores to find and check them.
+    #[prost(uint64, tag = "6")]
+    pub index_bytes: u64,
+    /// Time of the last archived entry; absent when there is none.
+    #[prost(message, optional, tag = "7")]
+    pub last_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Whether the bucket locks new objects in compliance mode; absent until it has responded.
+    #[prost(bool, optional, tag = "8")]
+    pub locked: ::core::option::Option<bool>,
+    /// Why the last access failed; empty if it succeeded.
+    #[prost(string, tag = "9")]
+    pub unavailable: ::prost::alloc::string::String,
+    /// One sentence for each object that was found changed or missing, with its name.
+    #[prost(string, repeated, tag = "10")]
+    pub damaged: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Progress of a node that fetches ledger entries because its peers have purged the corresponding
 /// Raft log.

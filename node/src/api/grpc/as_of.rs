@@ -51,8 +51,8 @@ impl<E: Env> Api<E> {
         self.cluster.require_ready_leader().await?;
         let fingerprint = convert::fingerprint(&request.fingerprint, "fingerprint")?;
         let point = match request.as_of {
-            Some(AsOf::Size(size)) => self.after_entry(call, TreeSize(size))?,
-            Some(AsOf::Time(time)) => self.at_time(convert::micros(&time, "time")?)?,
+            Some(AsOf::Size(size)) => self.after_entry(call, TreeSize(size)).await?,
+            Some(AsOf::Time(time)) => self.at_time(call, convert::micros(&time, "time")?).await?,
             None => return Err(ApiError::field("as_of", "expected `size` or `time`")),
         };
         let past = self.past(call, fingerprint, &point).await?;
@@ -92,13 +92,14 @@ impl<E: Env> Api<E> {
     }
 
     /// Resolves the moment directly after the first `size` entries, with the time of the last one.
-    fn after_entry(&self, call: &Call, size: TreeSize) -> Result<Moment, ApiError> {
+    async fn after_entry(&self, call: &Call, size: TreeSize) -> Result<Moment, ApiError> {
         let present = self.ledger.applying.borrow().size;
         let last = size.last().filter(|last| present.covers(*last));
         let last =
             last.ok_or_else(|| ApiError::field("size", format!("expected 1 to {present}")))?;
         let line = self
             .readable(call, last)
+            .await
             .map_err(|error| match error.code {
                 ErrorCode::EntryNotFound => {
                     let message = format!(
@@ -123,7 +124,7 @@ impl<E: Env> Api<E> {
 
     /// Resolves the moment after the last entry that is not later than `time`. The newest entry's
     /// time and later times are rejected, because another entry could still get such a timestamp.
-    fn at_time(&self, time: Micros) -> Result<Moment, ApiError> {
+    async fn at_time(&self, call: &Call, time: Micros) -> Result<Moment, ApiError> {
         let (present, newest) = {
             let now = self.ledger.applying.borrow();
             (now.size, now.time)
@@ -136,14 +137,14 @@ impl<E: Env> Api<E> {
         let (mut from, mut until) = (0, present.0);
         while from < until {
             let middle = from.midpoint(until);
-            if self.entry(Seq(middle))?.time <= time {
+            if self.entry(call, Seq(middle)).await?.time <= time {
                 from = middle + 1;
             } else {
                 until = middle;
             }
         }
         let Some(last) = TreeSize(from).last() else {
-            let first = self.entry(Seq(0))?.time;
+            let first = self.entry(call, Seq(0)).await?.time;
             let message = format!("the ledger begins at {first}");
             return Err(ApiError::field("time", message));
         };
@@ -175,12 +176,13 @@ impl<E: Env> Api<E> {
             if size.covers(seq) {
                 before.push(seq);
             }
-            next = self.entry(seq)?.subject_prev;
+            next = self.entry(call, seq).await?.subject_prev;
             self.yield_periodically(call, &mut read).await?;
         }
         let mut replay = PastBuilder::new(size, point.time);
         for seq in before.into_iter().rev() {
-            replay.event(&self.entry(seq)?).map_err(replay_error)?;
+            let event = self.entry(call, seq).await?;
+            replay.event(&event).map_err(replay_error)?;
             self.yield_periodically(call, &mut read).await?;
         }
         let superseded_at = match replay.model() {
@@ -188,7 +190,10 @@ impl<E: Env> Api<E> {
             Some(model) => records::model_superseded_by(&*self.ledger.state.read(), tenant, model)?,
         };
         let superseded_at = superseded_at.filter(|seq| size.covers(*seq));
-        let superseded_at = superseded_at.map(|seq| self.entry(seq)).transpose()?;
+        let superseded_at = match superseded_at {
+            Some(seq) => Some(self.entry(call, seq).await?),
+            None => None,
+        };
         replay.end(superseded_at.as_ref()).map_err(replay_error)
     }
 
@@ -224,13 +229,14 @@ impl<E: Env> Api<E> {
                 return Err(ApiError::new(ErrorCode::Internal, message));
             }
         };
+        let write = self.read_entry(call, held.write_seq).await?;
         Ok(Outcome::Active(PastResult {
             value: self.stored_value(call, &held.output_hash).await,
             media_type: held.media_type,
             write_seq: held.write_seq.0,
             version: held.version,
             output_hash: TaggedDigest::sha3(held.output_hash).to_string(),
-            write: Some(self.proof(held.write_seq, None, Some(anchor))?),
+            write: Some(self.proof(held.write_seq, Some(write), Some(anchor))?),
         }))
     }
 
@@ -266,8 +272,8 @@ impl<E: Env> Api<E> {
         None
     }
 
-    fn entry(&self, seq: Seq) -> Result<Entry, ApiError> {
-        parse_entry(&self.ledger.reader.entry(seq)?)
+    async fn entry(&self, call: &Call, seq: Seq) -> Result<Entry, ApiError> {
+        parse_entry(&self.read_entry(call, seq).await?)
     }
 }
 

@@ -94,7 +94,7 @@ impl<E: Env> Api<E> {
     ) -> Result<GetEntryResponse, ApiError> {
         let seq = Seq(request.seq);
         self.require_entry(seq).await?;
-        let line = self.readable(call, seq)?;
+        let line = self.readable(call, seq).await?;
         let known = TreeSize(request.known_size);
         let anchor = self
             .anchor(known, &[seq], None)?
@@ -123,7 +123,7 @@ impl<E: Env> Api<E> {
             None => return Err(ApiError::field("entry", "expected `seq` or `request_id`")),
         };
         self.require_entry(seq).await?;
-        let line = self.readable(call, seq)?;
+        let line = self.readable(call, seq).await?;
         if !self.wait_for_seal(Some(seq), None, call.deadline).await {
             let message = format!("entry {seq} is committed and not sealed yet");
             return Err(ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, seq));
@@ -186,7 +186,10 @@ impl<E: Env> Api<E> {
         };
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while let Some(seq) = next {
-            let line = Bytes::from(self.ledger.reader.entry(seq)?);
+            if !entries.is_empty() && self.is_too_late_for(call, seq) {
+                break;
+            }
+            let line = self.read_entry(call, seq).await?;
             let entry = Entry::parse(&line)
                 .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
             if entry.tenant == tenant && !is_visible(&call.principal, &entry) {
@@ -303,7 +306,7 @@ impl<E: Env> Api<E> {
 
     pub(super) async fn list_entries(
         &self,
-        _call: &Call,
+        call: &Call,
         request: ListEntriesRequest,
     ) -> Result<ListEntriesResponse, ApiError> {
         let count = page_size(request.page_size, ENTRIES_PAGE_DEFAULT, ENTRIES_PAGE_MAX)?;
@@ -314,13 +317,8 @@ impl<E: Env> Api<E> {
             .min(size.0);
         let range = Seq(request.start.min(end))..Seq(end);
         let page = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
-        let entries = self
-            .ledger
-            .reader
-            .entries(range, page)?
-            .into_iter()
-            .map(Bytes::from)
-            .collect();
+        let entries = self.read_entries(call, range, page).await?;
+        let entries = entries.into_iter().map(Bytes::from).collect();
         let sealed_size = self.ledger.applying.borrow().sealed.0;
         Ok(ListEntriesResponse {
             entries,
@@ -350,7 +348,7 @@ impl<E: Env> Api<E> {
         let count = u64::try_from(count).unwrap_or(u64::MAX);
         let range = Seq(request.start)..Seq(request.end.min(request.start.saturating_add(count)));
         let page = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
-        let lines = self.ledger.reader.entries(range, page)?;
+        let lines = self.read_entries(call, range, page).await?;
         let read = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         let end = TreeSize(request.start.saturating_add(read));
         let items: Result<Vec<_>, _> = lines
@@ -375,11 +373,11 @@ impl<E: Env> Api<E> {
     }
 
     /// Reads an entry if the caller may see it (see [`is_visible`]).
-    pub(super) fn readable(&self, call: &Call, seq: Seq) -> Result<Bytes, ApiError> {
+    pub(super) async fn readable(&self, call: &Call, seq: Seq) -> Result<Bytes, ApiError> {
         if !self.ledger.reader.size().covers(seq) {
             return Err(ApiError::new(ErrorCode::EntryNotFound, "entry not found"));
         }
-        let line = Bytes::from(self.ledger.reader.entry(seq)?);
+        let line = self.read_entry(call, seq).await?;
         if call.principal.may(Right::AuditAll) || is_visible(&call.principal, &parse(&line)?) {
             return Ok(line);
         }

@@ -300,9 +300,12 @@ impl<E: Env> Api<E> {
         let results: Vec<_> = decided
             .into_iter()
             .map(|submitted| {
-                let (recorded, outcome) = self.recorded(submitted?, anchor.as_ref())?;
+                let mut submitted = submitted?;
+                let write_line = submitted.write_line.take();
+                let (recorded, outcome) = self.recorded(submitted, anchor.as_ref())?;
                 proved |= is_proved(&recorded);
-                let outcome = self.get_outcome(call, outcome, anchor.as_ref(), covered)?;
+                let outcome =
+                    self.get_outcome(call, outcome, write_line, anchor.as_ref(), covered)?;
                 Ok(GetResult {
                     recorded: Some(recorded),
                     outcome: Some(outcome),
@@ -321,6 +324,7 @@ impl<E: Env> Api<E> {
         &self,
         call: &Call,
         outcome: Outcome,
+        write_line: Option<Bytes>,
         anchor: Option<&Anchor>,
         covered: bool,
     ) -> Result<get_result::Outcome, ApiError> {
@@ -357,7 +361,7 @@ impl<E: Env> Api<E> {
             return withheld(WithheldReason::ValueNotHere);
         };
         let is_known = call.known_writes.binary_search(&write_seq.0).is_ok();
-        let write = (!is_known).then(|| self.proof(write_seq, None, Some(anchor)));
+        let write = (!is_known).then(|| self.proof(write_seq, write_line, Some(anchor)));
         Ok(get_result::Outcome::Hit(Hit {
             value,
             media_type,

@@ -130,6 +130,7 @@ impl<E: Env> Api<E> {
             alarms.push(self.describe_absence(&clock.silent));
         }
         alarms.extend(self.certificate_alarm());
+        alarms.extend(self.archive_alarms());
         if self.cluster.own.key_store().is_configured_retired() {
             let alarm = "`keys.log` has retired keys: replace that file with the keys in force, then \
                  restart this node";

@@ -6,6 +6,7 @@
 
 mod access_trail;
 mod admission;
+mod archive;
 mod as_of;
 mod audit;
 mod authorize;
@@ -90,6 +91,8 @@ pub struct Api<E: Env> {
     pub readiness: Readiness,
     /// When the process started.
     pub started: Instant,
+    /// The age at which files are archived, for the status.
+    pub(crate) archive_after_s: u64,
 }
 
 /// The gRPC adapter for [`Api`], one per service.
@@ -108,6 +111,7 @@ impl<E: Env> Api<E> {
             seq,
             line,
             ledger_time,
+            ..
         } = submitted;
         let seq =
             seq.ok_or_else(|| ApiError::new(ErrorCode::Internal, "the outcome has no entry"))?;

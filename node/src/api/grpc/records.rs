@@ -144,12 +144,17 @@ impl<E: Env> Api<E> {
             let seqs = self.indexed(&call.principal.tenant, &filters, after)?;
             more = seqs.len() == INDEX_BATCH;
             for seq in seqs {
-                if entries.len() >= page || bytes >= PAGE_BYTES_MAX || scanned >= SCAN_MAX {
+                let is_late = scanned > 0 && self.is_too_late_for(call, seq);
+                if entries.len() >= page
+                    || bytes >= PAGE_BYTES_MAX
+                    || scanned >= SCAN_MAX
+                    || is_late
+                {
                     more = true;
                     break 'page;
                 }
                 (after, scanned) = (Some(seq), scanned + 1);
-                let line = Bytes::from(self.ledger.reader.entry(seq)?);
+                let line = self.read_entry(call, seq).await?;
                 if matches_filters(&line, &filters)? {
                     bytes += line.len();
                     entries.push(self.proof(seq, Some(line), anchor.as_ref())?);
@@ -209,10 +214,10 @@ impl<E: Env> Api<E> {
     ) -> Result<ReadContentResponse, ApiError> {
         let seq = Seq(request.seq);
         self.require_entry(seq).await?;
-        let line = self.readable(call, seq)?;
+        let line = self.readable(call, seq).await?;
         let entry = Entry::parse(&line)
             .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
-        if let Some(response) = self.reserved_content(call, &request, &entry)? {
+        if let Some(response) = self.reserved_content(call, &request, &entry, &line)? {
             return Ok(response);
         }
         let record = match entry.body {
@@ -285,7 +290,15 @@ impl<E: Env> Api<E> {
     ) -> Result<EraseResponse, ApiError> {
         let digest = convert::sha3(&request.digest, "digest")?;
         let tenant = &call.principal.tenant;
-        self.cluster.prepare_erasure(tenant, &digest).await?;
+        let prepared = self.cluster.prepare_erasure(tenant, &digest);
+        match tokio::time::timeout_at(call.deadline, prepared).await {
+            Ok(prepared) => prepared?,
+            Err(_) if self.ledger.reader.archived_size().0 > 0 => {
+                return Err(self.archive_timeout());
+            }
+            // Submitting reports the passed deadline.
+            Err(_) => {}
+        }
         let operation = Operation::Erase(Box::new(EraseValue {
             subject: convert::subject(&request.subject, "subject")?,
             digest,

@@ -68,6 +68,7 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: &ReadContentRequest,
         entry: &Entry,
+        line: &Bytes,
     ) -> Result<Option<ReadContentResponse>, ApiError> {
         let (Some(kind), Body::RecordAdd(record)) = (reserved::kind_of(entry), &entry.body) else {
             return require_right(&call.principal, &[Right::Read, Right::Audit]).map(|()| None);
@@ -85,7 +86,7 @@ impl<E: Env> Api<E> {
         })?;
         let (seq, known) = (Seq(request.seq), TreeSize(request.known_size));
         let anchor = self.anchor(known, &[seq], None)?;
-        let record = self.proof(seq, None, anchor.as_ref())?;
+        let record = self.proof(seq, Some(line.clone()), anchor.as_ref())?;
         let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
         Ok(Some(ReadContentResponse {
             recorded: None,

@@ -36,6 +36,8 @@ pub(super) struct Submitted {
     pub(super) outcome: Outcome,
     pub(super) seq: Option<Seq>,
     pub(super) line: Option<Bytes>,
+    /// The write entry of a hit, if it had to be fetched from the archive.
+    pub(super) write_line: Option<Bytes>,
     pub(super) ledger_time: Micros,
 }
 
@@ -159,13 +161,31 @@ impl<E: Env> Api<E> {
             .inc();
         reject_unrecorded(&applied.outcome, ledger_time, queued.at)?;
         let line = applied.line.map(|(_, line)| line);
-        Ok(Submitted {
+        let mut submitted = Submitted {
             subject: queued.subject.to_string(),
             outcome: applied.outcome,
             seq,
             line,
+            write_line: None,
             ledger_time,
-        })
+        };
+        self.fetch_archived(call, &mut submitted).await?;
+        Ok(submitted)
+    }
+
+    /// Fetches the archived entries that a response needs: the write of a hit, or the original
+    /// entry of a repeated request.
+    async fn fetch_archived(&self, call: &Call, submitted: &mut Submitted) -> Result<(), ApiError> {
+        let archived = self.ledger.reader.archived_size();
+        if let Some(seq) = submitted.seq.filter(|seq| archived.covers(*seq)) {
+            submitted.line = Some(self.read_entry(call, seq).await?);
+        }
+        if let Some(seq) = submitted.write_seq().filter(|seq| archived.covers(*seq))
+            && call.known_writes.binary_search(&seq.0).is_err()
+        {
+            submitted.write_line = Some(self.read_entry(call, seq).await?);
+        }
+        Ok(())
     }
 
     /// Returns whether the subject is new. Rejects a new subject if the principal has reached its

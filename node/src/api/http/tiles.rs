@@ -80,10 +80,12 @@ pub(super) async fn tile<E: Env>(
     headers: HeaderMap,
 ) -> Response {
     let path = uri.path().strip_prefix('/').unwrap_or_default();
-    let result = TileId::parse(path)
-        .map_err(|error| ApiError::new(ErrorCode::UnknownTile, error.to_string()))
-        .and_then(|tile| Ok((tile.kind, read_tile(&api, tile, (&headers, &caller))?)));
-    let (kind, bytes) = match result {
+    let read = async {
+        let tile = TileId::parse(path)
+            .map_err(|error| ApiError::new(ErrorCode::UnknownTile, error.to_string()))?;
+        Ok((tile.kind, read_tile(&api, tile, (&headers, &caller)).await?))
+    };
+    let (kind, bytes) = match read.await {
         Ok(result) => result,
         Err(error) => return error_response(&api, &error),
     };
@@ -98,7 +100,7 @@ pub(super) async fn tile<E: Env>(
     (headers, bytes).into_response()
 }
 
-fn read_tile<E: Env>(
+async fn read_tile<E: Env>(
     api: &Api<E>,
     tile: TileId,
     (headers, caller): (&HeaderMap, &Caller),
@@ -118,8 +120,13 @@ fn read_tile<E: Env>(
     let mut bytes = Vec::new();
     match tile.kind {
         TileKind::Entries => {
-            for entry in reader.entries(Seq(tile.first())..Seq(tile.end()), u64::MAX)? {
-                push_to_bundle(&mut bytes, &entry);
+            let mut next = tile.first();
+            while next < tile.end() {
+                let rest = Seq(next)..Seq(tile.end());
+                for entry in reader.fetch_entries(rest, u64::MAX).await? {
+                    push_to_bundle(&mut bytes, &entry);
+                    next += 1;
+                }
             }
         }
         TileKind::Hashes(_) => {

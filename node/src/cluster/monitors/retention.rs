@@ -96,9 +96,19 @@ impl<E: Env> Retention<E> {
     async fn keep_recent_writes(&self, size: u64, cutoff: Option<Micros>) -> Result<(), ApiError> {
         let is_write = memchr::memmem::Finder::new(br#""op":"cache.write""#);
         let mut next = 0;
+        let reader = &self.cluster.ledger.reader;
         while next < size {
+            if reader.archived_size().covers(Seq(next)) {
+                let (outputs, end) = reader.archived_outputs(Seq(next))?;
+                for output in outputs.iter().filter(|it| Some(it.expires) >= cutoff) {
+                    self.repairer.unmark_value(&output.tenant, &output.hash);
+                }
+                next = end.0;
+                tokio::task::yield_now().await;
+                continue;
+            }
             let page = Seq(next)..Seq(size.min(next + PAGE_LEN));
-            for line in self.cluster.ledger.reader.entries(page, PAGE_BYTES)? {
+            for line in reader.fetch_entries(page, PAGE_BYTES).await? {
                 next += 1;
                 if is_write.find(&line).is_some()
                     && let Ok(entry) = Entry::parse(&line)

@@ -127,12 +127,13 @@ impl<E: Env> Peers<E> {
 }
 
 /// Serves a page of entries.
-pub(super) fn entries<D: Disk>(
+pub(super) async fn entries<D: Disk>(
     reader: &LedgerReader<D>,
     request: &FetchEntriesRequest,
 ) -> Result<FetchEntriesResponse, Status> {
     let range = Seq(request.from)..Seq(request.until.max(request.from));
-    let items = reader.entries(range, PAGE_BYTES).map_err(to_status)?;
+    let items = reader.fetch_entries(range, PAGE_BYTES).await;
+    let items = items.map_err(to_status)?;
     let count = u64::try_from(items.len()).unwrap_or(u64::MAX);
     let end = TreeSize(request.from.saturating_add(count));
     let mut path = Vec::new();
@@ -192,6 +193,7 @@ fn to_status(error: StoreError) -> Status {
         StoreError::Beyond { .. } => Status::out_of_range(error.to_string()),
         StoreError::Damaged { .. } => Status::data_loss(error.to_string()),
         StoreError::NoPath { .. } => Status::invalid_argument(error.to_string()),
+        StoreError::Archive(_) => Status::unavailable(error.to_string()),
         other => Status::internal(other.to_string()),
     }
 }

@@ -199,7 +199,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         request: Request<FetchEntriesRequest>,
     ) -> Result<Response<FetchEntriesResponse>, Status> {
         let request = self.member_request(request, |it| &it.session)?;
-        Ok(Response::new(files::entries(&self.reader, &request)?))
+        Ok(Response::new(files::entries(&self.reader, &request).await?))
     }
 
     async fn fetch_checkpoint(

@@ -50,8 +50,10 @@ impl<D: Disk> Incoming<D> {
     pub fn open(disk: &D, ledger: &LedgerReader<D>, base: TreeSize) -> Result<Self, StoreError> {
         disk.create_dir_all(FOLDER)?;
         disk.create_dir_all(NOTES)?;
+        let archived = ledger.archived_size().0;
         let first = match lines_file(disk)? {
-            Some(first) if first <= base.0 => first,
+            // Staged entries that the ledger has since archived are of no use.
+            Some(first) if first <= base.0 && (first > archived || archived == 0) => first,
             Some(_) => {
                 clear(disk)?;
                 return Self::open(disk, ledger, base);

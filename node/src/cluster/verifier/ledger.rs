@@ -12,6 +12,10 @@ use crate::env::Env;
 /// The file name reported for damage whose location is unknown.
 const LEDGER: &str = "ledger";
 
+/// The number of archived entries whose part of the tree is verified at once, and its size.
+const LEAVES_PER_STEP: u64 = 4_096;
+const TREE_BYTES_PER_STEP: usize = 4_096 * 64;
+
 /// The source of the entries in a walk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EntrySource {
@@ -38,6 +42,20 @@ impl<E: Env> Verifier<E> {
         if pass.repaired > before {
             self.rewrite_marker().await;
         }
+        self.verify_indexes(pass).await
+    }
+
+    /// Reads the index of each archived file. The archiver rebuilds a damaged one.
+    async fn verify_indexes(&self, pass: &mut Pass) -> Result<(), StoreError> {
+        let (reader, mut first) = (&self.cluster.ledger.reader, TreeSize(0));
+        while first < reader.archived_size() {
+            match reader.archived_outputs(Seq(first.0)) {
+                Ok((outputs, _)) => pass.read(size_of_val(outputs.as_slice())).await,
+                Err(StoreError::Damaged { .. }) => pass.left += 1,
+                Err(error) => return Err(error),
+            }
+            first = self.repairer.file_end(first);
+        }
         Ok(())
     }
 
@@ -46,7 +64,20 @@ impl<E: Env> Verifier<E> {
         let mut walk = Walk::default();
         while walk.size() < pass.size {
             let until = self.repairer.file_end(walk.size()).min(pass.size);
+            // The archiver verifies the objects, far less often.
+            let is_archived = walk.size() < self.cluster.ledger.reader.archived_size();
+            if is_archived && source == EntrySource::Local {
+                let until = until.min(TreeSize(walk.size().0 + LEAVES_PER_STEP));
+                pass.read(TREE_BYTES_PER_STEP).await;
+                if let Some(next) = self.repairer.skip_archived(&walk, until)? {
+                    walk = next;
+                    continue;
+                }
+            }
             let own = self.repairer.unchecked(walk.size(), until, PAGE_BYTES)?;
+            if !is_archived && walk.size() < self.cluster.ledger.reader.archived_size() {
+                continue;
+            }
             if let Some(entries) = own.as_ref().filter(|_| source == EntrySource::Local) {
                 let stretch = self.repairer.stretch(&walk, entries);
                 pass.read(entries.iter().map(Vec::len).sum()).await;

@@ -88,7 +88,7 @@ pub fn open<D: Disk>(
             (rebuild, StateOrigin::Rebuilt { why })
         }
     };
-    while rebuild.step()? {}
+    while rebuild.step_blocking()? {}
     if matches!(origin, StateOrigin::Rebuilt { .. }) && marker.size.0 > 0 {
         // Flush now: if the node applied nothing more, the next start would repeat the rebuild.
         rebuild.flush()?;
@@ -132,12 +132,27 @@ impl<D: Disk> Rebuild<D> {
     /// # Errors
     /// [`StateError`], after which the rebuild has failed.
     pub fn step(&mut self) -> Result<bool, StateError> {
+        self.replay_page(&self.next_page()?)
+    }
+
+    /// Like [`Rebuild::step`], but waits for archived entries.
+    pub(crate) async fn step_fetching(&mut self) -> Result<bool, StateError> {
+        let range = Seq(self.state.size.0)..Seq(self.until.0);
+        let lines = self.ledger.fetch_entries(range, REPLAY_BYTES).await?;
+        self.replay_page(&lines)
+    }
+
+    fn step_blocking(&mut self) -> Result<bool, StateError> {
+        self.replay_page(&self.ledger.blocking(|| self.next_page())?)
+    }
+
+    fn next_page(&self) -> Result<Vec<Vec<u8>>, StoreError> {
+        let range = Seq(self.state.size.0)..Seq(self.until.0);
+        self.ledger.entries(range, REPLAY_BYTES)
+    }
+
+    fn replay_page(&mut self, lines: &[Vec<u8>]) -> Result<bool, StateError> {
         let next = self.state.size.0;
-        if next >= self.until.0 {
-            return Ok(false);
-        }
-        let range = Seq(next)..Seq(self.until.0);
-        let lines = self.ledger.entries(range, REPLAY_BYTES)?;
         for lines in lines.chunks(REPLAY_BATCH_ENTRIES) {
             self.replay(lines)?;
         }
@@ -200,7 +215,8 @@ fn check<D: Disk>(
             claim.size
         ));
     }
-    let head = ledger.head_at(claim.size).map_err(unreadable)?;
+    let head = ledger.blocking(|| ledger.head_at(claim.size));
+    let head = head.map_err(unreadable)?;
     if claim.head != head {
         let (size, stored) = (claim.size, claim.head);
         return refused(format!(

@@ -14,9 +14,11 @@ use super::{StoreError, names};
 use crate::env::Disk;
 
 impl<D: Disk> LedgerFiles<D> {
-    /// Recomputes a tree node: a leaf from its entry, and any other node from its children.
+    /// Recomputes a tree node: a leaf from its entry, and any other node from its children. The leaf
+    /// of an archived entry is returned as it is stored.
     pub(super) fn recomputed(&self, level: u8, index: u64) -> Result<NodeHash, StoreError> {
         match level.checked_sub(1) {
+            None if self.archived.holds(index) => self.tree.stored_one(0, index),
             None => {
                 let entry = self.unchecked_run(index, index + 1, 0)?;
                 Ok(leaf_hash(&entry.concat()))
@@ -86,7 +88,7 @@ impl<D: Disk> LedgerFiles<D> {
 
     /// Returns whether a leaf and its sibling match their parent; `None` if the parent does not
     /// exist yet.
-    fn parent_matches(&self, seq: u64) -> Result<Option<bool>, StoreError> {
+    pub(super) fn parent_matches(&self, seq: u64) -> Result<Option<bool>, StoreError> {
         let parent = seq / 2;
         if parent >= read_locked(&self.published).size / 2 {
             return Ok(None);

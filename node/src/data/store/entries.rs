@@ -204,6 +204,11 @@ impl<D: Disk> EntryFiles<D> {
         seq - seq % self.per_file
     }
 
+    /// Closes a file that has been deleted.
+    pub(super) fn close(&self, first: u64) {
+        self.open.close(&first);
+    }
+
     /// Reads entries starting at `from`: at least one, then as many as are in the same file, below
     /// `until` and within `bytes_max`.
     pub(super) fn run(

@@ -114,6 +114,9 @@ pub enum StoreError {
         /// The I/O error.
         problem: io::Error,
     },
+    /// Archived entries cannot be read. The local files are intact.
+    #[error(transparent)]
+    Archive(#[from] super::ArchiveError),
     /// A read or write failed. After a failed write, the process must end.
     #[error(transparent)]
     Io(#[from] io::Error),

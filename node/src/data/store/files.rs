@@ -6,6 +6,7 @@ use candor_ledger::digest::ChainHash;
 use candor_ledger::tree::NodeHash;
 
 use super::StoreError;
+use super::archive::Archived;
 use super::checkpoints::Checkpoints;
 use super::dirty::Dirty;
 use super::entries::{ENTRIES_PER_FILE, EntryFiles};
@@ -40,6 +41,7 @@ pub(super) struct LedgerFiles<D: Disk> {
     /// The end of the ledger as readers see it. Apply updates it at the end of each append.
     pub(super) published: RwLock<Published>,
     pub(super) entries: EntryFiles<D>,
+    pub(super) archived: Archived,
     pub(super) tree: TreeFiles<D>,
     pub(super) checkpoints: Checkpoints,
     pub(super) values: Values,
@@ -49,7 +51,7 @@ pub(super) struct LedgerFiles<D: Disk> {
     pub(super) packs: Mutex<PackWriter<D>>,
     pub(super) dirty: Dirty<D>,
     pub(super) registry: DamageRegistry,
-    /// Held while a file is repaired in place, and while a marker is written.
+    /// Held while a file is repaired in place or replaced by its index, and while a marker is written.
     pub(super) repairing: Mutex<()>,
 }
 

@@ -7,7 +7,7 @@
 //! checkpoints. The readable slot with the highest generation is used.
 //!
 //! ```text
-//! slot   "CANDORMK" | u32 format = 3 | u32 length of the body | body | SHA3-256 of all before
+//! slot   "CANDORMK" | u32 format = 3 or 4 | u32 length of the body | body | SHA3-256 of all before
 //! body   u64 generation | u64 size | 32 bytes chain head | 32 bytes root
 //!        | u8 0, or 1 and u64 term | u64 leader | u64 index                 last applied log id
 //!        | u8 0, or 1 and u32 length | bytes                               Raft membership, opaque
@@ -38,7 +38,7 @@ use candor_ledger::tree::{NodeHash, empty_root};
 use super::framed::{self, FrameError};
 use super::tails::Tail;
 use super::values::PackLengths;
-use super::{CheckpointIndex, CheckpointMeta, StoreError};
+use super::{CheckpointIndex, CheckpointMeta, StoreError, names};
 use crate::data::position::LogPos;
 use crate::env::{Disk, MODE_PUBLIC};
 
@@ -47,6 +47,9 @@ const MAGIC: [u8; 8] = *b"CANDORMK";
 /// The format version that this program writes and reads. Version 1 had one tree file per level,
 /// and version 2 had no checkpoint times.
 const FORMAT: u32 = 3;
+
+/// The same format, in a directory that has archived files. Earlier releases refuse it.
+const FORMAT_ARCHIVED: u32 = 4;
 
 /// The durable state of a ledger. Nothing beyond it is guaranteed to survive a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +95,12 @@ impl Marker {
     }
 
     /// Encodes the contents of a slot.
+    #[cfg(test)]
     fn encode(&self) -> Vec<u8> {
+        self.encode_as(FORMAT)
+    }
+
+    fn encode_as(&self, format: u32) -> Vec<u8> {
         let mut body = Writer::default();
         body.u64_le(self.generation).u64_le(self.size.0);
         body.raw(&self.head.0).raw(&self.root.0);
@@ -115,7 +123,7 @@ impl Marker {
             body.varint_bytes(tail.file.as_bytes());
             body.varint(tail.offset).varint_bytes(&tail.bytes);
         }
-        framed::encode(MAGIC, FORMAT, &body.finish())
+        framed::encode(MAGIC, format, &body.finish())
     }
 
     fn encode_checkpoints(&self, body: &mut Writer) {
@@ -155,7 +163,10 @@ impl Marker {
 
     /// Decodes a slot. The inner error describes why it is damaged.
     fn decode(file: &str, slot: &[u8]) -> Result<Result<Self, &'static str>, StoreError> {
-        let body = framed::decode(slot, MAGIC, FORMAT);
+        let body = match framed::decode(slot, MAGIC, FORMAT) {
+            Err(FrameError::Format(_)) => framed::decode(slot, MAGIC, FORMAT_ARCHIVED),
+            body => body,
+        };
         match body.and_then(|body| Ok(Self::decode_body(body)?)) {
             Ok(marker) => Ok(Ok(marker)),
             Err(FrameError::Damaged(why)) => Ok(Err(why)),
@@ -245,7 +256,30 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<Slots>, StoreError> {
 /// Writes a marker durably to its slot.
 pub(super) fn write<D: Disk>(disk: &D, marker: &Marker) -> Result<(), StoreError> {
     let file = slot_name(marker.generation % 2);
-    Ok(disk.write_durable(&file, &marker.encode(), MODE_PUBLIC)?)
+    let format = disk
+        .stat(names::ARCHIVED)?
+        .map_or(FORMAT, |_| FORMAT_ARCHIVED);
+    Ok(disk.write_durable(&file, &marker.encode_as(format), MODE_PUBLIC)?)
+}
+
+/// Rewrites the slots that still have the format of a directory without archived files.
+pub(super) fn upgrade<D: Disk>(disk: &D) -> Result<(), StoreError> {
+    for file in [0, 1].map(slot_name) {
+        let bytes = disk.read(&file)?.unwrap_or_default();
+        if let Ok(mut body) = framed::decode(&bytes, MAGIC, FORMAT) {
+            let upgraded = framed::encode(MAGIC, FORMAT_ARCHIVED, body.rest());
+            disk.write_durable(&file, &upgraded, MODE_PUBLIC)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the sealed size that a start reaches with either slot.
+pub(super) fn sealed_in_both<D: Disk>(disk: &D) -> Result<TreeSize, StoreError> {
+    Ok(match [read_slot(disk, 0)?, read_slot(disk, 1)?] {
+        [Slot::Good(a), Slot::Good(b)] => a.sealed.min(b.sealed),
+        _ => TreeSize(0),
+    })
 }
 
 enum Slot {

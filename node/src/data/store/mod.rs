@@ -4,6 +4,7 @@
 //! ```text
 //! ledger/entries/000000000000.jsonl      entries, one per line         (entries.rs)
 //! ledger/entries/000000000000.offsets    end offset of each line
+//! ledger/archived/000000000000-….index   in place of an archived file  (archive/)
 //! ledger/tree/00-000000000000            complete nodes of one level   (tree.rs)
 //! ledger/checkpoints/0000000000000042    signed notes                  (checkpoints.rs)
 //! values/<tenant>/00000000.pack          values of one tenant          (values.rs)
@@ -19,11 +20,12 @@
 //! Nothing is durable until a marker that covers it has been written. Startup truncates everything
 //! to the marker and replays the Raft log from there; the same commands produce the same bytes. The
 //! files under `ledger/` depend only on the entries and the retained checkpoints, so nodes with
-//! equal markers have equal directories.
+//! equal markers have equal directories, once they have archived the same files.
 //!
 //! Calls are blocking but short, because appends and reads use the page cache. Only
 //! [`MarkerWriter::write`] waits for the device.
 
+mod archive;
 mod checkpoint_index;
 mod checkpoints;
 mod diagnose;
@@ -53,6 +55,8 @@ mod tree;
 mod value_cache;
 mod values;
 
+pub use self::archive::ArchiveError;
+pub(crate) use self::archive::Mover;
 pub use self::checkpoint_index::{CheckpointIndex, CheckpointMeta};
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};
 pub use self::error::StoreError;

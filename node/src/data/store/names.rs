@@ -1,8 +1,11 @@
 //! Names of the files under `ledger/` and `values/`.
 
 use candor_ledger::digest::sha3_256;
+use candor_ledger::tree::NodeHash;
 
 pub(super) const ENTRIES: &str = "ledger/entries";
+pub(super) const ARCHIVED: &str = "ledger/archived";
+pub(super) const INDEX_EXTENSION: &str = ".index";
 pub(super) const TREE: &str = "ledger/tree";
 pub(super) const CHECKPOINTS: &str = "ledger/checkpoints";
 pub(super) const VALUES: &str = "values";
@@ -18,6 +21,22 @@ pub(super) fn lines(first: u64) -> String {
 /// Returns the path of that file's line offsets.
 pub(super) fn offsets(first: u64) -> String {
     format!("{ENTRIES}/{first:012}.offsets")
+}
+
+/// Returns the common name of an archived file's object and index. `root` is that of the tree at the
+/// end of the file.
+pub(super) fn stem(first: u64, root: &NodeHash) -> String {
+    format!("{first:012}-{}", hex::encode(root.0.split_at(8).0))
+}
+
+/// Returns the name of an archived file's object.
+pub(super) fn object(stem: &str) -> String {
+    format!("{stem}.jsonl.gz")
+}
+
+/// Returns the path of an archived file's index.
+pub(super) fn index(stem: &str) -> String {
+    format!("{ARCHIVED}/{stem}{INDEX_EXTENSION}")
 }
 
 /// Returns the path of the tree file of one level that starts at node `first`.

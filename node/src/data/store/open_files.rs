@@ -38,6 +38,11 @@ impl<K: Ord + Clone, F> OpenFiles<K, F> {
         locked(&self.open).insert(self.capacity, key, &file);
         Ok(file)
     }
+
+    /// Closes a file once no reader uses it.
+    pub(super) fn close(&self, key: &K) {
+        locked(&self.open).files.remove(key);
+    }
 }
 
 impl<K: Ord + Clone, F> Open<K, F> {

@@ -90,10 +90,11 @@ impl<D: Disk> LedgerReader<D> {
     }
 
     /// Reads the first entries of a range: at least one unless the range is empty, then as many as
-    /// fit in `bytes_max`. Call again for the rest.
+    /// fit in `bytes_max` and need no download. Call again for the rest.
     ///
     /// # Errors
-    /// [`StoreError::Beyond`] if the range ends above the current size, or [`StoreError::Damaged`].
+    /// [`StoreError::Beyond`] if the range ends above the current size, [`StoreError::Damaged`],
+    /// or [`StoreError::Archive`] if the first entry is archived and not in memory.
     pub fn entries(&self, range: Range<Seq>, bytes_max: u64) -> Result<Vec<Vec<u8>>, StoreError> {
         self.report_damage(self.read_entries(range, bytes_max))
     }
@@ -295,7 +296,11 @@ impl<D: Disk> LedgerReader<D> {
         let (mut entries, mut bytes) = (Vec::new(), 0_u64);
         while from < until {
             let remaining = bytes_max.saturating_sub(bytes);
-            let run = self.0.run(from, until, remaining)?;
+            let run = match self.0.run(from, until, remaining) {
+                // The caller asks again for the rest, and may then wait for the archive.
+                Err(StoreError::Archive(_)) if !entries.is_empty() => break,
+                run => run?,
+            };
             let first = run.first().map_or(0, |entry| bytes_of(entry) + 1);
             if !entries.is_empty() && first > remaining {
                 break;
@@ -350,11 +355,18 @@ impl<D: Disk> LedgerFiles<D> {
         until: u64,
         bytes_max: u64,
     ) -> Result<Vec<Vec<u8>>, StoreError> {
-        let run = self.entries.run(from, until, bytes_max);
-        run.map_err(|error| match error {
-            ReadError::Store(error) => error,
-            ReadError::NoLine(seq) => self.diagnose_line(seq),
-        })
+        if !self.archived.holds(from) {
+            let run = self.entries.run(from, until, bytes_max);
+            let run = run.map_err(|error| match error {
+                ReadError::Store(error) => error,
+                ReadError::NoLine(seq) => self.diagnose_line(seq),
+            });
+            // The file may have been archived and deleted during the read.
+            if run.is_ok() || !self.archived.holds(from) {
+                return run;
+            }
+        }
+        self.archived_run(from, until, bytes_max)
     }
 
     fn leaves(&self, from: u64, count: usize) -> Result<Vec<NodeHash>, StoreError> {
@@ -384,6 +396,13 @@ impl<D: Disk> Nodes for LedgerFiles<D> {
             return Ok(node);
         }
         let stored = self.tree.stored_one(level, index)?;
+        // Proofs must not need the archive, so such a leaf is verified against its parent.
+        if level == 0 && self.archived.holds(index) {
+            return match self.parent_matches(index)? {
+                Some(true) => Ok(stored),
+                _ => Err(self.diagnose_node(1, index / 2)),
+            };
+        }
         if self.recomputed(level, index)? == stored {
             return Ok(stored);
         }

@@ -13,6 +13,7 @@ use candor_ledger::digest::ChainHash;
 use candor_ledger::ids::Seq;
 use candor_ledger::tree::{Frontier, NodeHash, inclusion_path, leaf_hash, verify_inclusion};
 
+use super::archive::Archived;
 use super::checkpoints::Checkpoints;
 use super::dirty::Dirty;
 use super::entries::{EntryFiles, EntryWriter};
@@ -93,7 +94,8 @@ impl<D: Disk> Ledger<D> {
         if lost.is_none() {
             checked.checkpoints()?;
         }
-        truncate_to_marker(&disk, layout, &marker, end)?;
+        files.archived.recover(&disk)?;
+        truncate_to_marker(&disk, layout, &marker, files.archived.size(), end)?;
         let files = Arc::new(files);
         let ledger = Ledger {
             entries: EntryWriter::new(disk.clone(), layout.entries_per_file, marker.size.0, end),
@@ -164,6 +166,7 @@ fn files<D: Disk>(
     let files = LedgerFiles {
         published: RwLock::new(published),
         entries: EntryFiles::new(disk.clone(), layout.entries_per_file),
+        archived: Archived::list(disk, layout.entries_per_file, marker.size.0)?,
         tree: TreeFiles::new(disk.clone(), layout.entries_per_file),
         checkpoints: Checkpoints::new(marker.checkpoints.clone()),
         values,
@@ -198,12 +201,13 @@ impl<D: Disk> StartupCheck<'_, D> {
         }
     }
 
-    /// Checks all entry files, and the last entry against the chain head. Returns the end offset of
+    /// Checks all local entry files, and the last entry against the chain head. Returns the end offset of
     /// the last line in the last file.
     fn entries(&self) -> Result<u64, StoreError> {
         let (size, per_file) = (self.marker.size.0, self.layout.entries_per_file);
         let lengths = lengths(&self.files.disk, names::ENTRIES)?;
-        for first in (0..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
+        let archived = self.files.archived.size();
+        for first in (archived..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
             let count = per_file.min(size - first);
             let last = first + count - 1;
             let full = count == per_file;
@@ -347,17 +351,22 @@ fn check_len(
     Err(StoreError::damaged(file, seq, expected, found))
 }
 
-/// Removes every file under `ledger/` and `values/` that the marker does not reference, and
-/// truncates the others to the marker's lengths.
+/// Removes every file under `ledger/` and `values/` that the marker does not reference or that is
+/// among the first `archived` entries, and truncates the others to the marker's lengths.
 fn truncate_to_marker<D: Disk>(
     disk: &D,
     layout: Layout,
     marker: &Marker,
+    archived: u64,
     end: u64,
 ) -> Result<(), StoreError> {
     let (size, per_file) = (marker.size.0, layout.entries_per_file);
     let mut entries = BTreeMap::new();
-    for first in (0..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
+    if archived > 0 {
+        // It now holds a notice for earlier releases.
+        entries.insert(names::lines(0), None);
+    }
+    for first in (archived..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
         let full = size - first >= per_file;
         let (lines, offsets) = if full {
             (None, per_file)

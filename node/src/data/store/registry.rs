@@ -56,6 +56,11 @@ impl DamageKind {
 }
 
 impl Damage {
+    /// Returns whether the damaged file is the index of an archived file.
+    pub(crate) fn is_in_archive_index(&self) -> bool {
+        self.file.starts_with(super::names::ARCHIVED)
+    }
+
     /// Converts an error; `None` if it does not indicate damage on the disk.
     pub(super) fn of(error: &StoreError) -> Option<Self> {
         let (file, place) = match error {

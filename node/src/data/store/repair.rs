@@ -146,7 +146,8 @@ impl<D: Disk> Repairer<D> {
     }
 
     /// Reads up to `bytes_max` bytes of entries from one file (at least one entry), without
-    /// verifying them against the tree. Returns `None` if damage prevents reading them.
+    /// verifying them against the tree. Returns `None` if they are damaged, or archived and not in
+    /// memory.
     ///
     /// # Errors
     /// An I/O error that does not indicate damage.
@@ -159,6 +160,7 @@ impl<D: Disk> Repairer<D> {
         match self.0.unchecked_run(from.0, until.0, bytes_max) {
             Ok(entries) => Ok(Some(entries)),
             Err(error) if Damage::of(&error).is_some() => Ok(None),
+            Err(StoreError::Archive(_)) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -197,6 +199,24 @@ impl<D: Disk> Repairer<D> {
             nodes,
             per_file,
         }
+    }
+
+    /// Advances a scan over archived entries, using their stored leaves in place of the entries.
+    /// Returns `None` if the nodes above those leaves do not match them.
+    pub(crate) fn skip_archived(
+        &self,
+        from: &ScanCursor,
+        until: TreeSize,
+    ) -> Result<Option<ScanCursor>, StoreError> {
+        let first = from.size().0;
+        let count = usize::try_from(until.0 - first).unwrap_or(usize::MAX);
+        let leaves = match self.0.tree.stored(0, first, count) {
+            Err(error) if Damage::of(&error).is_some() => return Ok(None),
+            leaves => leaves?,
+        };
+        let mut chunk = self.chunk(from, &[]);
+        chunk.nodes = (0..).zip(chunk.to.frontier.extend(leaves)).collect();
+        Ok(self.matches(&chunk)?.then_some(chunk.to))
     }
 
     /// Returns whether the stored offsets and nodes match a chunk of the locally stored entries.
@@ -261,6 +281,17 @@ impl<D: Disk> Repairer<D> {
         // A read reports the damage itself, unless the entries match their leaves.
         let reader = LedgerReader::new(Arc::clone(&self.0));
         let mut from = cursor.size().0;
+        if self.0.archived.holds(from) {
+            let (first, end) = (self.0.entries.first_of(from), self.file_end(cursor.size()));
+            let count = usize::try_from(end.0 - first).unwrap_or(usize::MAX);
+            if reader.hashes(0, first, count).is_ok() {
+                // The leaves are intact, so a node above them is not.
+                let file = names::TREE.to_owned();
+                let (offset, seq) = (0, Seq(from));
+                self.report(&Mismatch { file, offset, seq });
+            }
+            return;
+        }
         while from < until.0 {
             match reader.entries(Seq(from)..Seq(until.0), u64::MAX) {
                 Ok(entries) => from += u64_of(entries.len()),
@@ -384,8 +415,21 @@ impl Chunk<'_> {
 
 impl<D: Disk> LedgerFiles<D> {
     /// Returns the offset of the first byte that differs from `expected`. A missing or unreadable
-    /// file differs from the start.
+    /// file differs from the start, unless it has been archived.
     fn first_difference(&self, expected: &ExpectedBytes) -> Result<Option<u64>, StoreError> {
+        let difference = self.compare(expected);
+        // Checked afterwards, because the file may be deleted during the comparison.
+        if self.is_archived(expected) {
+            return Ok(None);
+        }
+        difference
+    }
+
+    fn is_archived(&self, expected: &ExpectedBytes) -> bool {
+        !matches!(expected.of, FileKind::Nodes { .. }) && self.archived.holds(expected.first)
+    }
+
+    fn compare(&self, expected: &ExpectedBytes) -> Result<Option<u64>, StoreError> {
         if self.disk.stat(&expected.file)?.is_none() {
             return Ok(Some(expected.offset));
         }
@@ -408,6 +452,9 @@ impl<D: Disk> LedgerFiles<D> {
     /// After a crash, the file is either unchanged, or the next start writes it again.
     fn overwrite(&self, expected: &ExpectedBytes) -> Result<(), StoreError> {
         let _no_marker = locked(&self.repairing);
+        if self.is_archived(expected) {
+            return Ok(());
+        }
         let mut actual = vec![0; expected.bytes.len()];
         let open = self.disk.open(&expected.file, OpenMode::Read);
         let read = open.and_then(|open| open.read_at(&mut actual, expected.offset));

@@ -1,0 +1,112 @@
+//! The location to which nodes move old ledger files.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
+
+/// A directory or bucket whose objects are created once and read by range. It has no way to replace
+/// or remove one.
+#[derive(Debug)]
+pub struct Archive(Location);
+
+#[derive(Debug)]
+enum Location {
+    /// Never created here: a missing directory may be a volume that is not mounted.
+    Directory(PathBuf),
+    #[cfg(feature = "s3")]
+    Bucket(crate::Bucket),
+}
+
+impl Archive {
+    /// Parses a directory's path or `s3://bucket/prefix`, without accessing it.
+    pub fn open(location: &str) -> anyhow::Result<Self> {
+        Ok(Self(match location.split_once("://") {
+            None => Location::Directory(location.into()),
+            #[cfg(feature = "s3")]
+            Some(("s3", _)) => Location::Bucket(crate::Bucket::open_for_archive(location)?),
+            #[cfg(not(feature = "s3"))]
+            Some(("s3", _)) => bail!("cannot open `{location}`: this build does not support S3"),
+            Some(_) => {
+                bail!("invalid location `{location}`: expected a directory or `s3://bucket/prefix`")
+            }
+        }))
+    }
+
+    /// Reads a range, or as much of it as the object has. Returns `None` if there is no such object.
+    pub async fn read(&self, name: &str, range: Range<u64>) -> anyhow::Result<Option<Bytes>> {
+        let (store, path, start) = (self.store().await?, Path::from(name), range.start);
+        match store.get_range(&path, range).await {
+            Ok(bytes) => Ok(Some(bytes)),
+            // A mistyped bucket has not lost any object.
+            Err(error @ Error::NotFound { .. }) if error.to_string().contains("NoSuchBucket") => {
+                bail!("the bucket does not exist")
+            }
+            Err(Error::NotFound { .. }) => Ok(None),
+            // A range that starts past the end fails with an error of no particular kind.
+            Err(error) => match store.head(&path).await {
+                Ok(object) if object.size <= start => Ok(Some(Bytes::new())),
+                _ => Err(error.into()),
+            },
+        }
+    }
+
+    /// Creates an object atomically. Does nothing if the name is taken.
+    pub async fn create(&self, name: &str, bytes: Bytes) -> anyhow::Result<()> {
+        let (store, path) = (self.store().await?, Path::from(name));
+        match store
+            .put_opts(&path, bytes.into(), PutMode::Create.into())
+            .await
+        {
+            Ok(_) | Err(Error::AlreadyExists { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Makes an existing object durable. In a bucket, every visible object is.
+    pub async fn sync(&self, name: &str) -> anyhow::Result<()> {
+        match &self.0 {
+            Location::Directory(directory) => {
+                for path in [&directory.join(name), directory] {
+                    tokio::fs::File::open(path).await?.sync_all().await?;
+                }
+            }
+            #[cfg(feature = "s3")]
+            Location::Bucket(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Returns whether this is a bucket that locks new objects in compliance mode.
+    #[cfg_attr(
+        not(feature = "s3"),
+        expect(clippy::unused_async, reason = "only a bucket is asked")
+    )]
+    pub async fn is_locked(&self) -> anyhow::Result<bool> {
+        match &self.0 {
+            Location::Directory(_) => Ok(false),
+            #[cfg(feature = "s3")]
+            Location::Bucket(bucket) => bucket.is_locked().await,
+        }
+    }
+
+    async fn store(&self) -> anyhow::Result<Arc<dyn ObjectStore>> {
+        match &self.0 {
+            Location::Directory(directory) => {
+                // Opening resolves the path, which blocks on a hung network mount.
+                let directory = directory.clone();
+                let open = move || LocalFileSystem::new_with_prefix(directory);
+                let opened = tokio::task::spawn_blocking(open).await?;
+                let opened = opened.context("cannot open the directory")?;
+                Ok(Arc::new(opened.with_fsync(true)))
+            }
+            #[cfg(feature = "s3")]
+            Location::Bucket(bucket) => Ok(Arc::new(bucket.clone().into_store())),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Reads of entries that may be archived, and the status of the storage tiers.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use candor_ledger::ids::Seq;
+use candor_proto::cluster_v1::{ArchiveStatus, StorageStatus};
+use tokio::time::Instant;
+
+use super::call::Call;
+use super::{Api, convert};
+use crate::data::store::StoreError;
+use crate::env::Env;
+use crate::error::{ApiError, ErrorCode};
+
+/// The time before its deadline at which a paged read of archived entries ends its page.
+const PAGE_MARGIN: Duration = Duration::from_secs(1);
+
+impl<E: Env> Api<E> {
+    /// Reads one entry, from the archive if necessary.
+    pub(super) async fn read_entry(&self, call: &Call, seq: Seq) -> Result<Bytes, ApiError> {
+        let reader = &self.ledger.reader;
+        let read = self.read_until(call.deadline, || reader.entry(seq));
+        Ok(read.await?.into())
+    }
+
+    /// Reads the first entries of a range, from the archive if necessary.
+    pub(super) async fn read_entries(
+        &self,
+        call: &Call,
+        range: Range<Seq>,
+        bytes_max: u64,
+    ) -> Result<Vec<Vec<u8>>, ApiError> {
+        let read = || self.ledger.reader.entries(range.clone(), bytes_max);
+        self.read_until(call.deadline, read).await
+    }
+
+    /// Returns whether a page should end before this entry. Scattered archived entries take one
+    /// download each, so a full page of them might never meet the deadline.
+    pub(super) fn is_too_late_for(&self, call: &Call, seq: Seq) -> bool {
+        self.ledger.reader.archived_size().covers(seq)
+            && self.cluster.env.monotonic() + PAGE_MARGIN >= call.deadline
+    }
+
+    async fn read_until<T>(
+        &self,
+        deadline: Instant,
+        read: impl Fn() -> Result<T, StoreError>,
+    ) -> Result<T, ApiError> {
+        let reader = &self.ledger.reader;
+        match read() {
+            Err(StoreError::Archive(_)) => {}
+            local => return Ok(local?),
+        }
+        let fetched = tokio::time::timeout_at(deadline, reader.fetching(read)).await;
+        Ok(fetched.map_err(|_| self.archive_timeout())??)
+    }
+
+    pub(super) fn archive_timeout(&self) -> ApiError {
+        let location = self.ledger.reader.archive_location().unwrap_or_default();
+        let message = format!("the archive `{location}` did not respond before the deadline");
+        ApiError::new(ErrorCode::ArchiveUnavailable, message)
+    }
+
+    pub(super) fn storage_status(&self) -> StorageStatus {
+        let reader = &self.ledger.reader;
+        let status = reader.archive_status();
+        let [local_entry_bytes, tree_bytes, value_bytes] = reader.local_bytes();
+        let is_used = status.location.is_some() || status.entries > 0;
+        StorageStatus {
+            local_entries: reader.size().0.saturating_sub(status.entries),
+            local_entry_bytes,
+            tree_bytes,
+            value_bytes,
+            archive: is_used.then(|| ArchiveStatus {
+                location: status.location.unwrap_or_default(),
+                after_s: self.archive_after_s,
+                entries: status.entries,
+                objects: status.objects,
+                bytes: status.bytes,
+                index_bytes: status.index_bytes,
+                last_time: status.last_time.map(convert::timestamp),
+                locked: status.locked,
+                unavailable: status.unavailable.unwrap_or_default(),
+                damaged: status.damaged.into_values().take(DAMAGED_MAX).collect(),
+            }),
+        }
+    }
+
+    /// Returns the archive's alarms. None of them makes the node unready.
+    pub(super) fn archive_alarms(&self) -> Vec<String> {
+        let status = self.ledger.reader.archive_status();
+        let more = status.damaged.len().saturating_sub(ALARMS_MAX);
+        let more = (more > 0).then(|| format!("{more} more archived objects are damaged"));
+        let damaged = status.damaged.into_values().take(ALARMS_MAX);
+        let alarms = status.unavailable.into_iter().chain(damaged);
+        alarms.chain(more).collect()
+    }
+}
+
+/// The number of damaged objects that a status lists, and that get an alarm of their own.
+const DAMAGED_MAX: usize = 1_000;
+const ALARMS_MAX: usize = 8;

@@ -1,0 +1,184 @@
+//! The background task that moves old entry files to the archive, and verifies the objects there.
+//!
+//! Each node decides for itself, and nothing waits for this task. Nodes that have the same location
+//! share its objects.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+use tokio::time::Instant;
+
+use crate::cluster::members::Cluster;
+use crate::config::ArchiveSection;
+use crate::data::store::{LedgerReader, Mover, StoreError, ledger_damage};
+use crate::env::Env;
+
+/// Bounds of the pause between two rounds, which is a tenth of `archive.after_s`.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The longest time between two attempts that each download or upload a complete object.
+const RETRY_DELAY_MAX: Duration = Duration::from_hours(1);
+
+/// Connects a ledger to the configured archive, if any, without accessing it.
+pub(crate) fn attach<E: Env>(
+    env: &E,
+    config: &ArchiveSection,
+    reader: &LedgerReader<E::Disk>,
+) -> std::io::Result<()> {
+    if let Some(location) = &config.location {
+        reader.attach_archive(env.archive(location)?, config.cache_bytes);
+    }
+    Ok(())
+}
+
+pub(crate) struct Archiver<E: Env> {
+    cluster: Arc<Cluster<E>>,
+    mover: Mover<E::Disk>,
+    config: ArchiveSection,
+    /// Whether a damaged index is rebuilt.
+    repairs: bool,
+    /// The wall clock up to which the regular verifications were scheduled, in seconds.
+    scheduled_until: u64,
+    /// The files whose regular verification is due, by their first entry.
+    due: BTreeSet<u64>,
+    moves: Backoff,
+    rechecks: Backoff,
+}
+
+/// Spaces out the attempts of an expensive operation while it fails.
+#[derive(Default)]
+struct Backoff(Option<(Instant, Duration)>);
+
+impl<E: Env> Archiver<E> {
+    pub(crate) fn new(cluster: Arc<Cluster<E>>, config: ArchiveSection, repairs: bool) -> Self {
+        Self {
+            mover: Mover::new(cluster.ledger.reader.clone()),
+            scheduled_until: cluster.env.wall().0 / 1_000_000,
+            due: BTreeSet::new(),
+            moves: Backoff::default(),
+            rechecks: Backoff::default(),
+            cluster,
+            config,
+            repairs,
+        }
+    }
+
+    /// Runs forever, on a lane. Cancel-safe.
+    pub(crate) async fn run(mut self) {
+        for first in self.mover.files() {
+            // This completes the status, and reports a damaged index.
+            drop(self.cluster.ledger.reader.archived_outputs(Seq(first)));
+            tokio::task::yield_now().await;
+        }
+        let pause = Duration::from_secs(self.config.after_s / 10).clamp(PAUSE_MIN, PAUSE_MAX);
+        let mut was_failing = false;
+        loop {
+            let round = self.round().await;
+            match &round {
+                Err(error) if !was_failing => tracing::error!(problem = %error, "archiving paused"),
+                Ok(()) if was_failing => tracing::info!("archiving resumed"),
+                _ => {}
+            }
+            was_failing = round.is_err();
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn round(&mut self) -> Result<(), StoreError> {
+        self.schedule_verifications();
+        self.mover.probe().await?;
+        self.recheck_damaged().await;
+        if self.moves.is_over() {
+            let moved = self.move_due_files().await;
+            if let Err(error) = &moved {
+                self.cluster.metrics.archive_failures.inc();
+                tracing::error!(problem = %error, "cannot archive a file; it stays on this node");
+            }
+            self.moves.record(moved.is_ok());
+        }
+        while let Some(first) = self.due.first().copied() {
+            if !self.verify(first).await && self.reader().archive_status().unavailable.is_some() {
+                break;
+            }
+            self.due.remove(&first);
+        }
+        Ok(())
+    }
+
+    fn reader(&self) -> &LedgerReader<E::Disk> {
+        &self.cluster.ledger.reader
+    }
+
+    async fn move_due_files(&self) -> Result<(), StoreError> {
+        let age = self.config.after_s.saturating_mul(1_000_000);
+        loop {
+            let now = self.cluster.ledger.applying.borrow().time;
+            let is_damaged = ledger_damage(&self.reader().damages().borrow()).is_some();
+            if is_damaged || !self.mover.is_due(Micros(now.0.saturating_sub(age)))? {
+                return Ok(());
+            }
+            let object = self.mover.move_next().await?;
+            tracing::info!(object, "archived an entry file");
+        }
+    }
+
+    /// Verifies the objects that were found damaged, in case they have been restored, and those
+    /// whose local index is damaged.
+    async fn recheck_damaged(&mut self) {
+        let mut files: BTreeSet<u64> = self.reader().archive_status().damaged.into_keys().collect();
+        if self.repairs {
+            let damages = self.reader().damages().borrow().clone();
+            let indexes = damages.iter().filter(|damage| damage.is_in_archive_index());
+            files.extend(indexes.map(|damage| damage.place));
+        }
+        if files.is_empty() {
+            self.rechecks.record(true);
+        } else if self.rechecks.is_over() {
+            for first in self.mover.files().filter(|first| files.contains(first)) {
+                self.verify(first).await;
+            }
+            self.rechecks.record(false);
+        }
+    }
+
+    async fn verify(&self, first: u64) -> bool {
+        let verified = self.mover.verify(first).await;
+        match &verified {
+            Ok(()) => {
+                self.cluster.metrics.archive_verified.inc();
+            }
+            Err(error) => tracing::error!(problem = %error, "cannot verify an archived file"),
+        }
+        verified.is_ok()
+    }
+
+    /// Finds the files whose turn has come. Each has a fixed second in the interval, so the
+    /// downloads are spread out and a restart repeats none.
+    fn schedule_verifications(&mut self) {
+        let (interval, node) = (self.config.verify_interval_s, self.cluster.own.node.0);
+        let now = self.cluster.env.wall().0 / 1_000_000;
+        let before = std::mem::replace(&mut self.scheduled_until, now);
+        if interval == 0 {
+            return;
+        }
+        self.due.extend(self.mover.files().filter(|first| {
+            let key = [first.to_le_bytes(), node.to_le_bytes()].concat();
+            let offset = u64::from(crc32c::crc32c(&key)) % interval;
+            (before + offset) / interval < (now + offset) / interval
+        }));
+    }
+}
+
+impl Backoff {
+    fn is_over(&self) -> bool {
+        self.0.is_none_or(|(at, delay)| at.elapsed() >= delay)
+    }
+
+    fn record(&mut self, succeeded: bool) {
+        let delay = self.0.map_or(PAUSE_MIN, |(_, delay)| delay * 2);
+        self.0 = (!succeeded).then(|| (Instant::now(), delay.min(RETRY_DELAY_MAX)));
+    }
+}

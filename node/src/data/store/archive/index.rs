@@ -1,0 +1,223 @@
+//! The index of an archived file: what a node stores in its place. It can be rebuilt from the object.
+//!
+//! ```text
+//! file   "CANDORAX" | u32 format = 1 | u32 length of the body | body | SHA3-256 of all before
+//! body   varint time of the last entry
+//!        | varint count | count x (varint entries | varint length | SHA3-256)     blocks
+//!        | varint count | count x (varint seq | varint length | entry)            resident entries
+//!        | varint count | count x (varint length | tenant | varint count
+//!                                  | count x (SHA3-256 | varint expiry))          outputs
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use candor_ledger::codec::{Malformed, Reader, Writer};
+use candor_ledger::digest::sha3_256;
+use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::time::Micros;
+use memchr::memmem::Finder;
+
+use super::super::StoreError;
+use super::super::framed::{self, FrameError};
+use super::super::lengths::{bytes_of, u64_of};
+
+const MAGIC: [u8; 8] = *b"CANDORAX";
+const FORMAT: u32 = 1;
+
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    pub(super) blocks: Vec<Block>,
+    /// The entries that apply and the sealer may read: changes to the ledger itself, and the seals
+    /// through which those are found.
+    pub(super) resident: BTreeMap<u64, Vec<u8>>,
+    pub(super) last_time: Micros,
+}
+
+/// One gzip member of an object.
+#[derive(Debug)]
+pub(super) struct Block {
+    pub(super) entries: Range<u64>,
+    /// Its position in the object.
+    pub(super) bytes: Range<u64>,
+    /// The SHA3-256 of those bytes.
+    pub(super) digest: [u8; 32],
+}
+
+/// A value that an archived `cache.write` names. Listing these lets retention run without the
+/// archive.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Output {
+    pub(crate) tenant: String,
+    pub(crate) hash: [u8; 32],
+    /// The latest expiry of its writes in the file.
+    pub(crate) expires: Micros,
+}
+
+impl Index {
+    pub(super) fn object_len(&self) -> u64 {
+        self.blocks.last().map_or(0, |block| block.bytes.end)
+    }
+
+    /// Returns the position of the block that holds an entry of this file.
+    pub(super) fn position(&self, seq: u64) -> usize {
+        self.blocks.partition_point(|it| it.entries.end <= seq)
+    }
+
+    fn push(&mut self, first: u64, entries: u64, len: u64, digest: [u8; 32]) {
+        let seq = self.blocks.last().map_or(first, |it| it.entries.end);
+        let start = self.object_len();
+        self.blocks.push(Block {
+            entries: seq..seq.saturating_add(entries),
+            bytes: start..start.saturating_add(len),
+            digest,
+        });
+    }
+}
+
+/// Builds an index from an object's blocks, in order.
+pub(super) struct IndexBuilder {
+    first: u64,
+    index: Index,
+    outputs: BTreeMap<String, BTreeMap<[u8; 32], Micros>>,
+    /// The seals of the checkpoints that are never thinned.
+    permanent: BTreeSet<u64>,
+    last_seal: Option<(u64, Vec<u8>)>,
+    /// Whether the next seal is the file's first, or the first after a change.
+    keeps_next_seal: bool,
+}
+
+impl IndexBuilder {
+    pub(super) fn new(first: u64, permanent: BTreeSet<u64>) -> Self {
+        Self {
+            first,
+            index: Index::default(),
+            outputs: BTreeMap::new(),
+            permanent,
+            last_seal: None,
+            keeps_next_seal: true,
+        }
+    }
+
+    /// Returns the first entry of the next block.
+    pub(super) fn next_seq(&self) -> u64 {
+        let last = self.index.blocks.last();
+        last.map_or(self.first, |block| block.entries.end)
+    }
+
+    pub(super) fn add(&mut self, compressed: &[u8], entries: &[Vec<u8>]) {
+        // Parse only the candidates. A record's fields can contain the same text.
+        let finders = [&br#""op":"ledger."#[..], br#""op":"cache.write""#].map(Finder::new);
+        for (seq, line) in (self.next_seq()..).zip(entries) {
+            if seq == 0 {
+                self.index.resident.insert(seq, line.clone());
+            }
+            if finders.iter().any(|finder| finder.find(line).is_some())
+                && let Ok(entry) = Entry::parse(line)
+            {
+                self.add_entry(seq, entry, line);
+            }
+        }
+        if let Some(last) = entries.last().and_then(|line| Entry::parse(line).ok()) {
+            self.index.last_time = last.time;
+        }
+        let (count, len) = (u64_of(entries.len()), bytes_of(compressed));
+        self.index
+            .push(self.first, count, len, sha3_256(compressed));
+    }
+
+    fn add_entry(&mut self, seq: u64, entry: Entry, line: &[u8]) {
+        let resident = &mut self.index.resident;
+        match entry.body {
+            Body::Write(write) => {
+                let of_tenant = self.outputs.entry(entry.tenant).or_default();
+                let expires = of_tenant.entry(write.output_hash).or_default();
+                *expires = entry.time.plus_millis(write.ttl_ms).max(*expires);
+            }
+            Body::Seal(_) => {
+                let previous = self.last_seal.replace((seq, line.to_vec()));
+                let is_permanent = self.permanent.contains(&seq);
+                if std::mem::take(&mut self.keeps_next_seal) || is_permanent {
+                    resident.extend(previous);
+                    resident.insert(seq, line.to_vec());
+                }
+            }
+            _ if entry.subject == Subject::Ledger => {
+                resident.insert(seq, line.to_vec());
+                self.keeps_next_seal = true;
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the contents of the index file.
+    pub(super) fn finish(mut self) -> Vec<u8> {
+        // A search from a seal in the next file ends here.
+        self.index.resident.extend(self.last_seal);
+        let mut body = Writer::default();
+        body.varint(self.index.last_time.0);
+        body.varint_count(self.index.blocks.len());
+        for block in &self.index.blocks {
+            body.varint(block.entries.end - block.entries.start);
+            body.varint(block.bytes.end - block.bytes.start);
+            body.raw(&block.digest);
+        }
+        body.varint_count(self.index.resident.len());
+        for (seq, line) in &self.index.resident {
+            body.varint(*seq).varint_bytes(line);
+        }
+        body.varint_count(self.outputs.len());
+        for (tenant, outputs) in &self.outputs {
+            body.varint_bytes(tenant.as_bytes());
+            body.varint_count(outputs.len());
+            for (hash, expires) in outputs {
+                body.raw(hash).varint(expires.0);
+            }
+        }
+        framed::encode(MAGIC, FORMAT, &body.finish())
+    }
+}
+
+/// Decodes the index at `path`, of the file that starts at entry `first`.
+pub(super) fn decode(
+    path: &str,
+    first: u64,
+    bytes: &[u8],
+) -> Result<(Index, Vec<Output>), StoreError> {
+    let body = framed::decode(bytes, MAGIC, FORMAT);
+    let decoded = body.and_then(|body| Ok(decode_body(first, body)?));
+    decoded.map_err(|error| match error {
+        FrameError::Damaged(why) => {
+            StoreError::damaged(path, first, "an index", format!("that {why}"))
+        }
+        FrameError::Format(found) => StoreError::FormatUnknown {
+            file: path.to_owned(),
+            found,
+            known: FORMAT,
+        },
+    })
+}
+
+fn decode_body(first: u64, mut body: Reader<'_>) -> Result<(Index, Vec<Output>), Malformed> {
+    let (mut index, mut outputs) = (Index::default(), Vec::new());
+    index.last_time = Micros(body.varint()?);
+    for _ in 0..body.varint()? {
+        index.push(first, body.varint()?, body.varint()?, body.array()?);
+    }
+    for _ in 0..body.varint()? {
+        let (seq, line) = (body.varint()?, body.varint_bytes()?);
+        index.resident.insert(seq, line.to_vec());
+    }
+    for _ in 0..body.varint()? {
+        let tenant = body.varint_text()?;
+        for _ in 0..body.varint()? {
+            outputs.push(Output {
+                tenant: tenant.clone(),
+                hash: body.array()?,
+                expires: Micros(body.varint()?),
+            });
+        }
+    }
+    body.finish()?;
+    Ok((index, outputs))
+}

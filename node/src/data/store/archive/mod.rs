@@ -1,0 +1,296 @@
+//! The archive tier: complete entry files that have moved to a directory or a bucket.
+//!
+//! ```text
+//! <archive>/<first seq>-<root>.jsonl.gz      the entry file, compressed      (object.rs)
+//! ledger/archived/<first seq>-<root>.index   how to find and check its parts (index.rs)
+//! ```
+//!
+//! `<root>` is the start of the tree's root at the end of the file. So all nodes of a cluster share
+//! one object, and a different history never collides with it.
+//!
+//! Only entries move. Values never do, because they must stay erasable. The tree stays too, so no
+//! proof depends on the archive, and every fetched entry is checked against its local leaf.
+//!
+//! No ordinary read waits for the archive. If it needs a block that is not in memory, it fails with
+//! [`ArchiveError::NotLoaded`]; a caller that can wait uses `LedgerReader::fetching` (`read.rs`).
+//! The entries that apply and the sealer read are also in the index, and never need the archive.
+
+mod cache;
+mod index;
+mod moving;
+mod object;
+mod read;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
+
+use candor_ledger::time::Micros;
+
+use self::cache::Cache;
+use self::index::Index;
+pub(crate) use self::index::Output;
+pub(crate) use self::moving::Mover;
+use super::lengths::{bytes_of, u64_of};
+use super::locks::{locked, read_locked, write_locked};
+use super::{StoreError, names};
+use crate::env::{Disk, MODE_PUBLIC, Objects};
+
+/// The number of indexes held in memory, of about 15 kB each.
+const INDEXES_MAX: usize = 256;
+/// The maximum number of concurrent downloads for readers.
+const DOWNLOADS_MAX: usize = 16;
+
+/// Replaces the first entry file once it is archived. An auditor of an earlier release takes this
+/// for an entry of a newer version, and reports that it could not check. Without it, that auditor
+/// would report the missing entries as tampering.
+const NOTICE: &[u8] = b"{\"archived\":\"see ../archived\",\"v\":2}\n";
+
+/// An error reading archived entries. It never means that this node's own files are damaged.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ArchiveError {
+    /// The entry's block is not in memory, and the caller did not wait for it.
+    #[error("entry {seq} is archived and has not been fetched yet")]
+    NotLoaded {
+        /// The entry.
+        seq: u64,
+        /// Whether the read continues after that entry.
+        is_scan: bool,
+    },
+    /// The node has archived files, but no archive.
+    #[error("the first {0} entries are archived, but `archive.location` is not set")]
+    NotConfigured(u64),
+    /// The archive failed or timed out.
+    #[error("the archive `{location}` is unavailable: {problem}")]
+    Unavailable {
+        /// The configured location.
+        location: String,
+        /// The cause.
+        problem: String,
+    },
+    /// An object is missing or does not hold the ledger's entries.
+    #[error("the archived object `{object}` (entries {first} to {last}) {problem}")]
+    Damaged {
+        /// The object, with its location.
+        object: String,
+        /// Its first entry.
+        first: u64,
+        /// Its last entry.
+        last: u64,
+        /// What is wrong, as a predicate.
+        problem: String,
+    },
+}
+
+/// What a node has archived, and the health of its archive.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ArchiveStatus {
+    pub(crate) location: Option<String>,
+    pub(crate) entries: u64,
+    pub(crate) objects: u64,
+    /// The size of the objects whose index has been read since startup.
+    pub(crate) bytes: u64,
+    pub(crate) index_bytes: u64,
+    pub(crate) last_time: Option<Micros>,
+    pub(crate) locked: Option<bool>,
+    pub(crate) unavailable: Option<String>,
+    /// The errors of the damaged objects, by their first entry.
+    pub(crate) damaged: BTreeMap<u64, String>,
+    /// The bytes downloaded since startup.
+    pub(crate) fetched_bytes: u64,
+}
+
+/// The archived files of one ledger. They are always its first ones.
+pub(super) struct Archived {
+    per_file: u64,
+    /// The number of archived entries. It grows before the local files are deleted.
+    size: AtomicU64,
+    files: RwLock<Vec<ArchivedFile>>,
+    indexes: Mutex<Cache<Arc<Index>>>,
+    remote: OnceLock<Remote>,
+    health: Mutex<Health>,
+}
+
+struct ArchivedFile {
+    /// The name of the object and of the index, without their extensions.
+    stem: String,
+    index_bytes: u64,
+    /// The object's length and the time of its last entry, once the index has been read.
+    summary: Option<(u64, Micros)>,
+}
+
+/// The connection to the archive.
+struct Remote {
+    objects: Arc<dyn Objects>,
+    /// The entries of recently fetched blocks, by their first entry.
+    blocks: Mutex<Cache<Arc<Vec<Vec<u8>>>>>,
+    /// Readers of neighbouring blocks take the same lock, so they share one download.
+    downloads: [futures::lock::Mutex<()>; DOWNLOADS_MAX],
+}
+
+#[derive(Default)]
+struct Health {
+    locked: Option<bool>,
+    unavailable: Option<String>,
+    damaged: BTreeMap<u64, String>,
+    fetched_bytes: u64,
+}
+
+impl Archived {
+    /// Lists the archived files of a ledger that is durable up to `size`. A file whose index is
+    /// missing counts as local, so the startup checks report it.
+    pub(super) fn list<D: Disk>(disk: &D, per_file: u64, size: u64) -> Result<Self, StoreError> {
+        let mut files = Vec::new();
+        if disk.stat(names::ARCHIVED)?.is_some() {
+            for entry in disk.list(names::ARCHIVED)? {
+                let first = u64_of(files.len()) * per_file;
+                let stem = entry.name.strip_suffix(names::INDEX_EXTENSION);
+                let is_next = |stem: &&str| stem.starts_with(&format!("{first:012}-"));
+                if let Some(stem) = stem.filter(is_next).filter(|_| first + per_file < size) {
+                    files.push(ArchivedFile {
+                        stem: stem.to_owned(),
+                        index_bytes: entry.len,
+                        summary: None,
+                    });
+                }
+            }
+        }
+        Ok(Self {
+            per_file,
+            size: AtomicU64::new(u64_of(files.len()) * per_file),
+            files: RwLock::new(files),
+            indexes: Mutex::new(Cache::new(INDEXES_MAX)),
+            remote: OnceLock::new(),
+            health: Mutex::default(),
+        })
+    }
+
+    /// Returns the number of archived entries.
+    pub(super) fn size(&self) -> u64 {
+        self.size.load(Ordering::Acquire)
+    }
+
+    pub(super) fn holds(&self, seq: u64) -> bool {
+        seq < self.size()
+    }
+
+    /// Prepares the deletion of local files that a crash interrupted. The previous process may have
+    /// died before an index was durable.
+    pub(super) fn recover<D: Disk>(&self, disk: &D) -> Result<(), StoreError> {
+        if self.size() > 0 {
+            disk.sync_dir(names::ARCHIVED)?;
+            write_notice(disk)?;
+        }
+        Ok(())
+    }
+
+    fn stem(&self, first: u64) -> String {
+        let files = read_locked(&self.files);
+        let file = files.get(self.number(first));
+        file.expect("invariant: the file is archived").stem.clone()
+    }
+
+    fn number(&self, first: u64) -> usize {
+        usize::try_from(first / self.per_file).unwrap_or(usize::MAX)
+    }
+
+    /// Returns the index of an archived file.
+    fn index<D: Disk>(&self, disk: &D, first: u64) -> Result<Arc<Index>, StoreError> {
+        let cached = locked(&self.indexes).get(first);
+        if let Some(index) = cached {
+            return Ok(index);
+        }
+        let index = Arc::new(self.read_index(disk, first)?.0);
+        locked(&self.indexes).insert(first, Arc::clone(&index), 1);
+        Ok(index)
+    }
+
+    /// Reads an index from the disk, and returns it with the outputs that it lists.
+    fn read_index<D: Disk>(
+        &self,
+        disk: &D,
+        first: u64,
+    ) -> Result<(Index, Vec<Output>), StoreError> {
+        let path = names::index(&self.stem(first));
+        let bytes = disk.read(&path)?.unwrap_or_default();
+        let (index, outputs) = index::decode(&path, first, &bytes)?;
+        if let Some(file) = write_locked(&self.files).get_mut(self.number(first)) {
+            file.summary = Some((index.object_len(), index.last_time));
+            file.index_bytes = bytes_of(&bytes);
+        }
+        Ok((index, outputs))
+    }
+
+    fn remote(&self) -> Result<&Remote, ArchiveError> {
+        let remote = self.remote.get();
+        remote.ok_or_else(|| ArchiveError::NotConfigured(self.size()))
+    }
+
+    /// Records whether the archive responded.
+    fn observe<T>(&self, remote: &Remote, result: std::io::Result<T>) -> Result<T, ArchiveError> {
+        let result = result.map_err(|error| ArchiveError::Unavailable {
+            location: remote.objects.location().to_owned(),
+            problem: error.to_string(),
+        });
+        locked(&self.health).unavailable = result.as_ref().err().map(ToString::to_string);
+        result
+    }
+
+    /// Reads a range of an object; `None` if there is no such object.
+    async fn download(
+        &self,
+        stem: &str,
+        range: std::ops::Range<u64>,
+    ) -> Result<Option<bytes::Bytes>, ArchiveError> {
+        let remote = self.remote()?;
+        let read = remote.objects.read(&names::object(stem), range).await;
+        let bytes = self.observe(remote, read)?;
+        locked(&self.health).fetched_bytes += bytes.as_deref().map_or(0, bytes_of);
+        Ok(bytes)
+    }
+
+    /// Records that an object is damaged, and returns the error that names it.
+    fn damaged(&self, stem: &str, first: u64, problem: impl Into<String>) -> ArchiveError {
+        let location = self.remote.get().map_or("", |it| it.objects.location());
+        let error = ArchiveError::Damaged {
+            object: format!("{}/{}", location.trim_end_matches('/'), names::object(stem)),
+            first,
+            last: first + self.per_file - 1,
+            problem: problem.into(),
+        };
+        let damaged = &mut locked(&self.health).damaged;
+        if damaged.insert(first, error.to_string()).is_none() {
+            tracing::error!(problem = %error, "the archive is damaged");
+        }
+        error
+    }
+
+    fn status(&self) -> ArchiveStatus {
+        let (files, health) = (read_locked(&self.files), locked(&self.health));
+        let summaries = || files.iter().filter_map(|file| file.summary);
+        let remote = self.remote();
+        let not_configured = remote.as_ref().err().filter(|_| !files.is_empty());
+        let not_configured = not_configured.map(ToString::to_string);
+        ArchiveStatus {
+            location: remote.ok().map(|it| it.objects.location().to_owned()),
+            entries: u64_of(files.len()) * self.per_file,
+            objects: u64_of(files.len()),
+            bytes: summaries().map(|(len, _)| len).sum(),
+            index_bytes: files.iter().map(|file| file.index_bytes).sum(),
+            last_time: files.last().and_then(|file| Some(file.summary?.1)),
+            locked: health.locked,
+            unavailable: not_configured.or_else(|| health.unavailable.clone()),
+            damaged: health.damaged.clone(),
+            fetched_bytes: health.fetched_bytes,
+        }
+    }
+}
+
+/// Replaces the first entry file with [`NOTICE`], unless that is done.
+fn write_notice<D: Disk>(disk: &D) -> Result<(), StoreError> {
+    let path = names::lines(0);
+    if disk.stat(&path)?.map(|stat| stat.len) != Some(bytes_of(NOTICE)) {
+        disk.write_durable(&path, NOTICE, MODE_PUBLIC)?;
+    }
+    Ok(())
+}

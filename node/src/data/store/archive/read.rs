@@ -1,0 +1,201 @@
+//! The archive reader, through which every archived entry passes.
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+use candor_ledger::digest::sha3_256;
+use candor_ledger::ids::{Seq, TreeSize};
+
+use super::super::files::LedgerFiles;
+use super::super::lengths::bytes_of;
+use super::super::locks::locked;
+use super::super::{LedgerReader, StoreError, names};
+use super::cache::Cache;
+use super::{ArchiveError, ArchiveStatus, DOWNLOADS_MAX, Output, Remote, object};
+use crate::env::{Disk, Objects};
+
+/// The number of blocks that one request fetches for a scan: 2 MiB of entries.
+const SCAN_BLOCKS: usize = 8;
+/// The maximum number of downloads for one read. It ends a read whose blocks are evicted faster than
+/// they arrive.
+const LOADS_MAX: usize = 16;
+/// The memory that an entry takes besides its bytes.
+const ENTRY_OVERHEAD: usize = 32;
+
+impl<D: Disk> LedgerReader<D> {
+    /// Connects the ledger to its archive, with a cache of at most `cache_bytes`. Only the first
+    /// call has an effect.
+    pub(crate) fn attach_archive(&self, objects: Arc<dyn Objects>, cache_bytes: usize) {
+        self.0.archived.remote.get_or_init(|| Remote {
+            objects,
+            blocks: Mutex::new(Cache::new(cache_bytes)),
+            downloads: std::array::from_fn(|_| futures::lock::Mutex::new(())),
+        });
+    }
+
+    /// Returns the number of archived entries, which are the ledger's first.
+    pub(crate) fn archived_size(&self) -> TreeSize {
+        TreeSize(self.0.archived.size())
+    }
+
+    pub(crate) fn archive_status(&self) -> ArchiveStatus {
+        self.0.archived.status()
+    }
+
+    /// Returns the location of the archive, if there is one.
+    pub(crate) fn archive_location(&self) -> Option<&str> {
+        Some(self.0.archived.remote.get()?.objects.location())
+    }
+
+    /// Returns the bytes of the local entry files, of the tree and of the packs.
+    pub(crate) fn local_bytes(&self) -> [u64; 3] {
+        // A listing fails if a file is archived meanwhile.
+        let list = || self.0.disk.list(names::ENTRIES);
+        let files = list().or_else(|_| list()).unwrap_or_default();
+        let tree = super::super::tree::files(self.size().0, self.0.tree.per_file());
+        let packs = self.0.values.lengths();
+        [
+            files.iter().map(|file| file.len).sum(),
+            tree.map(|file| file.bytes()).sum(),
+            packs.values().flat_map(|packs| packs.values()).sum(),
+        ]
+    }
+
+    /// Returns the outputs that the file of an archived entry names, and the end of that file.
+    /// Reads only its local index.
+    pub(crate) fn archived_outputs(&self, seq: Seq) -> Result<(Vec<Output>, Seq), StoreError> {
+        let (archived, first) = (&self.0.archived, Seq(self.0.entries.first_of(seq.0)));
+        let (_, outputs) = self.report_damage(archived.read_index(&self.0.disk, first.0))?;
+        Ok((outputs, Seq(first.0 + archived.per_file)))
+    }
+
+    /// Runs a read, and repeats it after fetching each archived block that it needs. Cancel-safe.
+    pub(crate) async fn fetching<T>(
+        &self,
+        read: impl Fn() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        for _ in 0..LOADS_MAX {
+            let missing = match read() {
+                Err(missing @ StoreError::Archive(_)) => missing,
+                done => return done,
+            };
+            // Boxed, so that the callers' futures stay small.
+            Box::pin(self.load_missing(missing)).await?;
+        }
+        read()
+    }
+
+    /// Like [`LedgerReader::fetching`], but blocks the thread. Only for startup.
+    pub(crate) fn blocking<T>(
+        &self,
+        read: impl Fn() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        futures::executor::block_on(self.fetching(read))
+    }
+
+    /// Fetches the block that a read lacked. Returns any other error of that read unchanged.
+    pub(crate) async fn load_missing(&self, error: StoreError) -> Result<(), StoreError> {
+        match error {
+            StoreError::Archive(ArchiveError::NotLoaded { seq, is_scan }) => {
+                self.report_damage(self.0.load(seq, is_scan).await)
+            }
+            other => Err(other),
+        }
+    }
+
+    /// Like [`LedgerReader::entries`], but waits for the archive.
+    pub(crate) async fn fetch_entries(
+        &self,
+        range: Range<Seq>,
+        bytes_max: u64,
+    ) -> Result<Vec<Vec<u8>>, StoreError> {
+        self.fetching(|| self.entries(range.clone(), bytes_max))
+            .await
+    }
+}
+
+impl<D: Disk> LedgerFiles<D> {
+    /// Reads archived entries of one block from memory: at least one, then as many as are below
+    /// `until` and within `bytes_max`. The caller verifies them against the tree.
+    pub(in crate::data::store) fn archived_run(
+        &self,
+        from: u64,
+        until: u64,
+        bytes_max: u64,
+    ) -> Result<Vec<Vec<u8>>, StoreError> {
+        let index = self
+            .archived
+            .index(&self.disk, self.entries.first_of(from))?;
+        if let Some(entry) = index.resident.get(&from) {
+            return Ok(vec![entry.clone()]);
+        }
+        let remote = self.archived.remote()?;
+        let start = index.blocks.get(index.position(from));
+        let start = start.map_or(from, |block| block.entries.start);
+        let block = locked(&remote.blocks).get(start);
+        let block = block.ok_or(ArchiveError::NotLoaded {
+            seq: from,
+            is_scan: until > from + 1,
+        })?;
+        let (mut run, mut bytes) = (Vec::new(), 0);
+        for (_, entry) in (start..until).zip(&*block).skip(usize_of(from - start)) {
+            bytes += bytes_of(entry) + 1;
+            if !run.is_empty() && bytes > bytes_max {
+                break;
+            }
+            run.push(entry.clone());
+        }
+        Ok(run)
+    }
+
+    /// Fetches the block of an entry into the cache, and for a scan the next blocks too.
+    async fn load(&self, seq: u64, is_scan: bool) -> Result<(), StoreError> {
+        let (archived, first) = (&self.archived, self.entries.first_of(seq));
+        let (remote, stem) = (archived.remote()?, archived.stem(first));
+        let index = archived.index(&self.disk, first)?;
+        let at = index.position(seq);
+        let count = if is_scan {
+            SCAN_BLOCKS - at % SCAN_BLOCKS
+        } else {
+            1
+        };
+        let blocks: Vec<_> = index.blocks.iter().skip(at).take(count).collect();
+        let (Some(wanted), Some(last)) = (blocks.first(), blocks.last()) else {
+            let (path, expected) = (names::index(&stem), "a block with this entry");
+            return Err(StoreError::damaged(path, seq, expected, "none"));
+        };
+        let turn = (archived.number(first) + at / SCAN_BLOCKS) % DOWNLOADS_MAX;
+        let turn = remote.downloads.get(turn);
+        let _turn = turn.expect("invariant: below the length").lock().await;
+        if locked(&remote.blocks).get(wanted.entries.start).is_some() {
+            return Ok(());
+        }
+        let bytes = archived.download(&stem, wanted.bytes.start..last.bytes.end);
+        let bytes = bytes.await?;
+        let bytes = bytes.ok_or_else(|| archived.damaged(&stem, first, "is missing"))?;
+        for block in &blocks {
+            let [start, end] = [block.bytes.start, block.bytes.end]
+                .map(|offset| usize_of(offset - wanted.bytes.start));
+            let intact = bytes
+                .get(start..end)
+                .filter(|it| sha3_256(it) == block.digest);
+            let Some(entries) = intact.and_then(|mut it| object::take_block(&mut it)) else {
+                let Range { start, end } = block.bytes;
+                let problem = format!("was changed between bytes {start} and {end}");
+                let error = archived.damaged(&stem, first, problem);
+                // Damage in a block that was only read ahead does not fail this read.
+                if block.entries == wanted.entries {
+                    return Err(error.into());
+                }
+                continue;
+            };
+            let weight = entries.iter().map(|it| it.len() + ENTRY_OVERHEAD).sum();
+            locked(&remote.blocks).insert(block.entries.start, Arc::new(entries), weight);
+        }
+        Ok(())
+    }
+}
+
+fn usize_of(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
