@@ -167,6 +167,11 @@ pub struct LedgerArgs {
     #[command(flatten)]
     pub(crate) trust: Trust,
 
+    /// For a directory whose node has archived entries: the archive, as a directory or as
+    /// `s3://bucket/prefix`. Without it, such a directory cannot be checked.
+    #[arg(long, value_name = "DIR|BUCKET")]
+    pub(crate) archive: Option<PathBuf>,
+
     /// A checkpoint file that you saved earlier. The ledger must be consistent with it.
     #[arg(long, value_name = "OLD_CHECKPOINT")]
     pub(crate) since: Option<PathBuf>,

@@ -4,12 +4,13 @@
 //! ```text
 //! entries/000000065536.jsonl     entries, one per line, from that sequence number
 //! entries/000000065536.offsets   the end offset of each line, as little-endian u64
+//! archived/000000000000-….index  stands for the entry file in the archive's 000000000000-….jsonl.gz
 //! tree/00-000000065536           leaf hashes, 32 bytes each, from that index; level 01 holds their
 //!                                parents, and so on
 //! checkpoints/0000000000065542   the signed checkpoint of that size
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -22,8 +23,10 @@ use crate::read::ReadError;
 /// A ledger directory and the files in it.
 pub(crate) struct LedgerDir {
     root: PathBuf,
-    /// The first sequence number of each entry file, ascending.
+    /// The first sequence number of each entry file, archived or not, ascending.
     pub(crate) entry_files: Vec<u64>,
+    /// The objects of the archived entry files, by their first sequence number.
+    pub(crate) archived: BTreeMap<u64, String>,
     /// The level and first index of each tree file.
     pub(crate) tree_files: BTreeSet<(u8, u64)>,
     /// The size of each retained checkpoint, ascending.
@@ -52,6 +55,7 @@ impl LedgerDir {
         let mut folder = Self {
             root,
             entry_files: Vec::new(),
+            archived: BTreeMap::new(),
             tree_files: BTreeSet::new(),
             checkpoints: Vec::new(),
             unknown_files: Vec::new(),
@@ -86,8 +90,40 @@ impl LedgerDir {
                     .push(format!("tree/{}", escaped(&name))),
             }
         }
+        // A running node writes a file's index before it deletes the file, so indexes are listed last.
+        folder.list_archived()?;
+        folder.entry_files.extend(folder.archived.keys());
         folder.entry_files.sort_unstable();
+        folder.entry_files.dedup();
         Ok(folder)
+    }
+
+    fn list_archived(&mut self) -> Result<(), ReadError> {
+        if !self.root.join("archived").is_dir() {
+            return Ok(());
+        }
+        for name in self.names("archived")? {
+            let parsed = name.strip_suffix(".index").and_then(|stem| {
+                let (first, root) = stem.split_once('-')?;
+                let is_hex = root.bytes().all(|byte| byte.is_ascii_hexdigit());
+                Some((parse_padded(first, 12).filter(|_| is_hex)?, stem))
+            });
+            match parsed {
+                Some((first, stem)) => {
+                    self.archived.insert(first, format!("{stem}.jsonl.gz"));
+                }
+                None => self
+                    .unknown_files
+                    .push(format!("archived/{}", escaped(&name))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the object that holds an entry, if that is archived.
+    pub(crate) fn object_of(&self, seq: u64) -> Option<&str> {
+        let first = self.entry_files.iter().rfind(|first| **first <= seq)?;
+        self.archived.get(first).map(String::as_str)
     }
 
     fn list_checkpoints(&mut self) -> Result<(), ReadError> {
@@ -253,6 +289,16 @@ impl DerivedFile {
             differs: difference.is_some(),
         };
         (derived, difference)
+    }
+
+    /// Stands for the offsets of an archived file, which are not stored.
+    pub(crate) fn absent() -> Self {
+        Self {
+            name: String::new(),
+            file: None,
+            items: 0,
+            differs: false,
+        }
     }
 
     /// Compares the next item. Only the first difference is reported.

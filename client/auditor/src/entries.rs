@@ -1,18 +1,20 @@
 //! Reads the entry files in order and parses them in parallel, ahead of the audit.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io::{self, Read as _};
-use std::path::PathBuf;
 
 use candor_ledger::entry::ENTRY_LEN_MAX;
 use candor_ledger::replay::{Mode, ReadEntry};
 
+use crate::archive::Contents;
 use crate::parallel::ParallelMap;
 use crate::records::Checked;
 
 /// Bytes that one core parses at a time. The chunk and its parsed entries fit in the core's cache.
 const CHUNK_LEN: usize = 1 << 17;
+
+/// Opens an entry file when its turn has come.
+pub(crate) type Opener = Box<dyn FnOnce() -> io::Result<Contents> + Send>;
 
 /// The next item of an entry file.
 pub(crate) enum Next {
@@ -67,9 +69,9 @@ impl Chunk {
 }
 
 impl Entries {
-    pub(crate) fn open(files: impl IntoIterator<Item = PathBuf>, mode: Mode) -> Self {
+    pub(crate) fn open(files: impl IntoIterator<Item = Opener>, mode: Mode) -> Self {
         let files = Files {
-            paths: files.into_iter().collect(),
+            openers: files.into_iter().collect(),
             open: None,
             mode,
         };
@@ -123,9 +125,9 @@ fn parse((lines, mode): (Lines, Mode)) -> Parsed {
 
 /// An iterator that splits the files into chunks of complete lines.
 struct Files {
-    paths: VecDeque<PathBuf>,
+    openers: VecDeque<Opener>,
     /// The current file, and the bytes read after its last complete line.
-    open: Option<(File, Vec<u8>)>,
+    open: Option<(Contents, Vec<u8>)>,
     /// The parser to use.
     mode: Mode,
 }
@@ -136,7 +138,7 @@ impl Iterator for Files {
     /// Returns the next lines, or the file's end after its last line.
     fn next(&mut self) -> Option<Self::Item> {
         if self.open.is_none() {
-            match File::open(self.paths.pop_front()?) {
+            match self.openers.pop_front()?() {
                 Ok(file) => self.open = Some((file, Vec::new())),
                 Err(error) => return Some((Lines::Last(Err(error)), self.mode)),
             }
@@ -151,7 +153,7 @@ impl Iterator for Files {
 }
 
 /// Reads until at least one line is complete. `rest` holds the bytes after the last complete line.
-fn read_lines(file: &mut File, rest: &mut Vec<u8>) -> Lines {
+fn read_lines(file: &mut Contents, rest: &mut Vec<u8>) -> Lines {
     loop {
         let read = match read_more(file, rest) {
             Ok(read) => read,
@@ -173,7 +175,7 @@ fn read_lines(file: &mut File, rest: &mut Vec<u8>) -> Lines {
 }
 
 /// Appends up to one chunk with a single system call; `read_to_end` would make several.
-fn read_more(file: &mut File, bytes: &mut Vec<u8>) -> io::Result<usize> {
+fn read_more(file: &mut Contents, bytes: &mut Vec<u8>) -> io::Result<usize> {
     let len = bytes.len();
     bytes.resize(len + CHUNK_LEN, 0);
     let read = file.read(bytes.split_at_mut(len).1);

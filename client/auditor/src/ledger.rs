@@ -1,7 +1,9 @@
 //! `candor-audit ledger`.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use candor_ledger::entry::Params;
@@ -15,11 +17,12 @@ use candor_ledger::tree::NodeHash;
 use candor_ledger::verify::{Fault, Finding};
 
 use crate::CommandResult;
+use crate::archive::Archive;
 use crate::args::{LedgerArgs, Output};
 use crate::directory::{
     DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, tree_file,
 };
-use crate::entries::{Chunk, End, Entries, Next};
+use crate::entries::{Chunk, End, Entries, Next, Opener};
 use crate::outside;
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
@@ -158,15 +161,46 @@ pub(crate) fn audit_source(
 fn audit_directory(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> AuditResult {
     let folder = LedgerDir::open(&args.dir)?;
     let compared = "chain, tree, rules, stored tree and offsets";
-    Ok((audit(&folder, replay, records), compared))
+    let archive = match (&args.archive, folder.archived.values().next()) {
+        (Some(location), _) => Some(Arc::new(Archive::open(location)?)),
+        (None, None) => None,
+        (None, Some(object)) => {
+            let count = folder.archived.len();
+            let message = format!(
+                "{count} of the entry files are archived, starting with `{object}`: pass the \
+                 archive with --archive, or audit a running node by its URL"
+            );
+            return Err(ReadError::new(&args.dir, message));
+        }
+    };
+    let (mut report, outside) = audit(&folder, archive.as_ref(), replay, records);
+    for finding in &mut report.findings {
+        let object = finding.seq.and_then(|seq| folder.object_of(seq.0));
+        if let Some((object, archive)) = object.zip(archive.as_ref()) {
+            let object = archive.describe(object);
+            finding.problem = format!("{} (the entry is archived in {object})", finding.problem);
+        }
+    }
+    Ok(((report, outside), compared))
 }
 
-fn audit(folder: &LedgerDir, replay: Replay<'_>, records: &mut Records) -> Reports {
-    let files = folder.entry_files.iter();
-    let paths = files.map(|first| folder.path(&entry_file(*first)));
+fn audit<'a>(
+    folder: &'a LedgerDir,
+    archive: Option<&'a Arc<Archive>>,
+    replay: Replay<'a>,
+    records: &'a mut Records,
+) -> Reports {
+    let files = folder.entry_files.iter().map(|first| -> Opener {
+        let path = folder.path(&entry_file(*first));
+        match folder.archived.get(first).cloned().zip(archive.cloned()) {
+            Some((object, archive)) => Box::new(move || archive.read(&object)),
+            None => Box::new(move || Ok(Box::new(File::open(path)?))),
+        }
+    });
     let mut audit = Audit {
         folder,
-        entries: Entries::open(paths, replay.mode()),
+        archive: archive.map(Arc::as_ref),
+        entries: Entries::open(files, replay.mode()),
         replay,
         records,
         tree: StoredTree::default(),
@@ -187,6 +221,7 @@ fn audit(folder: &LedgerDir, replay: Replay<'_>, records: &mut Records) -> Repor
 /// The state of one pass over a ledger directory.
 struct Audit<'a, I: Iterator<Item = u64>> {
     folder: &'a LedgerDir,
+    archive: Option<&'a Archive>,
     replay: Replay<'a>,
     records: &'a mut Records,
     entries: Entries,
@@ -214,7 +249,11 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                 return;
             }
             if let Err(error) = self.read_file(*first) {
-                self.report_unreadable(&entry_file(*first), &error);
+                let name = match self.folder.archived.get(first).zip(self.archive) {
+                    Some((object, archive)) => archive.describe(object),
+                    None => entry_file(*first),
+                };
+                self.report_unreadable(&name, &error);
                 self.replay.stop();
             }
         }
@@ -222,7 +261,11 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
 
     /// Verifies one entry file and its offsets.
     fn read_file(&mut self, first: u64) -> io::Result<()> {
-        let (mut offsets, difference) = DerivedFile::open(self.folder, offsets_file(first));
+        let (mut offsets, difference) = if self.folder.archived.contains_key(&first) {
+            (DerivedFile::absent(), None)
+        } else {
+            DerivedFile::open(self.folder, offsets_file(first))
+        };
         if let Some(difference) = difference {
             self.report_difference(&offsets.name, &difference, |_| Seq(first));
         }

@@ -6,6 +6,7 @@
 use std::process::ExitCode;
 
 pub mod anchors;
+mod archive;
 mod args;
 mod complete;
 mod directory;

@@ -215,7 +215,18 @@ impl Remote {
                      verify only the hashes (--hashes-only)"
                     .to_owned(),
             )),
-            status => Err(FetchError::Transient(format!("HTTP status {status}"))),
+            status => {
+                // A node explains its errors, such as an archive that it cannot read.
+                let json = body()
+                    .ok()
+                    .and_then(|body| serde_json::from_slice(&body).ok());
+                let json: serde_json::Value = json.unwrap_or_default();
+                let message = json.get("message").and_then(serde_json::Value::as_str);
+                let detail = message.map_or(String::new(), |message| format!(": {message}"));
+                Err(FetchError::Transient(format!(
+                    "HTTP status {status}{detail}"
+                )))
+            }
         }
     }
 

@@ -115,6 +115,10 @@ fn stored_note(dir: &LedgerDir, size: u64) -> Result<Option<Vec<u8>>, WatchError
 }
 
 fn read_page(dir: &LedgerDir, start: u64) -> io::Result<Vec<Vec<u8>>> {
+    if dir.object_of(start).is_some() {
+        let message = format!("entry {start} is archived: watch the nodes instead of a directory");
+        return Err(io::Error::other(message));
+    }
     let Some(first) = dir.entry_files.iter().rfind(|first| **first <= start) else {
         return Ok(Vec::new());
     };
