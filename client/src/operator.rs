@@ -13,15 +13,32 @@ use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
 use candor_proto::unary::UnaryChannel;
 use tonic::{Response, Status};
 
+use crate::client::Client;
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::transport::endpoint::Endpoints;
+use crate::transport::endpoint::{Endpoints, NodeChannel};
 use crate::transport::trust::follow;
 
 mod keys;
 
 /// The protobuf messages of `candor.cluster.v1`.
 pub use candor_proto::cluster_v1 as messages;
+
+impl Client {
+    /// Returns the status that one of the nodes reports. It is not verified.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] without the right `audit`, `audit-all` or `operate`, or
+    /// [`Error::Unavailable`].
+    pub async fn node_status(&self) -> Result<wire::GetStatusResponse, Error> {
+        let send = |channel: NodeChannel, _| {
+            let request = channel.request(wire::GetStatusRequest {});
+            async move { channel.cluster().get_status(request).await }
+        };
+        let accept = |_, _, status| async move { Ok(status) };
+        self.inner.read(None, send, accept).await
+    }
+}
 
 /// An administrative connection to one node.
 pub struct Operator {

@@ -37,9 +37,9 @@ static ALLOCATOR: candor_node::process::Allocator = candor_node::process::Alloca
 
 fn main() -> ExitCode {
     let arguments = cli::parse();
-    let output = arguments.output;
+    let (output, reports_misses) = (arguments.output, arguments.reports_misses());
     match cli::run(arguments) {
         Ok(code) => code,
-        Err(error) => common::error::report(&error, output),
+        Err(error) => common::error::report(&error, output, reports_misses),
     }
 }

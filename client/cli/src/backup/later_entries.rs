@@ -12,6 +12,7 @@ use candor_ledger::entry::{Body, Entry};
 use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, parse_hidden};
 use candor_ledger::text;
 use candor_node::cluster::redo::Redo;
+use candor_node::data::store::ENTRIES_PER_FILE;
 use candor_store::Storage;
 
 use super::manifest::{MANIFEST, Manifest, ValueName, lines};
@@ -28,6 +29,8 @@ enum SourceKind {
         paths: Vec<PathBuf>,
         from: u64,
         genesis: Option<PathBuf>,
+        /// Whether the entries before `from` are in a node's archive.
+        is_archived: bool,
     },
     Backup(Storage, Manifest),
 }
@@ -42,16 +45,21 @@ impl Source {
                 paths: vec![folder.join(ENTRIES_FILE)],
                 from: Export::parse(description.as_bytes())?.from.0,
                 genesis: Some(folder.join(GENESIS_FILE)),
+                is_archived: false,
             }
         } else if let Ok(files) = fs::read_dir(folder.join("ledger/entries")) {
             let paths = files.map(|file| file.map(|file| file.path()));
             let mut paths: Vec<PathBuf> = paths.collect::<Result<_, _>>()?;
             paths.retain(|path| path.extension().is_some_and(|it| it == "jsonl"));
             paths.sort();
+            let from = archived_entries(folder)?;
+            let first_local = folder.join(format!("ledger/entries/{from:012}.jsonl"));
+            paths.retain(|path| *path >= first_local);
             SourceKind::Files {
                 paths,
-                from: 0,
+                from,
                 genesis: None,
+                is_archived: from > 0,
             }
         } else {
             let storage = Storage::open(name, false)?;
@@ -63,6 +71,20 @@ impl Source {
         let name = name.to_owned();
         Ok(Self { name, kind })
     }
+}
+
+/// Counts the entries that a node has archived.
+fn archived_entries(folder: &Path) -> anyhow::Result<u64> {
+    let indexes = folder.join("ledger/archived");
+    let mut entries = 0;
+    if indexes.is_dir() {
+        for file in fs::read_dir(indexes)? {
+            if file?.path().extension().is_some_and(|it| it == "index") {
+                entries += ENTRIES_PER_FILE;
+            }
+        }
+    }
+    Ok(entries)
 }
 
 /// The entries that the sources add to a backup.
@@ -108,7 +130,16 @@ impl LaterEntries {
                     paths,
                     from,
                     genesis,
+                    is_archived,
                 } => {
+                    // Otherwise the hash chain shows that it is the same ledger.
+                    ensure!(
+                        !is_archived || *from <= self.backup_size,
+                        "its entries {} to {} are newer than the backup and archived: unpack them \
+                         into a copy of the directory, as docs/operate/archive.md describes",
+                        self.backup_size,
+                        from - 1
+                    );
                     if let Some(receipt) = genesis {
                         let receipt = text::read(&fs::read(receipt)?)?;
                         self.require_genesis(

@@ -33,6 +33,13 @@ pub(crate) struct Arguments {
     command: Command,
 }
 
+impl Arguments {
+    /// Returns whether the command has an exit status for a cache miss.
+    pub(crate) fn reports_misses(&self) -> bool {
+        matches!(self.command, Command::Get(_) | Command::Batch(_))
+    }
+}
+
 #[derive(Subcommand)]
 enum Command {
     #[cfg(feature = "server")]
@@ -233,7 +240,7 @@ Exit status:
      itself, the proof is saved to the file named in the error
   2  usage error
   3  cache miss in `get` or `batch`; with --as-of, no result existed then or its value is no
-     longer stored
+     longer stored; in other commands, archived entries could not be read
   `candor audit` has its own exit statuses.";
 
 #[cfg(all(test, feature = "server"))]

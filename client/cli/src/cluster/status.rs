@@ -4,11 +4,13 @@
 use std::process::ExitCode;
 
 use candor_client::operator::messages::{
-    CatchUp, GetStatusResponse, MemberStatus, NodeRole, SettledNode,
+    ArchiveStatus, CatchUp, GetStatusResponse, MemberStatus, NodeRole, SettledNode, StorageStatus,
 };
 use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
+use indicatif::DecimalBytes;
 use serde_json::{Value, json};
 
 use crate::common::output::{Lines, Output};
@@ -41,6 +43,9 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
         "raft log {} bytes; purged up to {}",
         status.raft_log_bytes, status.purged_index,
     ));
+    if let Some(storage) = &status.storage {
+        push_storage(&mut text, storage);
+    }
     if let Some(catch_up) = &status.catch_up {
         text.push(format_args!("catch-up {}", catch_up_text(catch_up)));
     }
@@ -108,6 +113,7 @@ pub(crate) fn status_json(status: &GetStatusResponse) -> Value {
         "raft_log_bytes": status.raft_log_bytes,
         "purged_index": status.purged_index,
         "catch_up": status.catch_up.as_ref().map(catch_up_json),
+        "storage": status.storage.as_ref().map(storage_json),
         "queued": status.queued,
         "log_syncs": status.log_syncs,
         "entries_appended": status.entries_appended,
@@ -159,6 +165,66 @@ pub(crate) fn print_settled(nodes: &[SettledNode], output: Output) -> anyhow::Re
     } else {
         ExitCode::FAILURE
     })
+}
+
+fn push_storage(text: &mut Lines, storage: &StorageStatus) {
+    text.push(format_args!(
+        "hot      {} entries on this node in {}; tree {}, values {}",
+        storage.local_entries,
+        DecimalBytes(storage.local_entry_bytes),
+        DecimalBytes(storage.tree_bytes),
+        DecimalBytes(storage.value_bytes),
+    ));
+    let Some(archive) = &storage.archive else {
+        return text.push("cold     no archive");
+    };
+    let until = last_time(archive).map_or(String::new(), |time| format!(", up to {time}"));
+    let location = match archive.location.as_str() {
+        "" => "an archive that is not configured",
+        location => location,
+    };
+    let lock = match archive.locked {
+        Some(true) => "; Object Lock in compliance mode",
+        Some(false) => "; not locked",
+        None => "",
+    };
+    text.push(format_args!(
+        "cold     {} entries in {}{until}; {} objects in {}{lock}",
+        archive.entries,
+        DecimalBytes(archive.bytes),
+        archive.objects,
+        escaped(location),
+    ));
+}
+
+fn storage_json(storage: &StorageStatus) -> Value {
+    let archive = storage.archive.as_ref().map(|archive| {
+        json!({
+            "location": Some(&archive.location).filter(|it| !it.is_empty()),
+            "after_s": archive.after_s,
+            "entries": archive.entries,
+            "objects": archive.objects,
+            "bytes": archive.bytes,
+            "index_bytes": archive.index_bytes,
+            "last_time": last_time(archive).map(|time| time.to_string()),
+            "locked": archive.locked,
+            "unavailable": Some(&archive.unavailable).filter(|it| !it.is_empty()),
+            "damaged": archive.damaged,
+        })
+    });
+    json!({
+        "local_entries": storage.local_entries,
+        "local_entry_bytes": storage.local_entry_bytes,
+        "tree_bytes": storage.tree_bytes,
+        "value_bytes": storage.value_bytes,
+        "archive": archive,
+    })
+}
+
+/// Returns the time of the last archived entry, to the second.
+fn last_time(archive: &ArchiveStatus) -> Option<Micros> {
+    let seconds = u64::try_from(archive.last_time?.seconds).ok()?;
+    Some(Micros(seconds.saturating_mul(1_000_000)).min(Micros::MAX))
 }
 
 fn catch_up_text(catch_up: &CatchUp) -> String {

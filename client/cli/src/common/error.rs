@@ -27,12 +27,19 @@ pub(crate) struct DetailedError {
 const USAGE: u8 = 2;
 const FAILED: u8 = 1;
 
+/// Exit status when archived entries cannot be read, the same as an audit's "could not check".
+const ARCHIVE_FAILED: u8 = candor_audit::COULD_NOT_CHECK;
+
 /// Exit status of a cache miss.
 pub(crate) const CACHE_MISS: u8 = 3;
 
-/// Prints an error and returns the exit status for it.
-pub(crate) fn report(error: &anyhow::Error, output: Output) -> ExitCode {
-    let (code, status) = classify(error);
+/// Prints an error and returns the exit status for it. A command that `reports_misses` never fails
+/// with the status of a miss.
+pub(crate) fn report(error: &anyhow::Error, output: Output, reports_misses: bool) -> ExitCode {
+    let (code, status) = match classify(error) {
+        (code, CACHE_MISS) if reports_misses => (code, FAILED),
+        classified => classified,
+    };
     let text = format!("{error:#}");
     let text = escaped(&text);
     match output {
@@ -72,11 +79,23 @@ fn classify(error: &anyhow::Error) -> (&str, u8) {
     if error.is::<ConfigError>() {
         return ("CONFIG", FAILED);
     }
+    if let Some(code) = error.downcast_ref().and_then(archive_code) {
+        return (code, ARCHIVE_FAILED);
+    }
     match error.downcast_ref::<Error>() {
         Some(error @ (Error::Field(_) | Error::Ambiguous { .. })) => (error.code(), USAGE),
         Some(error) => (error.code(), FAILED),
         None => ("FAILED", FAILED),
     }
+}
+
+/// Returns the node's error code if the last attempt failed because of the archive.
+fn archive_code(error: &Error) -> Option<&'static str> {
+    let (Error::Rejected { code: last, .. } | Error::Unavailable { last }) = error else {
+        return None;
+    };
+    let codes = ["ARCHIVE_DAMAGED", "ARCHIVE_UNAVAILABLE"];
+    codes.into_iter().find(|code| last.starts_with(code))
 }
 
 /// Returns the lines to print below the error message.
