@@ -103,6 +103,28 @@ tests:
               summary: The certificate of node-1 expires within two weeks
               description: "Replace the certificate's files. The node reloads them automatically."
 
+  - name: a damaged archive is critical at once, and an outage warns when it lasts
+    interval: 1m
+    input_series:
+      - {series: 'candor_archive_damaged_objects{job="candor", instance="node-1"}', values: "0 1x20"}
+      - {series: 'candor_archive_unavailable{job="candor", instance="node-1"}', values: "0 1x20"}
+      - {series: 'candor_archive_unavailable{job="candor", instance="node-2"}', values: "0 1 1 0x18"}
+    alert_rule_test:
+      - alertname: CandorArchiveDamaged
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: candor, instance: node-1}
+            exp_annotations:
+              summary: node-1 found an archived object changed or missing
+              description: "`candor cluster status` names it. Restore it: docs/operate/archive.md."
+      - alertname: CandorArchiveFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: candor, instance: node-1}
+            exp_annotations:
+              summary: node-1 cannot use its archive
+              description: "Old entries may be unreadable, and the disk is filling. The node's log has the cause."
+
   - name: a missing daily anchor is critical, but only where anchors are configured
     interval: 1m
     input_series:

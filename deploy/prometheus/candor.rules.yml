@@ -87,6 +87,21 @@ groups:
           summary: "{{ $labels.instance }} received data that does not match the ledger"
           description: Another node sent wrong data; the log names it. Check its disk, and who has access to it.
 
+      - alert: CandorArchiveDamaged
+        expr: candor_archive_damaged_objects > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found an archived object changed or missing"
+          description: "`candor cluster status` names it. Restore it: docs/operate/archive.md."
+
+      - alert: CandorArchiveFailing
+        expr: candor_archive_unavailable == 1 or increase(candor_archive_failures_total[2h]) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its archive"
+          description: "Old entries may be unreadable, and the disk is filling. The node's log has the cause."
+
       - alert: CandorCertificateExpires
         # The number is 0 without TLS.
         expr: 0 < candor_tls_certificate_not_after_seconds < time() + 14 * 86400
