@@ -1,6 +1,6 @@
 //! Judges the cases of the replica against the approvals of their models.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,16 +10,20 @@ use candor_ledger::ids::Seq;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{Answer, Approvals, Finding, Judgement, Question, judge};
+use candor_records::view::Record;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 
 use crate::replica::Snapshot;
-use crate::sql::{Tables, number};
+use crate::sql::Tables;
 
 /// The file in the console's directory that lists the accepted approvers, one actor per line.
 const APPROVERS_FILE: &str = "approvers";
 
 /// The entries that a judgement depends on.
 const JUDGED: &str = "(kind IS NOT NULL OR op = 'value.erase')";
+
+/// The number of entries that are in memory at once while cases are judged.
+const ROUND_ENTRIES: usize = 100_000;
 
 /// Everything that judging needs besides a case.
 pub(crate) struct Judge {
@@ -46,12 +50,25 @@ pub(crate) struct Tally(BTreeMap<(Option<Question>, Answer), u64>);
 /// The answers about all cases, kept up to date by judging only those that changed.
 #[derive(Default)]
 pub(crate) struct Summaries {
-    cases: BTreeMap<String, Summary>,
+    cases: Vec<Case>,
+    /// The position of each case, by its ID.
+    positions: HashMap<Box<str>, usize>,
     pub(crate) tally: Tally,
+    /// The names of the models that have an event.
+    models: BTreeSet<String>,
     /// The first entry that has not been taken into account.
     end: u64,
     /// The replica's first entry and the approvers, on which every answer depends.
     basis: (Seq, Vec<String>),
+}
+
+#[derive(Default)]
+struct Case {
+    /// The entries that its judgement depends on, in any order and possibly repeated.
+    seqs: Vec<u64>,
+    /// `None` if it has nothing to judge.
+    summary: Option<Summary>,
+    is_stale: bool,
 }
 
 /// Reads the accepted approvers. Without the file, no approval counts as authorised.
@@ -67,21 +84,58 @@ pub(crate) fn approvers(folder: &Path) -> anyhow::Result<Vec<String>> {
     Ok(actors.map(str::to_owned).collect())
 }
 
+/// Reads the events of all models.
+pub(crate) async fn approvals(tables: &Tables) -> anyhow::Result<Approvals> {
+    let mut approvals = Approvals::default();
+    if tables.entries.start != 0 {
+        approvals.set_partial();
+    }
+    let add = |entry: Entry| approvals.add(&entry);
+    tables
+        .each_entry("SELECT line FROM lifecycle", Vec::new(), add)
+        .await?;
+    Ok(approvals)
+}
+
+/// Splits off the first cases that together have about [`ROUND_ENTRIES`] entries, and returns them
+/// with the sequence numbers of those entries.
+fn next_round<'c, 's, C>(
+    cases: &mut &'c [C],
+    seqs_of: impl Fn(&'c C) -> &'s [u64],
+) -> (&'c [C], Vec<u64>) {
+    let mut seqs = Vec::new();
+    let is_full = |case| {
+        seqs.extend(seqs_of(case));
+        seqs.len() >= ROUND_ENTRIES
+    };
+    let len = cases
+        .iter()
+        .position(is_full)
+        .map_or(cases.len(), |last| last + 1);
+    let round;
+    (round, *cases) = cases.split_at(len);
+    (round, seqs)
+}
+
+/// Parses a case's entries, in the ledger's order.
+fn entries_of(seqs: &[u64], lines: &HashMap<u64, String>) -> anyhow::Result<Vec<Entry>> {
+    let parse = |seq| {
+        let line = lines
+            .get(seq)
+            .with_context(|| format!("entry {seq} is not in the replica"))?;
+        Ok(Entry::parse(line.as_bytes())?)
+    };
+    BTreeSet::from_iter(seqs).into_iter().map(parse).collect()
+}
+
 impl Judge {
     pub(crate) async fn load(
         tables: &Tables,
         snapshot: &Snapshot,
         folder: &Path,
     ) -> anyhow::Result<Self> {
-        let mut approvals = Approvals::default();
-        if snapshot.first != Seq(0) {
-            approvals.set_partial();
-        }
-        let sql = "SELECT line FROM lifecycle";
-        let add = |entry: Entry| approvals.add(&entry);
-        tables.each_entry(sql, Vec::new(), add).await?;
         Ok(Self {
-            approvals,
+            approvals: approvals(tables).await?,
             approvers: approvers(folder)?,
             as_of: snapshot.checkpoint.sealed(),
         })
@@ -95,31 +149,38 @@ impl Judge {
         (cases, params): (&str, Vec<(String, String)>),
         mut visit: impl FnMut(&str, &[&Entry], Judgement) + Send,
     ) -> anyhow::Result<()> {
-        let mut finish = |case: Vec<Entry>| {
-            let entries: Vec<_> = case.iter().collect();
-            let judgement = judge(&entries, &self.approvals, &self.approvers, self.as_of);
-            if let Some(Subject::Decision(id)) = case.first().map(|entry| &entry.subject)
-                && !judgement.findings.is_empty()
-            {
-                visit(id, &entries, judgement);
-            }
-        };
         let sql = format!(
-            "SELECT line FROM ledger WHERE {JUDGED} AND decision IN (\n{cases}\n) ORDER BY decision, seq"
+            "SELECT decision, seq FROM ledger WHERE {JUDGED} AND decision IN (\n{cases}\n)"
         );
-        let mut case: Vec<Entry> = Vec::new();
-        let add = |entry: Entry| {
-            if case
-                .last()
-                .is_some_and(|last| last.subject != entry.subject)
-            {
-                finish(std::mem::take(&mut case));
-            }
-            case.push(entry);
+        let mut cases: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        let add = |[id, seq]: [Option<&str>; 2]| {
+            let seqs = cases.entry(id.unwrap_or_default().to_owned()).or_default();
+            seqs.push(seq.unwrap_or_default().parse()?);
+            Ok(())
         };
-        tables.each_entry(&sql, params, add).await?;
-        finish(case);
+        tables.each_row(&sql, params, add).await?;
+        let cases = Vec::from_iter(cases);
+        let mut remaining = cases.as_slice();
+        while !remaining.is_empty() {
+            let (round, seqs) = next_round(&mut remaining, |(_, seqs)| seqs);
+            let lines = tables.lines_at(seqs).await?;
+            for (id, seqs) in round {
+                let entries = entries_of(seqs, &lines)?;
+                let entries: Vec<_> = entries.iter().collect();
+                if let Some(judgement) = self.case(&entries) {
+                    visit(id, &entries, judgement);
+                }
+                // Other tasks may be waiting for this thread.
+                tokio::task::consume_budget().await;
+            }
+        }
         Ok(())
+    }
+
+    /// Returns `None` if the case has nothing to judge.
+    fn case(&self, entries: &[&Entry]) -> Option<Judgement> {
+        let judgement = judge(entries, &self.approvals, &self.approvers, self.as_of);
+        (!judgement.findings.is_empty()).then_some(judgement)
     }
 
     /// Lists the findings that `accept` selects, newest first.
@@ -168,6 +229,10 @@ impl Summary {
             seq: findings().map(|one| one.entry).max().unwrap_or_default(),
             deadline: findings().filter_map(|one| one.deadline).min(),
         }
+    }
+
+    fn has(self, question: Option<Question>, answer: Answer) -> bool {
+        self.answers().any(|key| key == (question, answer))
     }
 
     fn answers(self) -> impl Iterator<Item = (Option<Question>, Answer)> {
@@ -227,40 +292,127 @@ impl Summaries {
                 ..Self::default()
             };
         }
-        // A model event can change the answers about any earlier case.
-        let changed = format!(
-            "SELECT MIN(CASE WHEN kind = 'model' THEN 0 ELSE seq END) AS seq FROM entries
-             WHERE seq >= {} AND {JUDGED}",
+        let end = tables.entries.end;
+        if self.end < end {
+            self.add_model_events(tables).await?;
+            self.add_entries(tables).await?;
+            self.end = end;
+        }
+        self.judge_stale(judge, tables).await
+    }
+
+    /// Marks the cases whose answers the new model events can change.
+    async fn add_model_events(&mut self, tables: &Tables) -> anyhow::Result<()> {
+        // By model and version, the second in which the earliest new event occurred.
+        let mut events: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
+        let add = |entry: Entry| {
+            if let (Subject::Model(model), Some(record)) = (&entry.subject, Record::of(&entry)) {
+                let versions = events.entry(model.name.clone()).or_default();
+                let since = versions.entry(model.version.clone()).or_insert(u64::MAX);
+                *since = record.occurred().as_seconds().min(*since);
+            }
+        };
+        let sql = format!("SELECT line FROM lifecycle WHERE seq >= {}", self.end);
+        tables.each_entry(&sql, Vec::new(), add).await?;
+        if events.is_empty() {
+            return Ok(());
+        }
+        let mark = |[id, model, version, second]: [Option<&str>; 4]| {
+            let Some((name, versions)) = model.and_then(|name| events.get_key_value(name)) else {
+                return Ok(());
+            };
+            let position = id.and_then(|id| self.positions.get(id));
+            let Some(case) = position.and_then(|at| self.cases.get_mut(*at)) else {
+                return Ok(());
+            };
+            // A model's first event matters to its uses that name no version.
+            case.is_stale |= !self.models.contains(name);
+            // An approved use depends only on the events that occurred before it.
+            if let Some(since) = version.and_then(|version| versions.get(version)) {
+                let is_approved = case
+                    .summary
+                    .is_some_and(|one| one.has(Some(Question::Approved), Answer::Yes));
+                case.is_stale |=
+                    !is_approved || second.unwrap_or_default().parse::<u64>()? >= *since;
+            }
+            Ok(())
+        };
+        let sql = format!(
+            "SELECT decision, model, model_version, to_unixtime(LEAST(occurred, time)) FROM ledger
+             WHERE seq < {} AND kind IN ('decision', 'inference')",
             self.end
         );
-        let changed = number(&tables.query(&changed, Vec::new(), None).await?, "seq")?;
-        let is_overdue = |case: &&Summary| case.deadline.is_some_and(|time| time < judge.as_of);
-        let overdue = self
+        tables.each_row(&sql, Vec::new(), mark).await?;
+        self.models.extend(events.into_keys());
+        Ok(())
+    }
+
+    /// Adds the new entries to their cases.
+    async fn add_entries(&mut self, tables: &Tables) -> anyhow::Result<()> {
+        let sql = format!(
+            "SELECT decision, seq FROM ledger WHERE seq >= {} AND {JUDGED} AND decision IS NOT NULL",
+            self.end
+        );
+        let add = |[id, seq]: [Option<&str>; 2]| {
+            let position = self.positions.entry(id.unwrap_or_default().into());
+            let position = *position.or_insert_with(|| {
+                self.cases.push(Case::default());
+                self.cases.len() - 1
+            });
+            if let Some(case) = self.cases.get_mut(position) {
+                case.seqs.push(seq.unwrap_or_default().parse()?);
+                case.is_stale = true;
+            }
+            Ok(())
+        };
+        tables.each_row(&sql, Vec::new(), add).await
+    }
+
+    /// Judges the cases that are marked, and those with a deadline that has passed.
+    async fn judge_stale(&mut self, judge: &Judge, tables: &Tables) -> anyhow::Result<()> {
+        let is_due = |case: &Case| {
+            let deadline = case.summary.and_then(|summary| summary.deadline);
+            case.is_stale || deadline.is_some_and(|time| time < judge.as_of)
+        };
+        let due = self
             .cases
-            .values()
-            .filter(is_overdue)
-            .map(|case| case.seq.0);
-        if let Some(from) = overdue.chain(changed.map(i64::unsigned_abs)).min() {
-            let cases = format!("SELECT decision FROM entries WHERE seq >= {from} AND {JUDGED}");
-            let replace = |id: &str, _: &[&Entry], judgement: Judgement| {
-                let summary = Summary::of(&judgement);
-                self.tally.add(summary);
-                if let Some(former) = self.cases.insert(id.to_owned(), summary) {
+            .iter()
+            .enumerate()
+            .filter(|(_, case)| is_due(case));
+        let due: Vec<_> = due.map(|(position, _)| position).collect();
+        let mut remaining = due.as_slice();
+        while !remaining.is_empty() {
+            let seqs_of = |at: &usize| self.cases.get(*at).map_or(&[][..], |case| &case.seqs);
+            let (round, seqs) = next_round(&mut remaining, seqs_of);
+            let lines = tables.lines_at(seqs).await?;
+            for position in round {
+                let case = self
+                    .cases
+                    .get_mut(*position)
+                    .expect("invariant: cases are only added");
+                let entries = entries_of(&case.seqs, &lines)?;
+                let summary = judge
+                    .case(&Vec::from_iter(&entries))
+                    .as_ref()
+                    .map(Summary::of);
+                if let Some(former) = std::mem::replace(&mut case.summary, summary) {
                     self.tally.remove(former);
                 }
-            };
-            judge
-                .each_case(tables, (&cases, Vec::new()), replace)
-                .await?;
+                if let Some(summary) = summary {
+                    self.tally.add(summary);
+                }
+                case.is_stale = false;
+                tokio::task::consume_budget().await;
+            }
         }
-        self.end = snapshot.checkpoint.size().0;
         Ok(())
     }
 
     /// Returns a query for the IDs of the newest cases with this answer.
     pub(crate) fn newest(&self, question: Option<Question>, answer: Answer, max: usize) -> String {
-        let matches = |case: &&Summary| case.answers().any(|key| key == (question, answer));
-        let mut seqs: Vec<_> = self.cases.values().filter(matches).map(|c| c.seq).collect();
+        let summaries = self.cases.iter().filter_map(|case| case.summary);
+        let matching = summaries.filter(|summary| summary.has(question, answer));
+        let mut seqs: Vec<_> = matching.map(|summary| summary.seq).collect();
         seqs.sort_unstable();
         let seqs: Vec<_> = seqs.iter().rev().take(max).map(Seq::to_string).collect();
         if seqs.is_empty() {

@@ -230,6 +230,17 @@ class Verdicts(unittest.TestCase):
         self.assertRegex(text(page), "anna confirmed the decision recorded by service")
         self.await_text("/findings", "`service` may not review")
 
+    def test_a_backdated_withdrawal_changes_the_verdict_on_the_cases_after_it(self) -> None:
+        model = {"model": "credit", "model_version": "withdrawn"}
+        approval = {"event": "deployment_approved", "mandate": MANDATE, "timestamp": "2020-01-01"}
+        self.add([model | approval], self.risk)
+        cases = [{"decision": f"in-{year}", "timestamp": f"{year}-01-01"} for year in (2021, 2023)]
+        self.add([GOOD | model | case for case in cases], self.service)
+        self.await_text("/findings?answer=yes", "in-2023")
+        self.add([model | {"event": "rollback", "timestamp": "2022-01-01"}], self.risk)
+        self.await_text("/findings?question=approved", "in-2023")
+        self.assertIn("in-2021", text(self.get("/findings?answer=yes")))
+
     def test_periods_and_retention_go_by_when_a_decision_occurred(self) -> None:
         report = self.report("--since", "2013-01-01", "--until", "2013-12-31", "--law", "soc-2")
         for expected in ("1 case. Governed? No.", "recorded late", "is not evidenced: 1."):
@@ -389,6 +400,20 @@ class Verdicts(unittest.TestCase):
         terms = " OR ".join(f"first_entry = {at}" for at in range(400))
         self.assertIn("Result n 1 ", answer(f"SELECT COUNT(*) AS n FROM copy WHERE {terms}"))
         self.assertIn("more than the limit", answer("SELECT 1" + " + 1" * 3_000))
+        doubled = (
+            f"t{at + 1} AS (SELECT * FROM t{at} UNION SELECT * FROM t{at})" for at in range(40)
+        )
+        doubling = f"WITH t0 AS (SELECT 1 AS n), {', '.join(doubled)} SELECT n FROM t40"
+        self.assertIn("more than 1000 subqueries", answer(doubling))
+
+    def test_the_timeout_ends_a_query_that_is_still_being_planned(self) -> None:
+        # Each level doubles the condition that the planner moves towards the table.
+        sql = "SELECT seq AS n FROM entries"
+        for _ in range(20):
+            sql = f"SELECT n + n AS n FROM ({sql})"
+        query = [*self.console, "sql", f"SELECT n FROM ({sql}) WHERE n > 1", "--timeout", "1"]
+        done = subprocess.run(query, capture_output=True, text=True, timeout=60, check=False)
+        self.assertIn("timed out after 1s", done.stderr)
 
 
 if __name__ == "__main__":

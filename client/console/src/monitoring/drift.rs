@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{Approvals, Histogram};
-use candor_records::view::{Record, value_text};
+use candor_records::mandate::Approvals;
 use datafusion::arrow::array::RecordBatch;
 
-use super::{SELECTED, Selection, counts, numbers, texts};
+use super::index::{Index, Months};
+use super::{Filter, Selection, counts, numbers, texts};
 use crate::sql::Tables;
 
 /// With fewer records, the index often reaches its threshold by chance.
@@ -34,30 +33,17 @@ struct Row {
     psi: Option<f64>,
 }
 
-type Observed = (Histogram, BTreeMap<Option<usize>, u32>);
-
 pub(crate) async fn measure(
     tables: &Tables,
     approvals: &Approvals,
     selection: &Selection,
 ) -> anyhow::Result<RecordBatch> {
-    let (mut observed, params) = (BTreeMap::new(), selection.params()?);
-    if approvals.has_mandate() {
-        let sql = format!(
-            "SELECT line FROM entries WHERE kind IN ('decision', 'inference') AND {SELECTED}"
-        );
-        let add = |entry: Entry| observe(&mut observed, approvals, &entry);
-        tables.each_entry(&sql, params, add).await?;
-    }
-    let row = |(series, (reference, bins)): (Series, Observed)| {
-        let records = bins.values().sum();
-        Row {
-            series,
-            records,
-            psi: (records >= RECORDS_MIN).then(|| reference.psi(&bins)),
-        }
+    let filter = selection.filter(tables)?;
+    let rows = if approvals.has_mandate() {
+        rows(&*Index::of(tables).await?, &filter)
+    } else {
+        Vec::new()
     };
-    let rows: Vec<_> = observed.into_iter().map(row).collect();
     Ok(RecordBatch::try_from_iter([
         ("model", texts(&rows, |row| Some(&row.series.model))),
         (
@@ -76,29 +62,37 @@ pub(crate) async fn measure(
     ])?)
 }
 
-fn observe(observed: &mut BTreeMap<Series, Observed>, approvals: &Approvals, entry: &Entry) {
-    let with_mandate = |record| Some((record, approvals.mandate_of(record)?));
-    let Some((record, (approval, mandate))) = Record::of(entry).and_then(with_mandate) else {
-        return;
-    };
-    for reference in mandate.reference.iter().flat_map(|one| &one.bins) {
-        let Some(value) = record.field(reference.field()) else {
-            continue;
-        };
-        let series = Series {
-            model: record.text("model").unwrap_or_default().to_owned(),
-            version: record.text("model_version").unwrap_or_default().to_owned(),
-            category: mandate.category.clone(),
-            field: reference.field().to_owned(),
-            month: record.occurred().to_string().chars().take(7).collect(),
-            approval,
-        };
-        let empty = || (reference.clone(), BTreeMap::new());
-        let (_, bins) = observed.entry(series).or_insert_with(empty);
-        *bins
-            .entry(reference.bin_of(&value_text(value)))
-            .or_default() += 1;
+fn rows(index: &Index, filter: &Filter<'_>) -> Vec<Row> {
+    let (mut rows, mut months) = (Vec::new(), Months::default());
+    for ((approval, _), observed) in &index.series {
+        let mut by_month: BTreeMap<usize, BTreeMap<Option<usize>, u32>> = BTreeMap::new();
+        for &(seq, occurred, bin) in &observed.values {
+            if filter.accepts(seq, &observed.model, occurred) {
+                *by_month
+                    .entry(months.number(occurred))
+                    .or_default()
+                    .entry(bin)
+                    .or_default() += 1;
+            }
+        }
+        rows.extend(by_month.into_iter().map(|(month, bins)| {
+            let records = bins.values().sum();
+            Row {
+                series: Series {
+                    model: observed.model.clone(),
+                    version: observed.version.clone(),
+                    category: observed.category.clone(),
+                    field: observed.reference.field().to_owned(),
+                    month: months.names.get(month).clone(),
+                    approval: *approval,
+                },
+                records,
+                psi: (records >= RECORDS_MIN).then(|| observed.reference.psi(&bins)),
+            }
+        }));
     }
+    rows.sort_by(|one, other| one.series.cmp(&other.series));
+    rows
 }
 
 impl Row {

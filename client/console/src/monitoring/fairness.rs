@@ -1,16 +1,18 @@
 //! Selection rates, error rates and the four-fifths ratio.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use clap::Args;
 use datafusion::arrow::array::RecordBatch;
 
-use super::{SELECTED, Selection, counts, groups, numbers, texts};
+use super::index::{Index, Months, Numbered};
+use super::{Selection, counts, groups, numbers, texts};
 use crate::sql::Tables;
 
 /// Smaller groups are hidden, as are rates over fewer decisions. They would be unreliable, and
@@ -47,16 +49,16 @@ pub(crate) struct Analysis {
 /// A case's latest decision by one model version.
 struct Decision {
     seq: Seq,
-    id: String,
-    slice: Slice,
-    prediction: String,
-    truth: Option<String>,
-    group: Option<String>,
-    has_contents: bool,
+    id: Arc<str>,
+    /// The number of its model version and month.
+    slice: usize,
+    is_selected: bool,
+    truth: Option<bool>,
+    group: Option<usize>,
 }
 
 /// A model version, in one month or in all.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Slice {
     pub(crate) model: String,
     pub(crate) version: String,
@@ -94,9 +96,57 @@ pub(crate) struct Parity {
 
 impl Analysis {
     pub(crate) async fn run(&self, tables: &Tables, client: &Client) -> anyhow::Result<Vec<Row>> {
-        let mut decisions = self.decisions(tables).await?;
+        let (mut decisions, slices) = self.decisions(tables, &*Index::of(tables).await?)?;
+        let groups = self.assign_groups(&mut decisions, tables, client).await?;
+        let mut cells: BTreeMap<(usize, Option<usize>), Counts> = BTreeMap::new();
+        for one in decisions {
+            cells
+                .entry((one.slice, one.group))
+                .or_default()
+                .add(one.is_selected, one.truth);
+        }
+        let mut sums: BTreeMap<Slice, BTreeMap<Option<String>, Counts>> = BTreeMap::new();
+        for ((slice, group), counts) in cells {
+            let (slice, group) = (slices.get(slice), group.map(|group| groups.get(group)));
+            let all_months = Slice {
+                month: None,
+                ..slice.clone()
+            };
+            for slice in [all_months, slice.clone()] {
+                let sums = sums.entry(slice).or_default();
+                for group in [None].into_iter().chain(group.cloned().map(Some)) {
+                    sums.entry(group).or_default().merge(counts);
+                }
+            }
+        }
+        let rows = sums.into_iter();
+        Ok(rows
+            .flat_map(|(slice, groups)| rows_of(&slice, groups))
+            .collect())
+    }
+
+    /// Returns the decisions, newest first, and their slices.
+    fn decisions(
+        &self,
+        tables: &Tables,
+        index: &Index,
+    ) -> anyhow::Result<(Vec<Decision>, Numbered<Slice>)> {
+        let filter = self.selection.filter(tables)?;
+        let mut truths = vec![None; index.cases.len()];
+        for truth in index.truths.iter().filter(|one| one.seq.0 < filter.end) {
+            if let Some(latest) = truths.get_mut(truth.case) {
+                *latest = Some(truth.label);
+            }
+        }
+        let truth_of = |case: usize| truths.get(case).copied().flatten();
+        let mut seen = HashSet::with_capacity(index.decisions.len());
+        let latest = index.decisions.iter().rev().filter(|one| {
+            filter.accepts(one.seq, &index.models.get(one.model).0, one.occurred)
+                && seen.insert((one.case, one.model))
+        });
+        let latest: Vec<_> = latest.collect();
         ensure!(
-            !decisions.is_empty(),
+            !latest.is_empty(),
             "no decisions with a prediction match the model and the period"
         );
         let positive = words(&self.positive);
@@ -104,106 +154,64 @@ impl Analysis {
         if positive_truth.is_empty() {
             positive_truth.extend(positive.iter().cloned().chain(TRUE_WORDS.map(String::from)));
         }
-        let predictions = decisions.iter().map(|one| one.prediction.as_str());
-        check_match("prediction", &positive, predictions)?;
-        let truths = decisions.iter().filter_map(|one| one.truth.as_deref());
-        check_match("true result", &positive_truth, truths)?;
-        self.assign_groups(&mut decisions, client).await?;
+        let predictions = latest.iter().map(|one| one.prediction);
+        let positive = matching("prediction", &positive, predictions, index)?;
+        let known = latest.iter().filter_map(|one| truth_of(one.case));
+        let positive_truth = matching("true result", &positive_truth, known, index)?;
 
-        let mut slices: BTreeMap<Slice, BTreeMap<Option<String>, Counts>> = BTreeMap::new();
-        for decision in decisions {
-            let is_selected = positive.contains(&decision.prediction.to_lowercase());
-            let truth = decision.truth.map(|truth| truth.to_lowercase());
-            let truth = truth.map(|truth| positive_truth.contains(&truth));
-            let all_months = Slice {
-                month: None,
-                ..decision.slice.clone()
-            };
-            for slice in [all_months, decision.slice] {
-                let groups = slices.entry(slice).or_default();
-                for group in [None].into_iter().chain(decision.group.clone().map(Some)) {
-                    groups.entry(group).or_default().add(is_selected, truth);
-                }
-            }
-        }
-        let rows = slices.into_iter();
-        Ok(rows
-            .flat_map(|(slice, groups)| rows_of(&slice, groups))
-            .collect())
-    }
-
-    /// Returns the decisions, newest first.
-    async fn decisions(&self, tables: &Tables) -> anyhow::Result<Vec<Decision>> {
-        let sql = format!(
-            "SELECT d.seq, d.decision, d.model, d.model_version, d.month, d.prediction, o.truth, d.attribute,
-               d.content IS NOT NULL AND e.content IS NULL
-             FROM (
-               SELECT seq, decision, model, model_version, prediction, content,
-                 to_char(LEAST(occurred, time), '%Y-%m') AS month, field(line, $attribute) AS attribute,
-                 ROW_NUMBER() OVER (PARTITION BY decision, model, model_version ORDER BY seq DESC) AS place
-               FROM decisions WHERE prediction IS NOT NULL AND {SELECTED}
-             ) AS d
-             LEFT JOIN (
-               SELECT decision, truth, ROW_NUMBER() OVER (PARTITION BY decision ORDER BY seq DESC) AS place
-               FROM (SELECT seq, decision, field(line, 'truth') AS truth FROM outcomes) AS stated
-               WHERE truth IS NOT NULL
-             ) AS o ON o.decision = d.decision AND o.place = 1
-             LEFT JOIN (SELECT DISTINCT content FROM entries WHERE op = 'value.erase') AS e ON e.content = d.content
-             WHERE d.place = 1 ORDER BY d.seq DESC"
-        );
-        let mut params = self.selection.params()?;
-        let attribute = self.attribute.clone().unwrap_or_default();
-        params.push(("attribute".to_owned(), attribute));
-        let mut decisions = Vec::new();
-        let add = |row: [Option<&str>; 9]| {
-            let [
-                seq,
-                id,
-                model,
-                version,
-                month,
-                prediction,
-                truth,
-                group,
-                has_contents,
-            ] = row.map(|text| text.map(str::to_owned));
-            decisions.push(Decision {
-                seq: Seq(seq.unwrap_or_default().parse()?),
-                id: id.unwrap_or_default(),
-                slice: Slice {
-                    model: model.unwrap_or_default(),
-                    version: version.unwrap_or_default(),
+        let (mut months, mut slices, mut numbers) =
+            (Months::default(), Numbered::default(), BTreeMap::new());
+        let decisions = latest.into_iter().map(|one| {
+            let month = months.number(one.occurred);
+            let slice = *numbers.entry((one.model, month)).or_insert_with(|| {
+                let (model, version) = index.models.get(one.model).clone();
+                let month = Some(months.names.get(month).clone());
+                slices.number(Slice {
+                    model,
+                    version,
                     month,
-                },
-                prediction: prediction.unwrap_or_default(),
-                truth,
-                group,
-                has_contents: has_contents.as_deref() == Some("true"),
+                })
             });
-            Ok(())
-        };
-        tables.each_row(&sql, params, add).await?;
-        Ok(decisions)
+            Decision {
+                seq: one.seq,
+                id: Arc::clone(index.cases.get(one.case)),
+                slice,
+                is_selected: positive.contains(&one.prediction),
+                truth: truth_of(one.case).map(|truth| positive_truth.contains(&truth)),
+                group: None,
+            }
+        });
+        Ok((decisions.collect(), slices))
     }
 
-    async fn assign_groups(&self, all: &mut [Decision], client: &Client) -> anyhow::Result<()> {
+    /// Sets the group of each decision that has one, and returns the groups' names.
+    async fn assign_groups(
+        &self,
+        all: &mut [Decision],
+        tables: &Tables,
+        client: &Client,
+    ) -> anyhow::Result<Numbered<String>> {
+        let mut names = Numbered::default();
         let Some(attribute) = &self.attribute else {
-            return Ok(());
+            return Ok(names);
         };
         if let Some(path) = &self.groups {
             let id_column = self.id_column.as_deref().unwrap_or("decision");
             let groups = groups::from_file(path, id_column, attribute)?;
             for decision in &mut *all {
-                decision.group = groups.get(&decision.id).cloned();
+                decision.group = groups
+                    .get(&*decision.id)
+                    .map(|name| names.number(name.clone()));
             }
         } else {
+            let (mut groups, readable) = permanent_groups(tables, all, attribute).await?;
             let unread = all
                 .iter()
-                .filter(|one| one.group.is_none() && one.has_contents);
-            let unread = unread.map(|decision| decision.seq).collect();
-            let mut groups = groups::from_contents(client, unread, attribute).await?;
-            for decision in all.iter_mut().filter(|one| one.group.is_none()) {
-                decision.group = groups.remove(&decision.seq);
+                .map(|one| one.seq)
+                .filter(|seq| readable.contains(seq));
+            groups.extend(groups::from_contents(client, unread.collect(), attribute).await?);
+            for decision in &mut *all {
+                decision.group = groups.remove(&decision.seq).map(|name| names.number(name));
             }
         }
         ensure!(
@@ -211,8 +219,38 @@ impl Analysis {
             "no decision has a value of `{}`: check its name, and that it was not erased",
             escaped(attribute)
         );
-        Ok(())
+        Ok(names)
     }
+}
+
+/// Returns the attribute of the decisions that have it as a permanent field, and the others that
+/// have contents that are not erased.
+async fn permanent_groups(
+    tables: &Tables,
+    newest_first: &[Decision],
+    attribute: &str,
+) -> anyhow::Result<(HashMap<Seq, String>, HashSet<Seq>)> {
+    let [first, last] =
+        [newest_first.last(), newest_first.first()].map(|one| one.map_or(0, |one| one.seq.0));
+    let sql = format!(
+        "SELECT d.seq, field(d.line, $attribute), d.content IS NOT NULL AND e.content IS NULL
+         FROM (SELECT DISTINCT content FROM entries WHERE op = 'value.erase') AS e
+         RIGHT JOIN decisions AS d ON e.content = d.content
+         WHERE d.seq BETWEEN {first} AND {last}"
+    );
+    let (mut groups, mut readable) = (HashMap::new(), HashSet::new());
+    let add = |[seq, group, has_contents]: [Option<&str>; 3]| {
+        let seq = Seq(seq.unwrap_or_default().parse()?);
+        if let Some(group) = group {
+            groups.insert(seq, group.to_owned());
+        } else if has_contents == Some("true") {
+            readable.insert(seq);
+        }
+        Ok(())
+    };
+    let params = vec![("attribute".to_owned(), attribute.to_owned())];
+    tables.each_row(&sql, params, add).await?;
+    Ok((groups, readable))
 }
 
 fn words(values: &[String]) -> BTreeSet<String> {
@@ -220,21 +258,26 @@ fn words(values: &[String]) -> BTreeSet<String> {
     words.filter(|word| !word.is_empty()).collect()
 }
 
-/// Fails if there are values and none is positive. Every rate would be wrong after a typing error.
-fn check_match<'v>(
+/// Returns the labels that are positive. Fails if there are labels and none is, because every rate
+/// would be wrong after a typing error.
+fn matching(
     what: &str,
     positive: &BTreeSet<String>,
-    values: impl Iterator<Item = &'v str>,
-) -> anyhow::Result<()> {
-    let values: BTreeSet<_> = values.collect();
-    let is_positive = |value: &&str| positive.contains(&value.to_lowercase());
-    let examples = values.iter().take(20).map(|one| escaped(one).to_string());
-    ensure!(
-        values.is_empty() || values.iter().any(is_positive),
-        "no {what} counts as positive: choose from {}",
-        examples.collect::<Vec<_>>().join(", ")
-    );
-    Ok(())
+    labels: impl Iterator<Item = usize>,
+    index: &Index,
+) -> anyhow::Result<BTreeSet<usize>> {
+    let mut distinct = BTreeSet::new();
+    distinct.extend(labels);
+    let text = |label: &usize| &**index.labels.get(*label);
+    let is_positive = |label: &usize| positive.contains(&text(label).to_lowercase());
+    let found: BTreeSet<_> = distinct.iter().copied().filter(is_positive).collect();
+    if found.is_empty() && !distinct.is_empty() {
+        let values: BTreeSet<_> = distinct.iter().map(text).collect();
+        let examples = values.iter().take(20).map(|one| escaped(one).to_string());
+        let examples = examples.collect::<Vec<_>>().join(", ");
+        bail!("no {what} counts as positive: choose from {examples}");
+    }
+    Ok(found)
 }
 
 /// Returns the row for all decisions of a slice, then one for each group that is large enough.
@@ -265,6 +308,15 @@ impl Counts {
         self.negatives += u32::from(truth == Some(false));
         self.false_positives += u32::from(is_selected && truth == Some(false));
         self.false_negatives += u32::from(!is_selected && truth == Some(true));
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.decisions += other.decisions;
+        self.selected += other.selected;
+        self.positives += other.positives;
+        self.negatives += other.negatives;
+        self.false_positives += other.false_positives;
+        self.false_negatives += other.false_negatives;
     }
 
     /// Returns the number of decisions whose true result is known.

@@ -1,6 +1,6 @@
 //! Looks up protected attributes. They are held in memory for one analysis and never stored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::path::Path;
 
@@ -27,8 +27,8 @@ pub(super) fn from_file(
     path: &Path,
     id_column: &str,
     attribute: &str,
-) -> anyhow::Result<BTreeMap<String, String>> {
-    let (mut groups, mut conflict) = (BTreeMap::new(), None);
+) -> anyhow::Result<HashMap<String, String>> {
+    let (mut groups, mut conflict) = (HashMap::new(), None);
     let add = |row: [Option<String>; 2]| {
         if let [Some(id), Some(group)] = row
             && let Some(former) = groups.insert(id.clone(), group.clone())

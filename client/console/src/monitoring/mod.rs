@@ -1,14 +1,23 @@
 //! Accuracy, fairness and drift, by model version, group and month.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
 use clap::Args;
 use datafusion::arrow::array::{ArrayRef, Float64Array, StringArray, UInt32Array};
 use serde::Deserialize;
 
+use crate::sql::Tables;
+use crate::sql::saved::time_bound;
+
 pub(crate) mod drift;
 pub(crate) mod fairness;
 mod groups;
+mod index;
+
+pub(crate) use index::Index;
 
 /// The records to analyse.
 #[derive(Args, Clone, Default, Deserialize)]
@@ -35,18 +44,28 @@ pub(crate) struct Selection {
     pub(crate) until: String,
 }
 
-/// The SQL condition for a [`Selection`].
-const SELECTED: &str = "($model = '' OR model = $model)
-    AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)";
+/// A [`Selection`] within one snapshot.
+struct Filter<'s> {
+    model: &'s str,
+    period: RangeInclusive<Micros>,
+    end: u64,
+}
 
 impl Selection {
-    fn params(&self) -> anyhow::Result<Vec<(String, String)>> {
-        let mut params = vec![("model".to_owned(), self.model.trim().to_owned())];
-        for (name, value) in [("since", &self.since), ("until", &self.until)] {
-            let time = crate::sql::saved::time_bound(name, value.trim())?;
-            params.push((name.to_owned(), time));
-        }
-        Ok(params)
+    fn filter(&self, tables: &Tables) -> anyhow::Result<Filter<'_>> {
+        let time = |name, text: &str| anyhow::Ok(Micros::parse(&time_bound(name, text.trim())?)?);
+        Ok(Filter {
+            model: self.model.trim(),
+            period: time("since", &self.since)?..=time("until", &self.until)?,
+            end: tables.entries.end,
+        })
+    }
+}
+
+impl Filter<'_> {
+    fn accepts(&self, seq: Seq, model: &str, occurred: Micros) -> bool {
+        let is_model = self.model.is_empty() || self.model == model;
+        is_model && seq.0 < self.end && self.period.contains(&occurred)
     }
 }
 

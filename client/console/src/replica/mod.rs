@@ -22,13 +22,16 @@ pub(crate) mod rows;
 pub(crate) mod store;
 
 use crate::replica::rows::{Row, first_of, schema, table};
-use crate::replica::store::Store;
+use crate::replica::store::{Store, Stored};
 
 /// The interval at which the ledger is polled for new entries.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The minimum interval between rewrites of the file with the newest entries.
 const TAIL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Each poll that finds entries adds a batch, and a query has a cost for each. More are merged.
+const TAIL_BATCHES_MAX: usize = 8;
 
 /// The nice value of the lowest thread priority.
 const LOWEST_PRIORITY: i32 = 19;
@@ -102,6 +105,9 @@ impl Replica {
                 tail = Tail::at(self.store.end());
                 eprintln!("replicated {} of {} entries", end + 1, checkpoint.size());
             }
+        }
+        if tail.batches.len() > TAIL_BATCHES_MAX {
+            tail.batches = vec![tail.rows()?];
         }
         tail.checkpoint = Some(checkpoint);
         let is_stale =
@@ -219,7 +225,7 @@ impl Replica {
         let report = at_low_priority(|| {
             let mut has_hidden = false;
             self.store.each(end, |row| {
-                has_hidden = matches!(row, Row::Hidden(_));
+                has_hidden = matches!(row, Stored::Hidden(_));
                 !has_hidden
             })?;
             let export = Export {
@@ -240,8 +246,8 @@ impl Replica {
             check.push_file(CHECKPOINT_FILE, checkpoint.note().encode().as_bytes());
             check.push_file(GENESIS_FILE, &genesis.encode());
             self.store.each(end, |row| match row {
-                Row::Disclosed(_, line) => check.push_line(line.as_bytes()),
-                Row::Hidden(leaf) => check.push_line(hidden_line(*leaf).as_bytes()),
+                Stored::Line(line) => check.push_line(line.as_bytes()),
+                Stored::Hidden(leaf) => check.push_line(hidden_line(leaf).as_bytes()),
             })?;
             anyhow::Ok(check.finish(&ExpectedExport::default()))
         })?;

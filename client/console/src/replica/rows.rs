@@ -8,7 +8,7 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_ledger::tree::{NodeHash, leaf_hash};
+use candor_ledger::tree::NodeHash;
 use datafusion::arrow::array::{
     ArrayRef, AsArray as _, BooleanArray, Float64Array, RecordBatch, StringArray,
     TimestampMicrosecondArray, UInt64Array,
@@ -303,14 +303,6 @@ impl Row {
         ))
     }
 
-    /// Returns the entry's leaf hash in the ledger's Merkle tree.
-    pub(crate) fn leaf(&self) -> NodeHash {
-        match self {
-            Self::Disclosed(_, line) => leaf_hash(line.as_bytes()),
-            Self::Hidden(hash) => *hash,
-        }
-    }
-
     fn entry(&self) -> Option<&Entry> {
         match self {
             Self::Disclosed(entry, _) => Some(entry),
@@ -446,7 +438,7 @@ fn content(entry: &Entry) -> Option<String> {
 }
 
 /// Returns a scalar as text. For an object, such as a policy, returns its `id`.
-fn as_text(value: &Value) -> Option<String> {
+pub(crate) fn as_text(value: &Value) -> Option<String> {
     let id = |object: &Object| object.get("id").and_then(as_text);
     match value {
         Value::Str(text) => Some(text.clone()),

@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context as _, bail};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::tree::{Frontier, NodeHash};
+use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::datatypes::Schema;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
@@ -45,6 +45,13 @@ pub(crate) struct Store {
     compared: Mutex<BTreeSet<String>>,
     /// The segments whose digest was verified, by first entry.
     verified: Mutex<BTreeMap<u64, Stamp>>,
+}
+
+/// An entry as a segment has it, not parsed.
+#[derive(Clone, Copy)]
+pub(crate) enum Stored<'b> {
+    Line(&'b str),
+    Hidden(NodeHash),
 }
 
 /// File metadata that changes on every write. It uses `ctime`, which programs cannot set.
@@ -261,12 +268,15 @@ impl Store {
         let mut next = Seq(first);
         for batch in open_parquet(&self.path(first, "parquet"))?.build()? {
             let batch = batch?;
-            let rows = rows_of(&batch)?;
-            if !is_compared && table(next, &rows)?.columns() != batch.columns() {
+            let rows = stored_in(&batch)?;
+            if !is_compared && table(next, &parse(&rows)?)?.columns() != batch.columns() {
                 bail!("its columns do not match its entries");
             }
             for row in &rows {
-                tree.push(row.leaf());
+                tree.push(match row {
+                    Stored::Line(line) => leaf_hash(line.as_bytes()),
+                    Stored::Hidden(hash) => *hash,
+                });
             }
             next.0 += u64::try_from(rows.len())?;
         }
@@ -275,12 +285,16 @@ impl Store {
     }
 
     /// Calls `visit` with each entry before `end`, until it returns `false`.
-    pub(crate) fn each(&self, end: Seq, mut visit: impl FnMut(&Row) -> bool) -> anyhow::Result<()> {
+    pub(crate) fn each(
+        &self,
+        end: Seq,
+        mut visit: impl FnMut(Stored<'_>) -> bool,
+    ) -> anyhow::Result<()> {
         for first in self.segment_starts(end) {
             let file = open_parquet(&self.path(first, "parquet"))?;
             let projection = ProjectionMask::columns(file.parquet_schema(), ["line", "hidden"]);
             for batch in file.with_projection(projection).build()? {
-                if !rows_of(&batch?)?.iter().all(&mut visit) {
+                if !stored_in(&batch?)?.into_iter().all(&mut visit) {
                     return Ok(());
                 }
             }
@@ -439,16 +453,23 @@ fn open_parquet(path: &Path) -> anyhow::Result<ParquetRecordBatchReaderBuilder<F
     Ok(ParquetRecordBatchReaderBuilder::try_new(File::open(path)?)?)
 }
 
-/// Parses the entries of a batch.
-fn rows_of(batch: &RecordBatch) -> anyhow::Result<Vec<Row>> {
+fn parse(rows: &[Stored<'_>]) -> anyhow::Result<Vec<Row>> {
+    let rows = rows.iter().map(|row| match *row {
+        Stored::Line(line) => Row::disclosed(line.to_owned()),
+        Stored::Hidden(hash) => Ok(Row::Hidden(hash)),
+    });
+    rows.collect()
+}
+
+fn stored_in(batch: &RecordBatch) -> anyhow::Result<Vec<Stored<'_>>> {
     let column = |name: &str| batch.column_by_name(name)?.as_string_opt::<i32>();
     let (lines, hidden) = column("line")
         .zip(column("hidden"))
         .context("the `line` or `hidden` column is missing")?;
     let rows = lines.iter().zip(hidden.iter());
     let rows = rows.map(|(line, hidden)| match (line, hidden) {
-        (Some(line), _) => Row::disclosed(line.to_owned()),
-        (None, Some(hidden)) => Ok(Row::Hidden(NodeHash(hex::decode_to_array(hidden)?))),
+        (Some(line), _) => Ok(Stored::Line(line)),
+        (None, Some(hidden)) => Ok(Stored::Hidden(NodeHash(hex::decode_to_array(hidden)?))),
         (None, None) => bail!("a row has neither an entry nor a hash"),
     });
     rows.collect()

@@ -32,6 +32,14 @@ fn evaluate(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
 }
 
 fn field(line: &str, path: &str) -> Option<String> {
+    // Searching is much faster than parsing. A name that is not plain may be escaped in the line.
+    let name = path.split('.').next()?;
+    let is_plain = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if is_plain && !line.contains(name) {
+        return None;
+    }
     let entry = Entry::parse(line.as_bytes()).ok()?;
     Some(value_text(Record::of(&entry)?.field(path)?).into_owned())
 }

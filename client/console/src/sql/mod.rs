@@ -1,5 +1,6 @@
 //! The SQL engine, which queries the replica's segments and its in-memory tail.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,21 +13,25 @@ use datafusion::arrow::datatypes::{
 };
 use datafusion::common::{ParamValues, ScalarValue};
 use datafusion::datasource::MemTable;
+use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::prelude::{
     DataFrame, ParquetReadOptions, SQLOptions, SessionConfig, SessionContext, col, lit,
 };
 use futures::TryStreamExt as _;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 mod field;
 pub(crate) mod guard;
+mod lines;
 pub(crate) mod output;
+mod planner;
 #[cfg(test)]
 mod reference;
 pub(crate) mod saved;
 
+use crate::monitoring::Index;
 use crate::replica::Snapshot;
 use crate::replica::rows::schema;
 
@@ -52,8 +57,10 @@ pub(crate) struct Limits {
     pub(crate) time: Duration,
 }
 
-/// The state that all queries share: the memory pool and the file metadata cache.
+/// The state that all queries of one replica and tenant share: the memory pool, the file metadata
+/// cache and the index.
 pub(crate) struct Engine {
+    index: Arc<Mutex<Index>>,
     runtime: Arc<RuntimeEnv>,
     limits: Limits,
     permits: Arc<Semaphore>,
@@ -69,6 +76,10 @@ pub(crate) struct Scope {
 
 /// The tables of one snapshot, ready for queries.
 pub(crate) struct Tables {
+    /// The sequence numbers of the snapshot's entries.
+    pub(crate) entries: Range<u64>,
+    /// Use it through [`Index::of`].
+    pub(crate) index: Arc<Mutex<Index>>,
     context: SessionContext,
     limits: Limits,
     permits: Arc<Semaphore>,
@@ -78,6 +89,7 @@ impl Engine {
     pub(crate) fn new(limits: Limits) -> anyhow::Result<Self> {
         let runtime = RuntimeEnvBuilder::new().with_memory_limit(limits.memory_bytes, 1.0);
         Ok(Self {
+            index: Arc::default(),
             runtime: runtime.build_arc()?,
             limits,
             permits: Arc::new(Semaphore::new(CONCURRENT_QUERIES)),
@@ -92,8 +104,16 @@ impl Engine {
         tenant: Option<&str>,
         scope: Option<Scope>,
     ) -> anyhow::Result<Tables> {
-        let config = SessionConfig::new().with_information_schema(true);
-        let context = SessionContext::new_with_config_rt(config, Arc::clone(&self.runtime));
+        let state = SessionStateBuilder::new()
+            .with_config(SessionConfig::new().with_information_schema(true))
+            .with_runtime_env(Arc::clone(&self.runtime))
+            .with_default_features()
+            .with_optimizer_rules(planner::rules());
+        let context = SessionContext::new_with_state(state.build());
+        let index = match (tenant, &scope) {
+            (Some(_), None) => Arc::clone(&self.index),
+            _ => Arc::default(),
+        };
         let schema = view_schema();
         let tail = snapshot.tail.iter().map(|batch| {
             let columns = batch.columns().iter().zip(schema.fields());
@@ -146,6 +166,8 @@ impl Engine {
             context.deregister_udf(function);
         }
         Ok(Tables {
+            entries: snapshot.first.0..snapshot.checkpoint.size().0,
+            index,
             context,
             limits: self.limits,
             permits: Arc::clone(&self.permits),
@@ -174,18 +196,10 @@ impl Tables {
     ) -> anyhow::Result<Vec<RecordBatch>> {
         let execution = async {
             let _permit = self.permits.acquire().await?;
-            let mut plan = self.plan(sql, params).await?;
-            let can_limit = !matches!(
-                plan.logical_plan(),
-                LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_)
-            );
-            if can_limit && max_rows.is_some() {
-                plan = plan.limit(0, max_rows)?;
-            }
+            let mut result = planner::start(self.statement(sql, params, max_rows)).await?;
             // An empty result still needs its schema, for the header.
-            let empty = RecordBatch::new_empty(Arc::clone(plan.schema().inner()));
+            let empty = RecordBatch::new_empty(result.schema());
             let (mut batches, mut bytes) = (Vec::new(), 0);
-            let mut result = plan.execute_stream().await?;
             while let Some(batch) = result.try_next().await? {
                 bytes += batch.get_array_memory_size();
                 if bytes > self.limits.memory_bytes {
@@ -208,10 +222,19 @@ impl Tables {
         &self,
         sql: &str,
         params: Vec<(String, String)>,
+        visit: impl FnMut([Option<&str>; N]) -> anyhow::Result<()> + Send,
+    ) -> anyhow::Result<()> {
+        self.each_row_of(self.statement(sql, params, None), visit)
+            .await
+    }
+
+    async fn each_row_of<const N: usize>(
+        &self,
+        statement: impl Future<Output = datafusion::common::Result<DataFrame>> + Send + 'static,
         mut visit: impl FnMut([Option<&str>; N]) -> anyhow::Result<()> + Send,
     ) -> anyhow::Result<()> {
         let _permit = self.permits.acquire().await?;
-        let mut result = self.plan(sql, params).await?.execute_stream().await?;
+        let mut result = planner::start(statement).await?;
         while let Some(batch) = result.try_next().await? {
             let columns = batch.columns().iter();
             let columns = columns.map(|column| cast(column, &DataType::Utf8View));
@@ -246,16 +269,32 @@ impl Tables {
         Ok(())
     }
 
-    async fn plan(&self, sql: &str, params: Vec<(String, String)>) -> anyhow::Result<DataFrame> {
-        let read_only = SQLOptions::new()
-            .with_allow_ddl(false)
-            .with_allow_dml(false)
-            .with_allow_statements(false);
-        let plan = self.context.sql_with_options(sql, read_only).await?;
-        if params.is_empty() {
-            return Ok(plan);
+    /// Returns a future that parses a read-only statement, for [`planner::start`].
+    fn statement(
+        &self,
+        sql: &str,
+        params: Vec<(String, String)>,
+        max_rows: Option<usize>,
+    ) -> impl Future<Output = datafusion::common::Result<DataFrame>> + Send + use<> {
+        let (context, sql) = (self.context.clone(), sql.to_owned());
+        async move {
+            let read_only = SQLOptions::new()
+                .with_allow_ddl(false)
+                .with_allow_dml(false)
+                .with_allow_statements(false);
+            let mut plan = context.sql_with_options(&sql, read_only).await?;
+            if !params.is_empty() {
+                plan = plan.with_param_values(param_values(params))?;
+            }
+            let can_limit = !matches!(
+                plan.logical_plan(),
+                LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_)
+            );
+            if can_limit && max_rows.is_some() {
+                plan = plan.limit(0, max_rows)?;
+            }
+            Ok(plan)
         }
-        Ok(plan.with_param_values(param_values(params))?)
     }
 }
 

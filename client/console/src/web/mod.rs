@@ -34,6 +34,7 @@ mod session;
 use crate::bucket::recent::Uploader;
 use crate::governance::Summaries;
 use crate::listener::Listener;
+use crate::monitoring::Index;
 use crate::replica::{CheckResult, POLL_INTERVAL, Replica, now};
 use crate::sql::{Engine, Limits};
 use error::PageError;
@@ -63,6 +64,9 @@ const CHECK_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The interval at which the entries are audited against the ledger's rules, which takes longer.
 const AUDIT_INTERVAL: Duration = Duration::from_hours(24);
+
+/// The interval at which new records are judged and indexed, unless a page has needed them before.
+const PREPARE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state that all handlers share.
 struct Console {
@@ -145,9 +149,8 @@ pub(crate) async fn serve(
         let upload = Arc::clone(&console);
         tokio::spawn(async move { upload.upload(bucket).await });
     }
-    // Judge the existing cases before the first page asks. That page reports any error.
-    let judge = Arc::clone(&console);
-    tokio::spawn(async move { drop(judge.judged(|_| ()).await) });
+    let prepare = Arc::clone(&console);
+    tokio::spawn(async move { prepare.prepare().await });
     tokio::spawn(async move { console.check().await });
     served.await;
     Ok(())
@@ -227,6 +230,26 @@ impl Console {
                 health.refresh_error = refresh_error.map(|error| format!("{error:#}"));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Judges and indexes new records, so that a page finds little left to do. It is the page that
+    /// reports an error.
+    async fn prepare(&self) {
+        let mut prepared = None;
+        loop {
+            let size = self
+                .replica
+                .snapshot()
+                .ok()
+                .map(|snapshot| snapshot.checkpoint.size());
+            if size != prepared
+                && let Ok((view, ..)) = self.judged(|_| ()).await
+                && Index::of(&view.tables).await.is_ok()
+            {
+                prepared = size;
+            }
+            tokio::time::sleep(PREPARE_INTERVAL).await;
         }
     }
 
