@@ -24,7 +24,6 @@ use crate::response::trail::AuditTrail;
 use crate::transport::change::ChangeResponse;
 use crate::transport::checkpoint::consistent;
 use crate::transport::endpoint::NodeChannel;
-use crate::transport::genesis;
 use crate::verify::change;
 use crate::verify::entry::recorded;
 use crate::verify::lifecycle::LifecycleReader;
@@ -68,24 +67,7 @@ impl Client {
         self.lifecycle(self.subject(subject).await?).await
     }
 
-    /// Reads a lifecycle. The genesis entry is proved by a second request, which fails if the node
-    /// answers it under a newer checkpoint. A policy that pins the entry then needs another read.
     async fn lifecycle(&self, subject: Subject) -> Result<AuditTrail, Error> {
-        const READS_MAX: usize = 5;
-        let is_pinned = self.policy().genesis(self.origin()).is_some();
-        let mut reads = 1;
-        loop {
-            let trail = self.read_lifecycle(subject.clone()).await?;
-            let checkpoint = trail.checkpoint.as_ref();
-            let lacks_genesis = checkpoint.is_some_and(|checkpoint| checkpoint.genesis.is_none());
-            if !(is_pinned && lacks_genesis) || reads == READS_MAX {
-                return Ok(trail);
-            }
-            reads += 1;
-        }
-    }
-
-    async fn read_lifecycle(&self, subject: Subject) -> Result<AuditTrail, Error> {
         let deadline = self.inner.deadline(None);
         // The ledger's own entries belong to no tenant.
         let tenant = match subject {
@@ -100,10 +82,14 @@ impl Client {
                 break;
             }
         }
-        let (entries, checkpoint) = reader.finish().map_err(|problem| Error::Unproven {
+        let (entries, mut checkpoint) = reader.finish().map_err(|problem| Error::Unproven {
             endpoint: "the pages of the lifecycle".to_owned(),
             problem,
         })?;
+        if let Some(checkpoint) = &mut checkpoint {
+            let genesis = self.inner.genesis(checkpoint).await?;
+            Arc::make_mut(checkpoint).genesis = genesis;
+        }
         Ok(AuditTrail {
             origin: self.origin().to_owned(),
             tenant: tenant.to_owned(),
@@ -450,15 +436,9 @@ impl Client {
         };
         let verify = |channel: NodeChannel, _, response: wire::ListLifecycleResponse| async move {
             let channel = channel.announcing(reader.checkpoint());
-            let mut checkpoint = inner
+            let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
-            if let Some(checkpoint) = &mut checkpoint
-                && response.next_page_token.is_empty()
-            {
-                let genesis = genesis::fetch(&channel, checkpoint).await;
-                Arc::make_mut(checkpoint).genesis = genesis;
-            }
             if let Some(checkpoint) = &checkpoint {
                 let trust = &inner.trust;
                 trust

@@ -7,7 +7,7 @@ pub(crate) mod change;
 pub(crate) mod checkpoint;
 pub(crate) mod checkpoint_store;
 pub(crate) mod endpoint;
-pub(crate) mod genesis;
+mod genesis;
 pub(crate) mod inner;
 pub(crate) mod leader;
 pub(crate) mod lookup_queue;

@@ -6,6 +6,9 @@ use candor_client::{AuditTrail, ChangeOptions, Client, ComplianceReport, Fields}
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{State, Subject};
 use candor_ledger::evidence::Evidence;
+use candor_ledger::ids::Seq;
+use candor_ledger::tree::leaf_hash;
+use candor_proto::ErrorCode;
 use candor_proto::audit_v1::ListLifecycleResponse;
 
 use crate::mock::{self, MockCluster, Shared, lock};
@@ -266,4 +269,24 @@ async fn every_forged_lifecycle_is_rejected() {
         let again = client.auditlog(&subject()).await.unwrap();
         assert_eq!(again.entries.len(), honest.entries.len());
     }
+}
+
+#[tokio::test]
+async fn a_pinned_genesis_is_proved_by_a_lagging_node_and_never_left_out() {
+    let (cluster, _) = with_paris().await;
+    let policy = {
+        let mut cluster = lock(&cluster);
+        cluster.lags_at = cluster.notes.keys().next().copied();
+        let genesis = leaf_hash(&cluster.entries[0]);
+        cluster.keys.policy().with_genesis(mock::ORIGIN, genesis)
+    };
+    let builder = mock::builder(&[&cluster], &[mock::serve(&cluster).await]);
+    let client = builder.policy(policy.to_text()).build().unwrap();
+    let trail = client.auditlog(&subject()).await.unwrap();
+    assert!(trail.evidence(&[]).unwrap().entry(Seq(0)).is_some());
+
+    lock(&cluster).gate = Some(Box::new(|cluster, method, _| {
+        (method == "entry").then(|| cluster.refused(ErrorCode::EntryNotFound))
+    }));
+    assert_code(client.auditlog(&subject()).await, "ENTRY_NOT_FOUND");
 }

@@ -63,6 +63,8 @@ pub struct MockCluster {
     pub seals: bool,
     /// Entries per lifecycle page.
     pub page: usize,
+    /// The checkpoint under which single entries are proved, as by a follower that lags.
+    pub lags_at: Option<u64>,
     pub requests: Vec<(String, RequestId)>,
     /// Number of calls that contained lookups.
     pub lookups: usize,
@@ -177,6 +179,7 @@ impl MockCluster {
             values: BTreeMap::new(),
             seals: true,
             page: 100,
+            lags_at: None,
             requests: Vec::new(),
             lookups: 0,
             gate: None,

@@ -335,7 +335,7 @@ impl MockCluster {
     }
 
     fn one(&self, seq: u64, known: u64) -> (audit::Proof, Option<CheckpointProof>) {
-        let size = self.sealed_size();
+        let size = self.lags_at.unwrap_or(self.sealed_size());
         let proof = self.proof(seq, size);
         let checkpoint = (proof.size > 0).then(|| self.checkpoint(size, known));
         (proof, checkpoint)
@@ -696,7 +696,9 @@ impl AuditService for Node {
         &self,
         rpc: Rpc<audit::GetEntryRequest>,
     ) -> Result<Response<audit::GetEntryResponse>, Status> {
-        let (proof, checkpoint) = lock(&self.0).one(rpc.get_ref().seq, rpc.get_ref().known_size);
+        let mut cluster = lock(&self.0);
+        cluster.enter("entry", None)?;
+        let (proof, checkpoint) = cluster.one(rpc.get_ref().seq, rpc.get_ref().known_size);
         Ok(Response::new(audit::GetEntryResponse {
             proof: Some(proof),
             checkpoint,
