@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
@@ -75,6 +76,19 @@ pub enum Error {
         seq: Seq,
         /// The reason.
         problem: OpenError,
+    },
+    /// Witnesses did not cosign an entry within the time that the caller allowed.
+    #[error(
+        "entry {seq} is not witnessed after {waited:?} (witnesses cover {witnessed} entries): \
+             check that `candor anchor` runs and reaches them"
+    )]
+    NotWitnessed {
+        /// The entry that has to be covered.
+        seq: Seq,
+        /// The number of entries that are covered.
+        witnessed: TreeSize,
+        /// The time that the caller allowed.
+        waited: Duration,
     },
     /// The deadline passed without a response. An attempt may have taken effect, or still may.
     /// Resolve it with this id (`receipt_of` returns the outcome), never by retrying under another
@@ -169,6 +183,7 @@ impl Error {
             Self::Misbehaviour(_) => "MISBEHAVIOUR",
             Self::NotOpened { .. } => "NOT_OPENED",
             Self::NotText { .. } => "NOT_TEXT",
+            Self::NotWitnessed { .. } => "NOT_WITNESSED",
             Self::OutcomeUnknown { .. } => ErrorCode::OutcomeUnknown.as_str(),
             Self::Refused { .. } => "REFUSED",
             Self::Rejected { code, .. } => code,
@@ -192,9 +207,10 @@ impl Error {
             | Self::Refused { .. }
             | Self::Rejected { .. } => Fault::Caller,
             Self::Misbehaviour(_) => Fault::Log,
-            Self::OutcomeUnknown { .. } | Self::Unavailable { .. } | Self::Withheld { .. } => {
-                Fault::World
-            }
+            Self::NotWitnessed { .. }
+            | Self::OutcomeUnknown { .. }
+            | Self::Unavailable { .. }
+            | Self::Withheld { .. } => Fault::World,
             Self::Stale { .. } | Self::Unproven { .. } => Fault::Endpoint,
         }
     }

@@ -276,6 +276,11 @@ const CLIENT_CODES: &[[&str; 3]] = &[
         "Read it as bytes.",
     ],
     [
+        "NOT_WITNESSED",
+        "Witnesses did not cosign the entries in time.",
+        "Check that `candor anchor` runs and reaches its witnesses, then retry.",
+    ],
+    [
         "REFUSED",
         "The ledger's rules do not allow this operation.",
         "Look up the message's [reason](../../ledger/FORMAT.md#refusals).",

@@ -16,7 +16,9 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
         Error::Refused { .. } => "Refused",
         Error::Rejected { .. } => "Rejected",
         Error::Stale { .. } | Error::Unproven { .. } => "Unproven",
-        Error::Unavailable { .. } | Error::Withheld { .. } => "Unavailable",
+        Error::NotWitnessed { .. } | Error::Unavailable { .. } | Error::Withheld { .. } => {
+            "Unavailable"
+        }
         _ => "CandorError",
     };
     let fault = match error.fault() {

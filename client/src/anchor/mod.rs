@@ -61,7 +61,7 @@ pub struct Anchors {
 }
 
 impl AnchorOptions {
-    /// Waits this long for witnesses, and then fails with [`Error::Unavailable`].
+    /// Waits this long for witnesses, and then fails with [`Error::NotWitnessed`].
     #[must_use]
     pub fn wait(mut self, timeout: Duration) -> Self {
         self.wait = Some(timeout);
@@ -88,7 +88,7 @@ impl Client {
     /// first and its last event. If the ledger has neither, the file stays of version 1.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if [`AnchorOptions::wait`] runs out, and [`Error::Unproven`] if the
+    /// [`Error::NotWitnessed`] if [`AnchorOptions::wait`] runs out, and [`Error::Unproven`] if the
     /// ledger does not extend the evidence's or a saved checkpoint. See [`Error`] for the rest.
     pub async fn anchor_evidence(
         &self,
@@ -158,11 +158,11 @@ impl Client {
             let (heads, witnessed) = self.newest_heads(last, options.checker).await?;
             match options.wait {
                 Some(wait) if !witnessed.covers(last) && started.elapsed() >= wait => {
-                    let last = format!(
-                        "after {wait:?}, witnesses cover {witnessed} entries, but not entry \
-                         {last}: check that `candor anchor` runs and reaches them"
-                    );
-                    return Err(Error::Unavailable { last });
+                    return Err(Error::NotWitnessed {
+                        seq: last,
+                        witnessed,
+                        waited: wait,
+                    });
                 }
                 Some(_) if !witnessed.covers(last) => tokio::time::sleep(POLL_INTERVAL).await,
                 _ => break (heads, witnessed),

@@ -139,7 +139,7 @@ impl EvidenceArgs {
                 .await
             {
                 // The file is worth having anyway, and its verdict says what it lacks.
-                Err(Error::Unavailable { .. }) => {}
+                Err(Error::NotWitnessed { .. }) => {}
                 result => return Ok(result?),
             }
         }

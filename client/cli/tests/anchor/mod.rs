@@ -191,7 +191,11 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
     world.run(
         1,
         &format!("{evidence} --wait-for-witness=1ms"),
-        &["`candor anchor`"],
+        &[
+            "candor: entry ",
+            "is not witnessed after 1ms",
+            "`candor anchor`",
+        ],
     );
     world.run(0, "checkpoint --out saved.note", &[]);
     world.anchor(&["`w1` cosigned", "`w2` cosigned", "`notary` time-stamped"]);
