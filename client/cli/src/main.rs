@@ -20,6 +20,8 @@ mod dead_letters;
 #[cfg(feature = "server")]
 mod dev;
 #[cfg(feature = "server")]
+mod feed;
+#[cfg(feature = "server")]
 mod gateway;
 #[cfg(feature = "server")]
 mod index;

@@ -12,7 +12,7 @@ use clap_complete::Shell;
 use crate::common::output::{Output, write_data};
 use crate::model;
 #[cfg(feature = "server")]
-use crate::{anchor, config, dev, gateway, node};
+use crate::{anchor, config, dev, feed, gateway, node};
 use crate::{audit, backup, cache, certs, cluster, keys, record, replay};
 
 /// A replicated, tamper-evident audit ledger with a verified result cache for AI inference.
@@ -69,6 +69,8 @@ enum Command {
     Erase(record::erase::Arguments),
     Evidence(audit::EvidenceArgs),
     Export(audit::export::Arguments),
+    #[cfg(feature = "server")]
+    Feed(feed::Arguments),
     #[cfg(feature = "server")]
     Gateway(gateway::Arguments),
     Get(cache::GetArgs),
@@ -191,6 +193,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Gateway(args) => gateway::run(args, output),
         Command::Evidence(args) => audit::evidence(&args, output),
         Command::Export(args) => audit::export::run(&args, output),
+        #[cfg(feature = "server")]
+        Command::Feed(args) => feed::run(&args, output),
         Command::Get(args) => cache::get(&args, output),
         #[cfg(feature = "server")]
         Command::Health(args) => node::health::run(&args),
@@ -241,6 +245,7 @@ Exit status:
   2  usage error
   3  cache miss in `get` or `batch`; with --as-of, no result existed then or its value is no
      longer stored; in other commands, archived entries could not be read
+  4  the receiver of `feed` rejected records
   `candor audit` has its own exit statuses.";
 
 #[cfg(all(test, feature = "server"))]
