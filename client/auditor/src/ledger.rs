@@ -254,7 +254,8 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                     None => entry_file(*first),
                 };
                 self.report_unreadable(&name, &error);
-                self.replay.stop();
+                // The next file would look like a gap, but nothing was shown to be tampered with.
+                return self.replay.stop();
             }
         }
     }
