@@ -42,8 +42,7 @@ const INDEXES_MAX: usize = 256;
 const DOWNLOADS_MAX: usize = 16;
 
 /// Replaces the first entry file once it is archived. An auditor of an earlier release takes this
-/// for an entry of a newer version, and reports that it could not check. Without it, that auditor
-/// would report the missing entries as tampering.
+/// for an entry of a newer version, and says so before it reports the archived entries as missing.
 const NOTICE: &[u8] = b"{\"archived\":\"see ../archived\",\"v\":2}\n";
 
 /// An error reading archived entries. It never means that this node's own files are damaged.

@@ -19,7 +19,7 @@ pub(super) const BLOCK_BYTES: u64 = 256 << 10;
 pub(super) fn append_block(object: &mut Vec<u8>, entries: &[Vec<u8>]) -> io::Result<()> {
     let mut lines = entries.join(&b'\n');
     lines.push(b'\n');
-    // Entries are mostly digests, so the higher levels take longer and gain about 2%.
+    // Entries are mostly digests, so the higher levels take longer and gain about 6%.
     let mut encoder = GzEncoder::new(object, Compression::new(3));
     encoder.write_all(&lines)?;
     encoder.try_finish()
