@@ -1,11 +1,20 @@
-# Three nodes under TLS on one machine, with Prometheus and Grafana. From the top of the repository:
+# Three nodes, a gateway, the console, the anchor and an hourly backup on one machine, under TLS, with Prometheus and
+# Grafana. From the top of the repository:
 #   docker compose --file deploy/docker/compose.yaml up --build
 # README.md beside this file says how to use it.
 name: candor
 
-x-node: &node
+x-service: &service
   image: candor:0.1.0
   build: &build {context: ../.., dockerfile: deploy/docker/Dockerfile}
+  restart: unless-stopped
+  stop_grace_period: 1m
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
+x-node: &node
+  <<: *service
   command: [node, --config, /etc/candor/node.toml]
   depends_on:
     secrets: {condition: service_completed_successfully}
@@ -13,17 +22,25 @@ x-node: &node
     test: [CMD, candor, health, --config, /etc/candor/node.toml]
     interval: 5s
     start_period: 1m
-  restart: unless-stopped
-  stop_grace_period: 1m
-  read_only: true
-  cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
+
+# A client of the cluster. It sees only its own credentials, in /run/candor, and keeps its state in /data.
+x-client: &client
+  <<: *service
+  environment: &client-environment {CANDOR_CONFIG: /run/candor/client.toml, TMPDIR: /data}
+  depends_on:
+    found: {condition: service_completed_successfully}
 
 x-setup: &setup
   image: candor-setup:0.1.0
   build: {<<: *build, target: setup}
   environment: {CANDOR_CONFIG: /cluster/client.toml}
-  volumes: ["cluster:/cluster", "./client.toml:/cluster/client.toml:ro"]
+  volumes:
+    - cluster:/cluster
+    - ./client.toml:/cluster/client.toml:ro
+    - gateway-credentials:/credentials/gateway
+    - console-credentials:/credentials/console
+    - anchor-credentials:/credentials/anchor
+    - backup-credentials:/credentials/backup
 
 services:
   node-1:
@@ -63,11 +80,58 @@ services:
     ports: ["127.0.0.1:7421:7401"]
     volumes: ["node-3:/data", "cluster:/cluster:ro", "./node.toml:/etc/candor/node.toml:ro"]
 
+  gateway:
+    <<: *client
+    command: [gateway, --config, /etc/candor/gateway.toml]
+    healthcheck:
+      test: [CMD, candor, health, --url, "https://localhost:7480/livez", --ca, /run/candor/ca.crt]
+      interval: 5s
+      start_period: 1m
+    ports: ["127.0.0.1:7480:7480"]
+    volumes: ["gateway:/data", "gateway-credentials:/run/candor:ro", "./gateway.toml:/etc/candor/gateway.toml:ro"]
+  console:
+    <<: *client
+    entrypoint: [candor-console]
+    command:
+      - serve
+      - --folder=/data/console
+      - --listen=0.0.0.0:7490
+      - --tls-certificate=/run/candor/tls.crt
+      - --tls-key=/run/candor/tls.key
+    healthcheck:
+      test: [CMD, candor, health, --url, "https://localhost:7490/livez", --ca, /run/candor/ca.crt]
+      interval: 5s
+      # It serves once its replica has caught up.
+      start_period: 1h
+    ports: ["127.0.0.1:7490:7490"]
+    volumes: ["console:/data", "console-credentials:/run/candor:ro"]
+  anchor:
+    <<: *client
+    command: [anchor, --config, /etc/candor/anchor.toml]
+    healthcheck:
+      test: [CMD, candor, health, --url, "https://localhost:7390/livez", --ca, /run/candor/ca.crt]
+      interval: 5s
+      start_period: 1m
+    ports: ["127.0.0.1:7392:7392"]
+    volumes: ["anchor:/data", "anchor-credentials:/run/candor:ro", "./anchor.toml:/etc/candor/anchor.toml:ro"]
+  backup:
+    <<: *client
+    image: candor-setup:0.1.0
+    build: {<<: *build, target: setup}
+    entrypoint: [backup]
+    command: [run]
+    environment: {<<: *client-environment, BACKUP_TO: /data/backup, BACKUP_MINUTES: 60}
+    healthcheck:
+      test: [CMD, backup, check]
+      interval: 1m
+      start_period: 1h
+    volumes: ["backup:/data", "backup-credentials:/run/candor:ro"]
+
   # Keys, tokens and certificates, before the nodes start.
   secrets:
     <<: *setup
     command: [secrets]
-  # Initializes the cluster once the nodes run.
+  # Initializes the cluster once the nodes run, and gives its clients the trust policy.
   found:
     <<: *setup
     command: [found]
@@ -108,5 +172,13 @@ volumes:
   node-1:
   node-2:
   node-3:
+  gateway:
+  gateway-credentials:
+  console:
+  console-credentials:
+  anchor:
+  anchor-credentials:
+  backup:
+  backup-credentials:
   prometheus:
   grafana:

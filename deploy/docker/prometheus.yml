@@ -1,4 +1,4 @@
-# Scrapes the nodes of compose.yaml.
+# Scrapes the nodes and the anchor of compose.yaml.
 global: {scrape_interval: 15s}
 rule_files: [/etc/prometheus/candor.rules.yml]
 scrape_configs:
@@ -8,3 +8,9 @@ scrape_configs:
     authorization: {credentials_file: /cluster/prometheus.token}
     static_configs:
       - targets: ["node-1:7403", "node-2:7403", "node-3:7403"]
+  - job_name: candor-anchor
+    scheme: https
+    tls_config: {ca_file: /cluster/certs/ca.crt}
+    authorization: {credentials_file: /cluster/prometheus.token}
+    static_configs:
+      - targets: ["anchor:7390"]
