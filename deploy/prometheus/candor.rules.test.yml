@@ -140,3 +140,19 @@ tests:
             exp_annotations:
               summary: Today's anchor has not been written, and every audit reports a missing day
               description: "Read the log of `candor anchor`, and repair the bucket or directory before midnight UTC."
+
+  - name: a backup is missed after a day, also if it never succeeded
+    interval: 1m
+    input_series:
+      - {series: 'kube_cronjob_created{cronjob="candor-backup"}', values: "0x1600"}
+      - {series: 'kube_cronjob_created{cronjob="working-candor-backup"}', values: "0x1600"}
+      - {series: 'kube_cronjob_status_last_successful_time{cronjob="working-candor-backup"}', values: "0+60x1600"}
+    alert_rule_test:
+      - {alertname: CandorBackupMissing, eval_time: 25h, exp_alerts: []}
+      - alertname: CandorBackupMissing
+        eval_time: 1590m
+        exp_alerts:
+          - exp_labels: {severity: warning, cronjob: candor-backup}
+            exp_annotations:
+              summary: No run of candor-backup has succeeded for more than a day
+              description: "Read the log of its last Job, and check whether the CronJob is suspended."

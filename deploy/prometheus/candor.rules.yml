@@ -203,3 +203,18 @@ groups:
         annotations:
           summary: "The task {{ $labels.task }} of `candor anchor` keeps failing"
           description: "Read its log, which names the witness, authority or bucket and the cause."
+
+  # For the Helm chart's CronJob. It needs kube-state-metrics.
+  - name: candor-backup
+    rules:
+      - alert: CandorBackupMissing
+        # Counts from the CronJob's creation until its first success.
+        expr: |
+          time() - (
+            kube_cronjob_status_last_successful_time{cronjob=~".*candor.*-backup"}
+              or kube_cronjob_created{cronjob=~".*candor.*-backup"}
+          ) > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "No run of {{ $labels.cronjob }} has succeeded for more than a day"
+          description: "Read the log of its last Job, and check whether the CronJob is suspended."

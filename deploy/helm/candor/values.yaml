@@ -8,6 +8,9 @@ replicas: 3
 #   nodeNumbers: {"2": 101}
 nodeNumbers: {}
 
+# Stops all nodes and suspends backups, for a recovery. The volumes stay.
+maintenance: false
+
 image:
   # Built from deploy/docker/Dockerfile. The tag is the chart's `appVersion` when left out.
   repository: candor
@@ -25,11 +28,16 @@ secrets:
   tls: candor-tls
   # ca.crt: a separate CA for client certificates, from `candor certs client-ca`. Default: the nodes' CA.
   clientCa: ""
+  # tenant.key, for the gateway and the console. With "", the nodes can read prompts and responses.
+  tenantKey: candor-tenant-key
 
 certificate:
-  # Let cert-manager create the Secret `secrets.tls`.
+  # Let cert-manager create the Secret `secrets.tls`, and those of the gateway, the console and the anchor.
   create: false
   issuerRef: {kind: Issuer, name: candor-ca}
+  # Names and addresses by which clients outside Kubernetes reach the nodes, such as a load balancer's.
+  extraDnsNames: []
+  extraIpAddresses: []
 
 # Additional node.toml settings for all nodes: see docs/reference/node-configuration.md.
 config: |
@@ -38,9 +46,12 @@ config: |
 
 storage:
   # At its defaults a busy ledger needs up to 18 GB a day until old checkpoints are thinned out.
+  # An upgrade can raise it, if the storage class allows volume expansion.
   size: 100Gi
   # The cluster's default when left out. Use local or network SSDs.
   className: ""
+  # Any image whose entry point is kubectl. It runs only in an upgrade that changes a volume's size.
+  kubectlImage: rancher/kubectl:v1.34.1
 
 resources:
   requests: {cpu: 500m, memory: 1Gi}
@@ -61,10 +72,117 @@ monitoring:
   enabled: false
   # Secret with a `token` that has the right `metrics`.
   tokenSecret: candor-metrics
+  # Secret with a `token` of an actor in the gateway's `monitors`. With "", the gateway is not scraped.
+  gatewayTokenSecret: ""
   # Labels by which your Prometheus selects its monitors and rules.
   labels: {}
 
+# For every pod. On OpenShift, which assigns the ids, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  # Only a new volume: later the node's own modes stay, which keep its keys secret.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+# For every container.
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+# For the nodes' pods. `gateway`, `console`, `anchor` and `backup` each take the same nine keys, and `resources`.
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
 affinity: {}
+# A bucket's credentials, such as those of the archive: envFrom: [{secretRef: {name: candor-archive}}]
+env: []
+envFrom: []
+# An existing ServiceAccount, for a cloud's workload identity.
+serviceAccountName: ""
+extraVolumes: []
+extraVolumeMounts: []
+
+# The rest are clients of the cluster, which you enable once it is initialized. Each has a Secret with its `token`.
+# Other files in that Secret appear beside its configuration, which can name them without a path.
+
+# The trust policy that they verify against: --set-file policy=policy
+policy: ""
+# The tenant of the gateway and the console.
+tenant: ""
+# The custom record fields that are permanent. All others are erasable.
+permanentFields: []
+
+gateway:
+  enabled: false
+  # Each pod has its own journal. Before you lower this, check that `candor_gateway_waiting_calls` is 0.
+  replicas: 2
+  # Its token needs `read,append`. Add the providers' keys.
+  secret: candor-gateway
+  # The `[auth]` and `[[routes]]` of gateway.toml, and any other key but `listen`, `client`, `folder` and `tls`.
+  config: ""
+  # tls.crt and tls.key. Default: the Secret NAME-gateway-tls, which `certificate.create` makes.
+  tlsSecret: ""
+  # More names for that certificate.
+  extraDnsNames: []
+  service: {type: ClusterIP, annotations: {}}
+  # The journal and its dead letters take up to 1 GiB each.
+  storage: {size: 5Gi, className: ""}
+  resources:
+    requests: {cpu: 250m, memory: 256Mi}
+
+console:
+  enabled: false
+  # Its token needs `audit`.
+  secret: candor-console
+  # Read-only files in the console's directory, such as `approvers` and `retention.toml`, by name.
+  files: {}
+  # Such as --oidc=/etc/candor/oidc.toml or --bucket=s3://audit/console.
+  extraArgs: []
+  # As for the gateway.
+  tlsSecret: ""
+  extraDnsNames: []
+  service: {type: ClusterIP, annotations: {}}
+  storage: {size: 20Gi, className: ""}
+  resources:
+    requests: {cpu: 250m, memory: 2Gi}
+
+anchor:
+  enabled: false
+  # Its token needs the tenant `_anchor` and `anchor,audit-all`. Add `head.key` and the authorities' certificates.
+  secret: candor-anchor
+  # The `[heads]`, `[timestamps]` and `[daily]` of anchor.toml. Without them it only builds the index.
+  config: ""
+  indexInterval: 1h
+  # As for the gateway, but the nodes' CA must issue the certificate.
+  tlsSecret: ""
+  extraDnsNames: []
+  service: {type: ClusterIP, annotations: {}}
+  storage: {size: 20Gi, className: ""}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
+backup:
+  enabled: false
+  # Its token needs `backup`.
+  secret: candor-backup
+  schedule: "17 * * * *"
+  # s3://BUCKET/PREFIX, with the credentials in `envFrom`. With "", a volume that outlives the release.
+  location: ""
+  storage: {size: 100Gi, className: ""}
+  deadlineSeconds: 43200
+  resources:
+    requests: {cpu: 250m, memory: 512Mi}
+
+# For `helm template` only: README.md beside this file describes the recovery.
+recovery:
+  # inspect, force-new-cluster or restore.
+  action: ""
+  # The pod whose volume is used.
+  pod: 1
+  # The backup to restore. Default: that of `backup`.
+  from: ""
+  # Newer sources of erasures and revocations, such as the pod's former directory, /data/node-1.
+  reapplyFrom: []

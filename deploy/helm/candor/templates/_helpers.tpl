@@ -25,3 +25,40 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- define "candor.host" -}}
 {{ include "candor.name" . }}.{{ .Release.Namespace }}.svc
 {{- end }}
+
+{{/* `--reuse-values` hides the defaults of a newer chart, and would silently drop the security contexts. */}}
+{{- define "candor.checkValues" -}}
+{{- if not .Values.storage.kubectlImage }}
+{{- fail "the values lack this chart's defaults: upgrade with --reset-then-reuse-values in place of --reuse-values" }}
+{{- end }}
+{{- end }}
+
+{{/* The node number of a pod. Takes the root and the pod's number. */}}
+{{- define "candor.nodeNumber" -}}
+{{ get (first .).Values.nodeNumbers (toString (last .)) | default (last .) | int64 }}
+{{- end }}
+
+{{/*
+The templates below take the root and a component, such as "gateway". A component has a name label of its own,
+because the nodes' selector is immutable and would match its pods otherwise.
+*/}}
+{{- define "candor.component.name" -}}
+{{ include "candor.name" (first .) }}-{{ last . }}
+{{- end }}
+
+{{- define "candor.component.host" -}}
+{{ include "candor.component.name" . }}.{{ (first .).Release.Namespace }}.svc
+{{- end }}
+
+{{- define "candor.component.selector" -}}
+app.kubernetes.io/name: candor-{{ last . }}
+app.kubernetes.io/instance: {{ (first .).Release.Name }}
+{{- end }}
+
+{{- define "candor.component.labels" -}}
+{{ include "candor.labels" (first .) | replace "/name: candor\n" (printf "/name: candor-%s\n" (last .)) }}
+{{- end }}
+
+{{- define "candor.component.tlsSecret" -}}
+{{ (get (first .).Values (last .)).tlsSecret | default (printf "%s-tls" (include "candor.component.name" .)) }}
+{{- end }}

@@ -8,7 +8,7 @@ metadata:
 data:
 {{- range $pod := untilStep 1 (add1 .Values.replicas | int) 1 }}
   {{- $name := printf "%s-%d" (include "candor.name" $) $pod }}
-  {{- $number := get $.Values.nodeNumbers (toString $pod) | default $pod | int64 | toString }}
+  {{- $number := include "candor.nodeNumber" (list $ $pod) }}
   {{- if hasKey $numbers $number }}
   {{- fail (printf "nodeNumbers: pods %s and %d would both be node %s" (get $numbers $number) $pod $number) }}
   {{- end }}

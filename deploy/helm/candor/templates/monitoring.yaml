@@ -1,3 +1,4 @@
+{{- include "candor.checkValues" . }}
 {{- if .Values.monitoring.enabled }}
 # Every node, ready or not; the job is called "candor", as the alerts expect.
 apiVersion: monitoring.coreos.com/v1
@@ -17,6 +18,29 @@ spec:
       tlsConfig:
         serverName: {{ include "candor.host" . }}
         ca: {secret: {name: {{ .Values.secrets.tls }}, key: ca.crt}}
+{{- range $component, $token := dict "anchor" .Values.monitoring.tokenSecret "gateway" .Values.monitoring.gatewayTokenSecret }}
+{{- if and (get $.Values $component).enabled $token }}
+{{- $id := list $ $component }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ include "candor.component.name" $id }}
+  labels: {{- include "candor.component.labels" $id | nindent 4 }}
+    {{- with $.Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels: {{- include "candor.component.selector" $id | nindent 6 }}
+  podMetricsEndpoints:
+    - port: https
+      scheme: https
+      authorization: {credentials: {name: {{ $token }}, key: token}}
+      tlsConfig:
+        serverName: {{ include "candor.component.host" $id }}
+        ca: {secret: {name: {{ $.Values.secrets.tls }}, key: ca.crt}}
+{{- end }}
+{{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

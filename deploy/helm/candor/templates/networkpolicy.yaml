@@ -14,6 +14,15 @@ spec:
         - podSelector:
             matchLabels: {{- include "candor.selector" . | nindent 14 }}
       ports: [{port: 7401}, {port: 7402}]
+    # This release's own clients.
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/instance: {{ .Release.Name }}}
+            matchExpressions:
+              - key: app.kubernetes.io/name
+                operator: In
+                values: [candor-gateway, candor-console, candor-anchor, candor-backup]
+      ports: [{port: 7401}]
     - ports: [{port: 7401}, {port: 7403}]
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}

@@ -1,10 +1,11 @@
+{{- include "candor.checkValues" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "candor.name" . }}
   labels: {{- include "candor.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.replicas }}
+  replicas: {{ .Values.maintenance | ternary 0 .Values.replicas }}
   # The first pod is node 1.
   ordinals: {start: 1}
   serviceName: {{ include "candor.name" . }}-nodes
@@ -21,20 +22,7 @@ spec:
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      automountServiceAccountToken: false
-      # Variables that begin with CANDOR_ are the node's configuration.
-      enableServiceLinks: false
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        # Only a new volume: later the node's own modes stay, which keep its keys secret.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      {{- include "candor.pod" (list . .Values) | nindent 6 }}
       # A node transfers leadership and finishes its requests first.
       terminationGracePeriodSeconds: 60
       topologySpreadConstraints:
@@ -50,12 +38,12 @@ spec:
             matchLabels: {{- include "candor.selector" . | nindent 14 }}
       containers:
         - name: node
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "candor.container" (list . .Values) | nindent 10 }}
           args: [node, --config, /etc/candor/$(POD_NAME).toml]
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: grpc, containerPort: 7401}
             - {name: peer, containerPort: 7402}
@@ -77,52 +65,14 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 2
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
-            - {name: config, mountPath: /etc/candor, readOnly: true}
-            - {name: tls, mountPath: /run/candor/tls, readOnly: true}
-            - {name: tokens, mountPath: /run/candor/tokens, readOnly: true}
-            - {name: log-key, mountPath: /run/candor/log-key, readOnly: true}
-            {{- if .Values.secrets.clientCa }}
-            - {name: client-ca, mountPath: /run/candor/client-ca, readOnly: true}
-            {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.affinity }}
-      affinity: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      volumes:
-        - name: config
-          configMap: {name: {{ include "candor.name" . }}}
-        - name: tls
-          secret: {secretName: {{ .Values.secrets.tls }}, defaultMode: 0400}
-        - name: tokens
-          secret: {secretName: {{ .Values.secrets.tokens }}, defaultMode: 0400}
-        - name: log-key
-          secret: {secretName: {{ .Values.secrets.logKey }}, defaultMode: 0400}
-        {{- with .Values.secrets.clientCa }}
-        - name: client-ca
-          secret: {secretName: {{ . }}, defaultMode: 0400}
-        {{- end }}
+            {{- include "candor.node.mounts" . | nindent 12 }}
+      volumes: {{- include "candor.node.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources:
-          requests: {storage: {{ .Values.storage.size }}}
+      spec: {{- include "candor.claim" .Values.storage | nindent 8 }}
 ---
 # One node at a time may be evicted for maintenance.
 apiVersion: policy/v1
