@@ -105,7 +105,7 @@ class Pod:
     def prepare(self, volume: Any) -> Path:
         """Returns the directory of a volume, with the owners and modes that a kubelet gives it."""
         [(kind, source)] = [item for item in volume.items() if item[0] != "name"]
-        directory = WORK / "pods" / self.meta["uid"] / volume["name"]
+        directory: Path = WORK / "pods" / self.meta["uid"] / volume["name"]
         if kind == "persistentVolumeClaim":
             claim = api(f"persistentvolumeclaims/{source['claimName']}")
             directory = WORK / "claims" / claim["metadata"]["uid"]
