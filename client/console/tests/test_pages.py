@@ -47,6 +47,7 @@ PAGES = [
     "/reports",
     "/retention",
     "/sql?sql=SELECT+*+FROM+decisions+LIMIT+5",
+    "/storage",
     "/checks",
     "/drill?until=2200-01-01",
 ]

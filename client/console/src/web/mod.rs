@@ -30,6 +30,7 @@ pub(crate) mod range;
 mod report;
 mod retention;
 mod session;
+mod storage;
 
 use crate::bucket::recent::Uploader;
 use crate::governance::Summaries;
@@ -183,6 +184,7 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/reports", get(report::form_page))
         .route("/report", get(report::report))
         .route("/retention", get(retention::page).post(retention::hold))
+        .route("/storage", get(storage::page))
         .route("/checks", get(checks::checks))
         .route("/drill", get(checks::drill))
         .route("/style.css", get(style))
