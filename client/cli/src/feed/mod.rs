@@ -93,7 +93,7 @@ pub(crate) struct Arguments {
     /// Time between requests for new entries.
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration::parse_positive)]
     poll_interval: Duration,
-    /// Minimum time between two checkpoints in the feed. Each has about 31 KB.
+    /// Minimum time between two checkpoints in the feed. Each has about 28 KB.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration::parse)]
     checkpoint_interval: Duration,
     /// Send no checkpoints, for a destination that cannot store lines of their size.

@@ -62,7 +62,8 @@ def setUpModule():
     (cluster.dir / "all.toml").write_text(settings.replace("service-a.token", "watcher.token"))
     rows = [f"loan-{n},credit-risk,declined,{CONTENT}" for n in range(RECORDS)]
     (folder / "rows.csv").write_text("\n".join(["decision,model,prediction,remark", *rows]))
-    candor("record", "import", "rows.csv")
+    # On a busy machine an import can lose its lease, and is then resumed.
+    wait_for(lambda: candor("record", "import", "rows.csv", status=None).returncode == 0)
 
 
 def teardown(process):
