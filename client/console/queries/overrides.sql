@@ -1,4 +1,6 @@
 -- Decisions that reviewers overrode, reversed, stopped or did not use
+-- since: the earliest date or time (optional)
+-- until: the latest date or time (optional)
 SELECT occurred, time, time > occurred + INTERVAL '1 day' AS late,
   decision, model, model_version, before, action, after, reviewer, actor
 FROM (
@@ -14,5 +16,5 @@ FROM (
   LEFT JOIN (SELECT DISTINCT decision FROM reviews WHERE action = 'override') AS r ON r.decision = d.decision
   WHERE d.overridden AND r.decision IS NULL
 ) AS changed
-WHERE place = 1
-ORDER BY occurred DESC
+WHERE place = 1 AND occurred BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+ORDER BY occurred DESC, time DESC, decision

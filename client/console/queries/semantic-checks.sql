@@ -1,4 +1,6 @@
 -- Checked semantic matches by route
+-- since: the earliest date or time (optional)
+-- until: the latest date or time (optional)
 SELECT workflow AS route, mode, COUNT(*) AS checks,
   COUNT(CASE WHEN verdict = 'differs' THEN 1 END) AS wrong,
   COUNT(CASE WHEN verdict = 'unknown' THEN 1 END) AS not_judged,
@@ -6,5 +8,6 @@ SELECT workflow AS route, mode, COUNT(*) AS checks,
 FROM (
   SELECT workflow, field(line, 'semantic_result') AS mode, field(line, 'verdict') AS verdict
   FROM entries WHERE kind = 'semantic_check'
+    AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
 ) AS checked
 GROUP BY workflow, mode ORDER BY route, mode

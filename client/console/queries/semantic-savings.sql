@@ -1,8 +1,11 @@
 -- Semantic hits by route, and their savings after the cost of checks and judging
+-- since: the earliest date or time (optional)
+-- until: the latest date or time (optional)
 WITH marked AS (
   SELECT workflow, span_id, parent_span_id, cost, cost_saved,
     field(line, 'semantic_result') AS result, field(line, 'semantic_role') AS role
   FROM calls WHERE line LIKE '%"semantic%'
+    AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
 ), routes AS (
   SELECT workflow, COUNT(result) AS searches,
     COUNT(CASE WHEN result = 'served' THEN 1 END) AS semantic_hits,
@@ -21,4 +24,4 @@ SELECT r.workflow AS route, searches, semantic_hits, ROUND(100.0 * semantic_hits
   ROUND(COALESCE(c.cost, 0), 6) AS checking_cost, ROUND(saved - COALESCE(c.cost, 0), 6) AS net_saved,
   r.unpriced + COALESCE(c.unpriced, 0) AS calls_without_a_price
 FROM routes AS r LEFT JOIN checking AS c ON c.workflow = r.workflow
-WHERE searches > 0 ORDER BY searches DESC
+WHERE searches > 0 ORDER BY searches DESC, route

@@ -10,4 +10,4 @@ RIGHT JOIN entries AS d
   ON l.model = d.model AND l.model_version = d.model_version AND l.event = 'deployment_approved' AND l.seq < d.seq
     AND l.since <= LEAST(d.occurred, d.time) AND (l.next IS NULL OR l.next > LEAST(d.occurred, d.time))
 WHERE d.kind IN ('decision', 'inference') AND l.seq IS NULL
-GROUP BY d.model, d.model_version ORDER BY decisions DESC, calls DESC
+GROUP BY d.model, d.model_version ORDER BY decisions DESC, calls DESC, d.model, d.model_version

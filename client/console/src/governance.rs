@@ -1,6 +1,7 @@
 //! Judges the cases of the replica against the approvals of their models.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -68,6 +69,8 @@ struct Case {
     seqs: Vec<u64>,
     /// `None` if it has nothing to judge.
     summary: Option<Summary>,
+    /// When its first and its last decision or call occurred.
+    occurred: Option<(Micros, Micros)>,
     is_stale: bool,
 }
 
@@ -126,6 +129,13 @@ fn entries_of(seqs: &[u64], lines: &HashMap<u64, String>) -> anyhow::Result<Vec<
         Ok(Entry::parse(line.as_bytes())?)
     };
     BTreeSet::from_iter(seqs).into_iter().map(parse).collect()
+}
+
+fn occurred(entries: &[Entry]) -> Option<(Micros, Micros)> {
+    let records = entries.iter().filter_map(Record::of);
+    let uses = records.filter(|record| record.is("decision") || record.is("inference"));
+    let times: Vec<_> = uses.map(Record::occurred).collect();
+    Some((*times.iter().min()?, *times.iter().max()?))
 }
 
 impl Judge {
@@ -401,6 +411,7 @@ impl Summaries {
                 if let Some(summary) = summary {
                     self.tally.add(summary);
                 }
+                case.occurred = occurred(&entries);
                 case.is_stale = false;
                 tokio::task::consume_budget().await;
             }
@@ -408,9 +419,38 @@ impl Summaries {
         Ok(())
     }
 
+    /// Returns the answers about the cases whose decisions and calls overlap a period. A case that
+    /// has neither is in every period.
+    fn within(&self, period: &RangeInclusive<Micros>) -> impl Iterator<Item = Summary> {
+        let (since, until) = (*period.start(), *period.end());
+        let overlaps = move |(first, last): (Micros, Micros)| first <= until && last >= since;
+        let cases = self
+            .cases
+            .iter()
+            .filter(move |case| case.occurred.is_none_or(overlaps));
+        cases.filter_map(|case| case.summary)
+    }
+
+    pub(crate) fn tally_within(&self, period: &RangeInclusive<Micros>) -> Tally {
+        let mut tally = Tally::default();
+        self.within(period).for_each(|summary| tally.add(summary));
+        tally
+    }
+
     /// Returns a query for the IDs of the newest cases with this answer.
     pub(crate) fn newest(&self, question: Option<Question>, answer: Answer, max: usize) -> String {
-        let summaries = self.cases.iter().filter_map(|case| case.summary);
+        self.newest_within(&(Micros(0)..=Micros::MAX), question, answer, max)
+    }
+
+    /// Returns a query for the IDs of a period's newest cases with this answer.
+    pub(crate) fn newest_within(
+        &self,
+        period: &RangeInclusive<Micros>,
+        question: Option<Question>,
+        answer: Answer,
+        max: usize,
+    ) -> String {
+        let summaries = self.within(period);
         let matching = summaries.filter(|summary| summary.has(question, answer));
         let mut seqs: Vec<_> = matching.map(|summary| summary.seq).collect();
         seqs.sort_unstable();

@@ -24,6 +24,7 @@ import uuid
 from pathlib import Path
 from typing import Any
 from unittest import mock
+from urllib.parse import quote
 
 import boto3
 import duckdb
@@ -41,6 +42,8 @@ PAGES = [
     "/dashboards/calls",
     "/dashboards/cache",
     "/dashboards/models",
+    "/entries?range=24h",
+    "/entry?seq=0",
     "/queries",
     "/queries/model-decisions?model=credit-risk&version=VERSION",
     "/queries/savings?input=2.5&output=10",
@@ -136,7 +139,7 @@ class Pages(BrowserTest):
         page.goto(self.url)
 
         def tab_to(text: str) -> None:
-            for _ in range(60):
+            for _ in range(100):
                 page.keyboard.press("Tab")
                 focused = (
                     "(document.activeElement.labels?.[0] ?? document.activeElement).textContent"
@@ -149,10 +152,10 @@ class Pages(BrowserTest):
         tab_to("Cases")
         page.keyboard.press("Enter")
         page.wait_for_url("**/cases")
-        tab_to("person:")
+        tab_to("Person's name")
         page.keyboard.type("anna")
         page.keyboard.press("Enter")
-        page.wait_for_url("**person=anna**")
+        page.wait_for_url("**person=**")
         tab_to(self.case)
         page.keyboard.press("Enter")
         page.wait_for_url("**/case?id=**")
@@ -239,7 +242,7 @@ class Pages(BrowserTest):
         self.assertIn("=HYPERLINK(1)", shown)
         for text in HOSTILE:
             with self.subTest(text):
-                page.goto(f"{self.url}/cases?model=credit-risk")
+                page.goto(f"{self.url}/cases?model=credit-risk&rows-filter={quote(text)}")
                 page.get_by_role("link", name=text, exact=True).first.click()
                 page.wait_for_url("**/case?id=**")
                 self.assertIn(f"Case {text}", page.locator("h1").inner_text())

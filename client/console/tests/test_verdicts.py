@@ -179,6 +179,13 @@ class Verdicts(unittest.TestCase):
             self.assertLess(time.monotonic(), until, page)
             time.sleep(0.2)
 
+    def analyse(self, form: dict) -> str:
+        """Runs an analysis of fairness, and returns the page with its result."""
+        with self.browser.open(self.url + "/fairness", urllib.parse.urlencode(form).encode()) as to:
+            path = to.url.removeprefix(self.url)
+        self.await_text(path, "Compute rates")
+        return text(self.get(path))
+
     def rows(self, *arguments: str) -> list[dict]:
         """Runs a command of the console, and returns its rows."""
         lines = output(*self.console, *arguments, "--format", "json").splitlines()
@@ -310,7 +317,7 @@ class Verdicts(unittest.TestCase):
             "/sql?sql=SELECT+COUNT(*)*1001+FROM+outcomes+WHERE+decision+LIKE+'r%25'", "503503"
         )
         form = {"positive": "approved", "attribute": "ethnicity", "token": self.token()}
-        page = text(self.get("/fairness", {**form, "groups": "rates.csv"}))
+        page = self.analyse({**form, "groups": "rates.csv"})
         self.assertIn("rates 1 a 250 60.00% 250 70.00% 40.00% 20.00%", page)
         with self.assertRaisesRegex(urllib.error.HTTPError, "422"):
             self.get("/fairness", {**form, "groups": file})
@@ -324,7 +331,7 @@ class Verdicts(unittest.TestCase):
         self.add([{**one, "decision": f"p{at}"} for at, one in enumerate(people)], self.service)
         self.await_text("/sql?sql=SELECT+COUNT(*)*1001+FROM+decisions+WHERE+model='m'", "20020")
         form = {"positive": "3", "attribute": "religion", "model": "m", "token": self.token()}
-        self.assertIn("m Jedi 20 25.00%", text(self.get("/fairness", form)))
+        self.assertIn("m Jedi 20 25.00%", self.analyse(form))
         reads = "SELECT COUNT(*) AS n FROM entries WHERE op = 'record.read' AND decision LIKE 'p%'"
         until = time.monotonic() + TIMEOUT_S
         while (count := self.rows("sql", reads)[0]["n"]) < 40 and time.monotonic() < until:
@@ -339,9 +346,9 @@ class Verdicts(unittest.TestCase):
         self.assertEqual(duckdb.sql(stored).fetchall(), [(1, 0, 40)])
 
     def test_saved_queries_count_hits_and_name_approvers_correctly(self) -> None:
-        self.assertIn("llm 2 1 2000 200", text(self.get("/dashboards/cache")))
+        self.assertIn("llm 2 1 2,000 200", text(self.get("/dashboards/cache")))
         savings = text(self.get("/queries/savings?input=1000&output=10000"))
-        self.assertIn("llm 2 1 50.0 2.0 2.0", savings)
+        self.assertIn("llm 2 1 50.0 2.00 2.00", savings)
         models = text(self.get("/dashboards/models"))
         self.assertIn("unlisted deployment_approved board anna@example.com", models)
         columns = self.get("/queries/model-changes?format=csv").splitlines()[0]
@@ -372,7 +379,7 @@ class Verdicts(unittest.TestCase):
         )
         self.await_text("/dashboards/semantic", "desk 300 3 2.56 3.0 serving")
         page = text(self.get("/dashboards/semantic"))
-        self.assertIn("desk 4 1 25.0 1 5.0 3 2.5 2.5 1", page)
+        self.assertIn("desk 4 1 25.0 1 5.00 3 2.50 2.50 1", page)
         self.assertIn("desk served 2 1 0 50.0", page)
 
     def test_a_form_needs_its_token_and_the_consoles_own_origin(self) -> None:

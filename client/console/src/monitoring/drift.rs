@@ -14,7 +14,7 @@ use crate::sql::Tables;
 const RECORDS_MIN: u32 = 500;
 
 /// The population stability index from which a month counts as drifted.
-const THRESHOLD: f64 = 0.1;
+pub(crate) const THRESHOLD: f64 = 0.1;
 
 /// One field of one mandate in one month.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

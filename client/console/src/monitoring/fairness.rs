@@ -44,6 +44,8 @@ pub(crate) struct Analysis {
     pub(crate) id_column: Option<String>,
     #[command(flatten)]
     pub(crate) selection: Selection,
+    #[arg(skip)]
+    pub(crate) progress: Arc<groups::Progress>,
 }
 
 /// A case's latest decision by one model version.
@@ -209,7 +211,8 @@ impl Analysis {
                 .iter()
                 .map(|one| one.seq)
                 .filter(|seq| readable.contains(seq));
-            groups.extend(groups::from_contents(client, unread.collect(), attribute).await?);
+            let read = groups::from_contents(client, unread.collect(), attribute, &self.progress);
+            groups.extend(read.await?);
             for decision in &mut *all {
                 decision.group = groups.remove(&decision.seq).map(|name| names.number(name));
             }

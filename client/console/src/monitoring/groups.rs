@@ -1,17 +1,19 @@
 //! Looks up protected attributes. They are held in memory for one analysis and never stored.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fs::File;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::Client;
+use candor_client::{Client, Error, Fault};
 use candor_ledger::canonical::{self, Object};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::view::{value_at, value_text};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::future::join_all;
 
 /// Each read adds two permanent entries to the ledger.
 const READS_MAX: usize = 20_000;
@@ -19,8 +21,29 @@ const READS_MAX: usize = 20_000;
 /// After this many reads without a match, the attribute's name is probably mistyped.
 const PROBES: usize = 100;
 
-/// A read waits for the next checkpoint, so many are needed to fill one.
-const CONCURRENT_READS: usize = 256;
+/// The least and the most reads at once. A read waits for the next checkpoint, so many are needed
+/// to fill one. But on a busy cluster, too many would all wait past the client's timeout.
+const WAVE_SIZES: (usize, usize) = (16, 512);
+
+/// Waves grow while they take half of this time, and shrink when they take longer.
+const WAVE_TIME: Duration = Duration::from_secs(3);
+
+/// The number of waves in a row that may fail entirely.
+const FAILED_WAVES_MAX: u32 = 5;
+
+/// The number of decisions whose contents an analysis has read, and needs to read.
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub(crate) read: AtomicUsize,
+    pub(crate) needed: AtomicUsize,
+}
+
+/// Reads erasable fields in waves that adapt to the cluster's speed.
+struct Reader<'c> {
+    client: &'c Client,
+    unread: VecDeque<Seq>,
+    wave_size: usize,
+}
 
 /// Returns the attribute by decision ID.
 pub(super) fn from_file(
@@ -53,6 +76,7 @@ pub(super) async fn from_contents(
     client: &Client,
     records: Vec<Seq>,
     attribute: &str,
+    progress: &Progress,
 ) -> anyhow::Result<BTreeMap<Seq, String>> {
     ensure!(
         records.len() <= READS_MAX,
@@ -61,17 +85,21 @@ pub(super) async fn from_contents(
         records.len()
     );
     let (mut groups, mut names, mut count) = (BTreeMap::new(), BTreeSet::new(), 0);
-    let reads = futures::stream::iter(records).map(|seq| erasable_fields(client, seq));
-    let mut reads = reads.buffer_unordered(CONCURRENT_READS);
-    while let Some((seq, fields)) = reads.try_next().await? {
-        count += 1;
-        match value_at(&fields, attribute) {
-            Some(value) => drop(groups.insert(seq, value_text(value).into_owned())),
-            None => names.extend(fields.iter().map(|(name, _)| escaped(name).to_string())),
+    progress.needed.store(records.len(), Ordering::Relaxed);
+    let mut reader = Reader {
+        client,
+        unread: records.into(),
+        wave_size: WAVE_SIZES.0,
+    };
+    while !reader.unread.is_empty() && (count < PROBES || !groups.is_empty()) {
+        for (seq, fields) in reader.next_wave().await? {
+            count += 1;
+            match value_at(&fields, attribute) {
+                Some(value) => drop(groups.insert(seq, value_text(value).into_owned())),
+                None => names.extend(fields.iter().map(|(name, _)| escaped(name).to_string())),
+            }
         }
-        if groups.is_empty() && count == PROBES {
-            break;
-        }
+        progress.read.store(count, Ordering::Relaxed);
     }
     ensure!(
         !groups.is_empty() || names.is_empty(),
@@ -82,15 +110,51 @@ pub(super) async fn from_contents(
     Ok(groups)
 }
 
-async fn erasable_fields(client: &Client, seq: Seq) -> anyhow::Result<(Seq, Object)> {
+impl Reader<'_> {
+    /// Returns the fields of at least one record. Reads that time out are repeated, because giving
+    /// up would waste all earlier ones, which are in the ledger for good.
+    async fn next_wave(&mut self) -> anyhow::Result<Vec<(Seq, Object)>> {
+        let (mut read, mut failed_waves) = (Vec::new(), 0);
+        while read.is_empty() {
+            let wave: Vec<_> = self
+                .unread
+                .drain(..self.wave_size.min(self.unread.len()))
+                .collect();
+            let started = Instant::now();
+            let results = join_all(wave.iter().map(|seq| erasable_fields(self.client, *seq))).await;
+            for (seq, result) in wave.into_iter().zip(results) {
+                match result {
+                    Ok(fields) => read.push((seq, fields)),
+                    Err(error) if is_transient(&error) && failed_waves < FAILED_WAVES_MAX => {
+                        self.unread.push_back(seq);
+                    }
+                    Err(error) => return Err(error).context(format!("cannot read entry {seq}")),
+                }
+            }
+            if started.elapsed() > WAVE_TIME {
+                self.wave_size = (self.wave_size / 2).max(WAVE_SIZES.0);
+            } else if started.elapsed() < WAVE_TIME / 2 && !read.is_empty() {
+                self.wave_size = (self.wave_size * 2).min(WAVE_SIZES.1);
+            }
+            if read.is_empty() {
+                failed_waves += 1;
+                tokio::time::sleep(WAVE_TIME).await;
+            }
+        }
+        Ok(read)
+    }
+}
+
+fn is_transient(error: &Error) -> bool {
+    error.fault() == Fault::World || ["STALE", "RATE_LIMIT"].contains(&error.code())
+}
+
+async fn erasable_fields(client: &Client, seq: Seq) -> Result<Object, Error> {
     let fields = match client.read_content(seq, ERASABLE_FIELDS_ROLE).await {
         // The record has no erasable fields, or they were erased after the snapshot.
         Err(error) if error.code() == "INVALID_FIELD" => None,
-        content => {
-            let content = content.with_context(|| format!("cannot read entry {seq}"))?;
-            canonical::parse(&content.value).ok()
-        }
+        content => canonical::parse(&content?.value).ok(),
     };
     let fields = fields.and_then(|fields| fields.as_object().cloned());
-    Ok((seq, fields.unwrap_or_default()))
+    Ok(fields.unwrap_or_default())
 }

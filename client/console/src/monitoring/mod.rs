@@ -7,7 +7,6 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use clap::Args;
 use datafusion::arrow::array::{ArrayRef, Float64Array, StringArray, UInt32Array};
-use serde::Deserialize;
 
 use crate::sql::Tables;
 use crate::sql::saved::time_bound;
@@ -20,8 +19,7 @@ mod index;
 pub(crate) use index::Index;
 
 /// The records to analyse.
-#[derive(Args, Clone, Default, Deserialize)]
-#[serde(default)]
+#[derive(Args, Clone, Default)]
 pub(crate) struct Selection {
     /// Include only this model.
     #[arg(long, default_value = "", hide_default_value = true)]

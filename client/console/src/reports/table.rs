@@ -1,8 +1,9 @@
-//! Renders query results as HTML tables and charts.
+//! Renders query results as HTML tables.
 
 use askama::Template;
 use candor_ledger::escape::escaped;
 use datafusion::arrow::array::{Array as _, RecordBatch};
+use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 
 use crate::sql::Tables;
@@ -16,12 +17,6 @@ pub(crate) const COUNTED_MAX: usize = 1_000;
 
 const TIME: &str = "%Y-%m-%d %H:%M:%S";
 
-/// The height of the bars in a chart.
-const HEIGHT: f64 = 100.0;
-
-/// The number of bar positions. Bars are aligned to the right.
-const BAR_SLOTS: usize = 48;
-
 #[derive(Template)]
 #[template(path = "table.html")]
 pub(crate) struct Table {
@@ -32,41 +27,57 @@ pub(crate) struct Table {
     pub(crate) count: usize,
     /// The URL of the complete result as CSV.
     pub(crate) csv_url: Option<String>,
+    /// The time that the rows cover, if the page does not state it.
+    pub(crate) scope: Option<String>,
+    /// The text to show if there are no rows.
+    pub(crate) empty: String,
+    /// `None` in a report, which is a file.
+    pub(crate) controls: Option<Controls>,
 }
 
+#[derive(Default)]
 pub(crate) struct Cell {
     pub(crate) text: String,
     pub(crate) is_number: bool,
-    /// Whether the cell reports a violation.
-    pub(crate) is_alarming: bool,
+    pub(crate) is_time: bool,
+    /// The class of the badge to show the text in: `ok`, `warn`, `bad` or `neutral`.
+    pub(crate) badge: Option<&'static str>,
+    pub(crate) link: Option<String>,
     /// The decision ID to link to.
     pub(crate) case: Option<String>,
 }
 
-/// A bar chart over time, oldest first, with failures drawn over totals.
-#[derive(Template)]
-#[template(path = "chart.html")]
-pub(crate) struct Chart {
-    title: String,
-    bars: Vec<Bar>,
-    width: usize,
-    max: f64,
+/// The links and the form that sort, filter and page a table.
+pub(crate) struct Controls {
+    /// The table's anchor, and the prefix of its URL parameters.
+    pub(crate) id: String,
+    pub(crate) path: String,
+    /// The URL parameters that the filter's form passes on.
+    pub(crate) kept: Vec<(String, String)>,
+    pub(crate) filter: String,
+    pub(crate) sort_links: Vec<SortLink>,
+    pub(crate) position: Option<String>,
+    pub(crate) previous: Option<String>,
+    pub(crate) next: Option<String>,
 }
 
-struct Bar {
-    label: String,
-    at: usize,
-    total: f64,
-    failed: f64,
+pub(crate) struct SortLink {
+    pub(crate) url: String,
+    /// The value of `aria-sort`, if the table is sorted by this column.
+    pub(crate) order: Option<&'static str>,
+}
+
+struct Column<'t> {
+    name: &'t str,
+    is_numeric: bool,
+    sort: Option<&'t SortLink>,
 }
 
 impl Cell {
     pub(crate) fn text(text: &str) -> Self {
         Self {
             text: escaped(text).to_string(),
-            is_number: false,
-            is_alarming: false,
-            case: None,
+            ..Self::default()
         }
     }
 
@@ -80,16 +91,25 @@ impl Cell {
 
     /// Formats `yes`, `no` or `not_evidenced`, and marks the `alarming` one.
     pub(crate) fn answer(name: &str, alarming: &str) -> Self {
+        let badge = match name {
+            _ if name == alarming => "bad",
+            "yes" | "no" => "ok",
+            _ => "warn",
+        };
         Self {
-            is_alarming: name == alarming,
+            badge: Some(badge),
             ..Self::text(&name.replace('_', " "))
         }
     }
 
-    fn of(column: &str, text: String, is_number: bool) -> Self {
+    fn of(column: &str, text: String, data_type: &DataType) -> Self {
+        let is_number = data_type.is_numeric();
         let is_answer = matches!(text.as_str(), "yes" | "no" | "not_evidenced");
         match (column, text.as_str()) {
-            ("late", "true") => Self::text("late"),
+            ("late", "true") => Self {
+                badge: Some("neutral"),
+                ..Self::text("late")
+            },
             ("late", "false") => Self::text(""),
             ("answer", _) if is_answer => Self::answer(&text, "no"),
             ("drifted", _) if is_answer => Self::answer(&text, "yes"),
@@ -98,6 +118,7 @@ impl Cell {
             }
             _ => Self {
                 is_number,
+                is_time: data_type.is_temporal(),
                 case: (column == "decision" && !text.is_empty()).then(|| text.clone()),
                 ..Self::text(&text)
             },
@@ -111,6 +132,14 @@ fn heading(name: &str, names: &[String]) -> String {
         "time" if names.iter().any(|other| other == "occurred") => "recorded",
         "actor" => "recorded by",
         "stated_by" => "named in the record",
+        "from_the_cache" => "cache hits",
+        "tokens_in" => "input tokens",
+        "tokens_out" => "output tokens",
+        "model_version" => "version",
+        "latency_ms" => "latency (ms)",
+        "ratio" if names.iter().any(|other| other == "four_fifths") => "selection ratio",
+        "four_fifths" => "four fifths met",
+        "psi" => "PSI",
         "half" => "p50",
         "95 of 100" => "p95",
         "99 of 100" => "p99",
@@ -120,20 +149,20 @@ fn heading(name: &str, names: &[String]) -> String {
 }
 
 impl Table {
-    /// Builds a table from rows of headings and cells. Returns `None` if there are no rows.
-    pub(crate) fn of_cells(title: &str, rows: Vec<Vec<(&str, Cell)>>) -> Option<Self> {
-        let cells = |row: Vec<_>| row.into_iter().map(|(_, cell)| cell).collect();
-        Some(Self {
-            title: title.to_owned(),
-            heading: rows
-                .first()?
-                .iter()
-                .map(|(name, _)| (*name).to_owned())
-                .collect(),
-            count: rows.len(),
-            rows: rows.into_iter().take(DISPLAYED_MAX).map(cells).collect(),
-            csv_url: None,
-        })
+    pub(crate) fn is_numeric(&self, column: usize) -> bool {
+        let cell = self.rows.first().and_then(|row| row.get(column));
+        cell.is_some_and(|cell| cell.is_number)
+    }
+
+    fn columns(&self) -> Vec<Column<'_>> {
+        let links = self.controls.as_ref().map(|controls| &controls.sort_links);
+        let names = self.heading.iter().enumerate();
+        let columns = names.map(|(at, name)| Column {
+            name,
+            is_numeric: self.is_numeric(at),
+            sort: links.and_then(|links| links.get(at)),
+        });
+        columns.collect()
     }
 
     /// Formats the row count, noting if it reached the counting limit.
@@ -144,13 +173,13 @@ impl Table {
         }
     }
 
-    /// Runs a saved query that has no parameters.
+    /// Runs a saved query that needs no parameters, over all time.
     pub(crate) async fn from_saved_query(
         tables: &Tables,
         saved_query: &SavedQuery,
     ) -> anyhow::Result<Self> {
         let batches = tables
-            .query(saved_query.sql, Vec::new(), Some(COUNTED_MAX))
+            .query(saved_query.sql, saved_query.all_time()?, Some(COUNTED_MAX))
             .await?;
         Self::of(saved_query.title(), &batches)
     }
@@ -171,7 +200,7 @@ impl Table {
                 let cells = columns.iter().zip(batch.columns()).zip(&names);
                 let cells = cells.map(|((column, values), name)| {
                     let text = column.value(row).to_string();
-                    Cell::of(name, text, values.data_type().is_numeric())
+                    Cell::of(name, text, values.data_type())
                 });
                 rows.push(cells.collect());
             }
@@ -182,34 +211,9 @@ impl Table {
             count: batches.iter().map(RecordBatch::num_rows).sum(),
             rows,
             csv_url: None,
-        })
-    }
-}
-
-impl Chart {
-    /// Builds a chart from rows of time, total and failures, newest first.
-    pub(crate) fn of(table: &Table) -> Option<Self> {
-        let number = |row: &[Cell], at: usize| row.get(at)?.text.parse::<f64>().ok();
-        let rows = || table.rows.iter().rev();
-        let max = rows().filter_map(|row| number(row, 1)).fold(0.0, f64::max);
-        if max <= 0.0 {
-            return None;
-        }
-        let first = BAR_SLOTS.saturating_sub(table.rows.len());
-        let bars = (first..).zip(rows()).filter_map(|(at, row)| {
-            let (total, failed) = (number(row, 1)?, number(row, 2).unwrap_or(0.0));
-            Some(Bar {
-                label: format!("{}: {total}, failed {failed}", row.first()?.text),
-                at: at * 10,
-                total: total / max * HEIGHT,
-                failed: failed / max * HEIGHT,
-            })
-        });
-        Some(Self {
-            title: table.title.clone(),
-            bars: bars.collect(),
-            width: BAR_SLOTS * 10,
-            max,
+            scope: None,
+            empty: "No results.".to_owned(),
+            controls: None,
         })
     }
 }

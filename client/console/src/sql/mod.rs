@@ -30,6 +30,7 @@ mod planner;
 #[cfg(test)]
 mod reference;
 pub(crate) mod saved;
+pub(crate) mod window;
 
 use crate::monitoring::Index;
 use crate::replica::Snapshot;
@@ -194,9 +195,17 @@ impl Tables {
         params: Vec<(String, String)>,
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
+        self.collect(self.statement(sql, params, max_rows)).await
+    }
+
+    /// Runs a statement within the limits.
+    async fn collect(
+        &self,
+        statement: impl Future<Output = datafusion::common::Result<DataFrame>> + Send + 'static,
+    ) -> anyhow::Result<Vec<RecordBatch>> {
         let execution = async {
             let _permit = self.permits.acquire().await?;
-            let mut result = planner::start(self.statement(sql, params, max_rows)).await?;
+            let mut result = planner::start(statement).await?;
             // An empty result still needs its schema, for the header.
             let empty = RecordBatch::new_empty(result.schema());
             let (mut batches, mut bytes) = (Vec::new(), 0);

@@ -85,6 +85,19 @@ impl SavedQuery {
         })
     }
 
+    /// Returns whether `since` and `until` restrict the query to a time range.
+    pub(crate) fn has_range(&self) -> bool {
+        self.parameters().any(|parameter| parameter.name == "since")
+    }
+
+    /// Returns the parameters that do not restrict the query's time range.
+    pub(crate) fn all_time(&self) -> anyhow::Result<Vec<(String, String)>> {
+        let names = ["since", "until"].into_iter().filter(|_| self.has_range());
+        names
+            .map(|name| Ok((name.to_owned(), time_bound(name, "")?)))
+            .collect()
+    }
+
     /// Validates the parameters and converts them to the form that the ledger stores. An omitted
     /// time bound is unlimited.
     pub(crate) fn bind(

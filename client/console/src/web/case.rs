@@ -14,6 +14,7 @@ use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::queries::file;
 use super::session::{User, new_secret};
+use super::trace::Tree;
 use crate::governance::approvers;
 use crate::replica::as_of;
 use crate::reports::verdict::CaseVerdict;
@@ -25,6 +26,7 @@ struct CasePage {
     name: String,
     story: String,
     verdict: Option<CaseVerdict>,
+    tree: Option<Tree>,
     has_contents: bool,
     token: String,
     /// A random ID that detects duplicate submissions of the form.
@@ -68,6 +70,7 @@ pub(super) async fn timeline(
         id: params.id,
         story: story.article()?,
         verdict: CaseVerdict::of(&story.judge(&approvers(&console.folder)?)),
+        tree: Tree::of_case(story.trail.entries.iter().map(|event| &event.entry)),
         token: user.form_token,
         has_contents: params.contents.is_some(),
         form: new_secret(),

@@ -2,29 +2,84 @@
 
 use askama::Template;
 use axum::extract::{Query, State};
+use candor_ledger::time::Micros;
 use candor_records::mandate::{Answer, Finding, Question};
 use serde::Deserialize;
 
 use super::error::{PageResult, render};
+use super::frame::{Frame, url};
+use super::listing::{Listing, ROWS_ALONE};
 use super::queries::View;
 use super::session::User;
+use super::unit::grouped;
 use super::{Console, Shared};
-use crate::governance::{Judge, Summaries};
+use crate::governance::{Judge, Summaries, Tally};
 use crate::reports::table::Table;
+use crate::sql::window::Source;
 
 /// The number of cases whose findings are listed.
-const CASES_MAX: usize = 100;
+const CASES_MAX: usize = 1_000;
 
 #[derive(Template)]
 #[template(path = "findings.html")]
 struct Page {
-    /// Each question, with the number of cases for each answer.
-    counts: Vec<(Question, [(Answer, u64); 3])>,
+    questions: Vec<Answers>,
     findings: Table,
-    /// The number of cases with the selected answer, if not all are listed.
-    cut_from: Option<u64>,
+    /// The numbers of listed and of matching cases, if not all are listed.
+    cut: Option<(String, String)>,
+    /// The number of violations that the time range leaves out, if any.
+    hidden: Option<String>,
     has_approvers: bool,
     as_of: String,
+}
+
+/// The number of cases with each answer to a question.
+pub(super) struct Answers {
+    pub(super) question: Question,
+    counts: [Count; 3],
+}
+
+pub(super) struct Count {
+    pub(super) answer: Answer,
+    pub(super) cases: String,
+    is_zero: bool,
+    /// The class of its badge.
+    pub(super) class: &'static str,
+    pub(super) url: String,
+}
+
+impl Answers {
+    pub(super) fn of(tally: &Tally) -> Vec<Self> {
+        let count = |question: Question, answer: Answer| {
+            let cases = tally.count(Some(question), answer);
+            let params = [("question", question.name()), ("answer", answer.name())];
+            Count {
+                answer,
+                cases: grouped(&cases.to_string()),
+                is_zero: cases == 0,
+                class: match answer {
+                    Answer::Yes => "ok",
+                    Answer::No if question.is_binding() => "bad",
+                    _ => "warn",
+                },
+                url: url("/findings", &params),
+            }
+        };
+        let answers = Question::ALL.map(|question| Self {
+            question,
+            counts: Answer::ALL.map(|answer| count(question, answer)),
+        });
+        answers.into()
+    }
+
+    /// Returns the answers that any case has.
+    pub(super) fn worst_first(&self) -> Vec<&Count> {
+        self.counts
+            .iter()
+            .rev()
+            .filter(|count| !count.is_zero)
+            .collect()
+    }
 }
 
 #[derive(Deserialize)]
@@ -47,8 +102,25 @@ pub(super) async fn page(
         .into_iter()
         .find(|one| one.name() == params.answer);
     let answer = answer.unwrap_or(Answer::No);
-    let select = |all: &Summaries| (all.tally.clone(), all.newest(question, answer, CASES_MAX));
-    let (view, judge, (tally, cases)) = console.judged(select).await?;
+    let range = Frame::current().range.clone();
+    let period = range.since.unwrap_or(Micros(0))..=range.until.unwrap_or(Micros::MAX);
+    let select = |all: &Summaries| {
+        if range.key.is_empty() {
+            return (
+                all.tally.clone(),
+                0,
+                all.newest(question, answer, CASES_MAX),
+            );
+        }
+        let tally = all.tally_within(&period);
+        let hidden = all.tally.count(None, Answer::No) - tally.count(None, Answer::No);
+        (
+            tally,
+            hidden,
+            all.newest_within(&period, question, answer, CASES_MAX),
+        )
+    };
+    let (view, judge, (tally, hidden, cases)) = console.judged(select).await?;
     let accept = |finding: &Finding| {
         let is_asked =
             question.map_or(finding.question.is_binding(), |one| one == finding.question);
@@ -59,15 +131,36 @@ pub(super) async fn page(
         Some(question) => format!("{question} {answer}"),
         None => format!("Governed? {answer}"),
     };
-    let counts = |question| Answer::ALL.map(|one| (one, tally.count(Some(question), one)));
+    let findings = view.list(Listing {
+        id: "rows",
+        title: &title,
+        source: Source::Rows(findings.await?),
+        rows: ROWS_ALONE,
+        empty: "No case in this time range has this answer. Select a count above to see others.",
+    });
+    let mut findings = findings.await?;
+    mark_unusual(&mut findings, question);
     let total = tally.count(question, answer);
+    let cut = (total > CASES_MAX.try_into()?)
+        .then(|| (grouped(&CASES_MAX.to_string()), grouped(&total.to_string())));
     render(&Page {
-        counts: Question::ALL.map(|one| (one, counts(one))).into(),
-        findings: Table::of(&title, &[findings.await?])?,
-        cut_from: (total > CASES_MAX.try_into()?).then_some(total),
+        questions: Answers::of(&tally),
+        findings,
+        cut,
+        hidden: (hidden > 0).then(|| grouped(&hidden.to_string())),
         has_approvers: !judge.approvers.is_empty(),
         as_of: view.snapshot.as_of(),
     })
+}
+
+/// Keeps the badge of a violation for the questions whose "no" is one.
+fn mark_unusual(findings: &mut Table, question: Option<Question>) {
+    if question.is_some_and(|question| !question.is_binding()) {
+        let cells = findings.rows.iter_mut().flatten();
+        for cell in cells.filter(|cell| cell.badge == Some("bad")) {
+            cell.badge = Some("warn");
+        }
+    }
 }
 
 impl Console {

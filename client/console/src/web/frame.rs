@@ -11,9 +11,21 @@ use axum::response::{IntoResponse as _, Response};
 use super::error::PageError;
 use super::range::Range;
 use super::{Shared, navigation};
+use crate::sql::saved;
 
 /// The URL parameters that select the time range.
-const RANGE_PARAMS: [&str; 3] = ["range", "since", "until"];
+pub(super) const RANGE_PARAMS: [&str; 3] = ["range", "since", "until"];
+
+/// The pages to which the time range applies, besides the dashboards and most saved queries.
+const TIMED: [&str; 7] = [
+    "/",
+    "/cases",
+    "/drift",
+    "/entries",
+    "/fairness",
+    "/findings",
+    "/savings",
+];
 
 tokio::task_local! {
     static FRAME: Arc<Frame>;
@@ -44,7 +56,7 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
     let params = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
     let mut frame = Frame {
         identity: console.sessions.name(request.headers()).map(identify),
-        path: request.uri().path().to_owned(),
+        path: navigation::current_path(request.uri().path()),
         params: params.map(|params| params.0).unwrap_or_default(),
         range: Range::default(),
     };
@@ -76,7 +88,11 @@ impl Frame {
 
     /// Returns whether the time range applies to this page.
     pub(crate) fn has_range(&self) -> bool {
-        self.identity.is_some() && self.is_at("/drift")
+        let is_timed = match self.path.strip_prefix("/queries/") {
+            Some(name) => saved::find(name).is_ok_and(|query| query.has_range()),
+            None => self.path.starts_with("/dashboards/") || TIMED.contains(&self.path.as_str()),
+        };
+        is_timed && self.identity.is_some()
     }
 
     pub(crate) fn is_at(&self, item: &str) -> bool {
@@ -113,8 +129,8 @@ impl Frame {
     fn requested_range(&self) -> anyhow::Result<Range> {
         let (since, until) = (self.param("since"), self.param("until"));
         // On other pages, such as the drill, these names have a meaning of their own.
-        if self.has_range() && !(since.is_empty() && until.is_empty()) {
-            return Range::between(since, until);
+        if self.has_range() {
+            return Range::requested(self.param("range"), since, until);
         }
         Range::parse(self.param("range"))
     }

@@ -15,22 +15,33 @@ use axum::routing::{get, post};
 use candor_client::Story;
 use candor_ledger::time::Micros;
 
+mod buckets;
 mod case;
+mod chart;
 mod checks;
+mod dashboards;
+mod drift;
+mod entries;
 mod error;
+mod fairness;
+mod figures;
 mod findings;
 pub(crate) mod frame;
-mod monitoring;
+mod listing;
 pub(crate) mod navigation;
 mod oidc;
 mod origin;
 mod overview;
+mod panels;
 mod queries;
 pub(crate) mod range;
 mod report;
 mod retention;
+mod search;
 mod session;
 mod storage;
+mod trace;
+mod unit;
 
 use crate::bucket::recent::Uploader;
 use crate::governance::Summaries;
@@ -81,6 +92,7 @@ struct Console {
     provider: Option<Provider>,
     health: Mutex<Health>,
     summaries: tokio::sync::Mutex<Summaries>,
+    analyses: fairness::Runs,
     /// The IDs of the submitted review forms, so that a duplicate records nothing.
     submitted_forms: tokio::sync::Mutex<BTreeSet<String>>,
 }
@@ -141,6 +153,7 @@ pub(crate) async fn serve(
         provider,
         health: Mutex::default(),
         summaries: tokio::sync::Mutex::default(),
+        analyses: fairness::Runs::default(),
         submitted_forms: tokio::sync::Mutex::default(),
     });
     let served = listener.serve(app(&console), stop);
@@ -167,19 +180,23 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/sign-in/provider", get(oidc::start))
         .route("/sign-in/back", get(oidc::callback))
         .route("/sign-out", post(session::sign_out))
-        .route("/cases", get(queries::cases))
+        .route("/cases", get(queries::cases).post(queries::submit))
         .route("/case", get(case::timeline).post(case::review))
         .route("/case/evidence", get(case::evidence))
         .route("/case/page", get(case::page))
         .route("/findings", get(findings::page))
-        .route(
-            "/fairness",
-            get(monitoring::fairness_form).post(monitoring::fairness),
-        )
-        .route("/drift", get(monitoring::drift))
+        .route("/fairness", get(fairness::page).post(fairness::start))
+        .route("/drift", get(drift::page))
+        .route("/search", get(search::help).post(search::search))
+        .route("/trace", get(trace::page))
+        .route("/entries", get(entries::list))
+        .route("/entry", get(entries::entry))
         .route("/queries", get(queries::list))
-        .route("/queries/{name}", get(queries::run_saved))
-        .route("/dashboards/{name}", get(queries::dashboard))
+        .route(
+            "/queries/{name}",
+            get(queries::run_saved).post(queries::submit),
+        )
+        .route("/dashboards/{name}", get(dashboards::page))
         .route("/sql", get(queries::sql))
         .route("/reports", get(report::form_page))
         .route("/report", get(report::report))
@@ -191,7 +208,7 @@ fn app(console: &Arc<Console>) -> Router {
         // The former paths of three routes, kept for existing links and scripts.
         .route("/questions", get(queries::list))
         .route("/questions/{name}", get(queries::run_saved))
-        .route("/sheets/{name}", get(queries::dashboard))
+        .route("/sheets/{name}", get(dashboards::page))
         .fallback(not_found)
         .layer(from_fn(origin::refuse_foreign))
         .layer(from_fn_with_state(Arc::clone(console), frame::provide))

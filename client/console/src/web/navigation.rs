@@ -47,19 +47,29 @@ pub(crate) const GROUPS: [(&str, &[Item]); 6] = [
         item("/drill", "Retrieval drill", "M4 14a8 8 0 1 0 16 0a8 8 0 1 0-16 0M12 14l3-3M9 2h6"),
     ]),
     ("Explore", &[
+        item("/entries", "Ledger entries", "M9 6h12M9 12h12M9 18h12M4 6h1M4 12h1M4 18h1"),
         item("/queries", "Saved queries", "M6 3h12v18l-6-4l-6 4z"),
         item("/sql", "SQL", "M4 6l6 6l-6 6M13 18h7"),
     ]),
 ];
 
+/// Replaces the former name of a route.
+pub(super) fn current_path(path: &str) -> String {
+    let renamed = [("/sheets", "/dashboards"), ("/questions", "/queries")];
+    let rename =
+        |(former, current): (&str, &str)| Some(current.to_owned() + path.strip_prefix(former)?);
+    renamed
+        .into_iter()
+        .find_map(rename)
+        .unwrap_or_else(|| path.to_owned())
+}
+
 /// Returns the path of the navigation item that a page belongs to.
 pub(super) fn item_of(path: &str) -> String {
-    let path = path.replacen("/sheets/", "/dashboards/", 1);
     match path.split('/').nth(1).unwrap_or_default() {
-        "dashboards" => path,
+        "dashboards" => path.to_owned(),
         "case" | "trace" => "/cases".to_owned(),
         "entry" => "/entries".to_owned(),
-        "questions" => "/queries".to_owned(),
         first => format!("/{first}"),
     }
 }

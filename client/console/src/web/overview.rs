@@ -1,14 +1,20 @@
-//! The overview page: whether the audit trail is unaltered, complete and governed.
+//! The overview page: whether the audit trail is unaltered, complete and governed, and key figures.
 
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
 
+use super::chart::Chart;
 use super::error::{PageResult, render};
+use super::figures::{CALLS, DECISIONS, Figures, LATENCY, OVERALL_LATENCY, REVIEWS};
+use super::findings::Answers;
+use super::frame::Frame;
+use super::panels::Tile;
+use super::queries::View;
 use super::session::User;
 use super::{Console, Shared};
 use crate::replica::{CheckResult, format_time};
-use crate::reports::table::{Chart, Table};
+use crate::reports::table::Table;
 use crate::reports::verdict::{Verdict, governed};
 use crate::sql::number;
 
@@ -18,12 +24,16 @@ const COMPLETENESS_COLUMNS: [&str; 4] = ["recorded", "numbered", "missing", "wit
 /// Counts the decisions and calls that have no sequence number, so that no gap could show a loss.
 const UNCOUNTED_SQL: &str = "SELECT COUNT(*) AS records FROM entries WHERE kind IN ('decision', 'inference') AND source_seq IS NULL";
 
-#[derive(Template)]
+#[derive(Default, Template)]
 #[template(path = "overview.html")]
 struct Page {
     verdicts: Vec<Verdict>,
-    chart: Option<Chart>,
-    counts: Table,
+    /// The answers behind the last verdict.
+    questions: Vec<Answers>,
+    /// Whether nothing has been recorded yet.
+    is_new: bool,
+    tiles: Vec<Tile>,
+    charts: Vec<Chart>,
     as_of: String,
 }
 
@@ -34,35 +44,50 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
         unaltered.passed = Some(false);
         "No.".clone_into(&mut unaltered.answer);
         unaltered.add_reason(format!("{error:#}."), None);
-        let counts = Table::of("Statistics are unavailable until this is repaired", &[])?;
         return render(&Page {
             verdicts: vec![unaltered],
-            chart: None,
-            counts,
-            as_of: String::new(),
+            ..Page::default()
         });
     }
-    let (view, _, governed) = console.judged(|all| governed(&all.tally)).await?;
-    let uncounted = view.tables.query(UNCOUNTED_SQL, Vec::new(), None).await?;
-    let uncounted = number(&uncounted, "records")?.unwrap_or(0);
-    let counts = view.table("counts").await?;
-    let page = Page {
-        verdicts: vec![
-            unaltered,
-            complete(
-                &view.sums("completeness", &COMPLETENESS_COLUMNS).await?,
-                uncounted,
-            ),
-            governed,
+    let (view, _, tally) = console.judged(|all| all.tally.clone()).await?;
+    let (frame, measures) = (
+        Frame::current(),
+        [CALLS, DECISIONS, LATENCY, OVERALL_LATENCY, REVIEWS],
+    );
+    let (figures, complete) = tokio::try_join!(
+        Figures::load(&view, &frame.range, &measures),
+        completeness(&view),
+    )?;
+    let mut governed = governed(&tally);
+    // The other reasons are the answers, which this page shows as badges.
+    governed.reasons.truncate(1);
+    let mut questions = Answers::of(&tally);
+    questions.retain(|row| !row.worst_first().is_empty());
+    render(&Page {
+        verdicts: vec![unaltered, complete, governed],
+        is_new: questions.is_empty(),
+        questions,
+        tiles: vec![
+            figures.decisions_tile(),
+            figures.calls_tile(),
+            figures.errors_tile(),
+            figures.latency_tile(),
+            figures.cost_tile(),
+            figures.hit_rate_tile(),
         ],
-        chart: Chart::of(&view.table("calls-by-hour").await?),
-        counts,
+        charts: vec![
+            figures.volume_chart(),
+            figures.latency_chart(),
+            figures.errors_chart(),
+            figures.cost_chart(),
+            figures.hit_rate_chart(),
+            figures.overrides_chart(),
+        ],
         as_of: view.snapshot.as_of(),
-    };
-    render(&page)
+    })
 }
 
-fn unaltered(console: &Console) -> Verdict {
+pub(super) fn unaltered(console: &Console) -> Verdict {
     let health = console.health();
     let mut verdict = match health.checked {
         None => Verdict::new("Unaltered?", None, "Verification is in progress."),
@@ -112,6 +137,12 @@ fn unaltered(console: &Console) -> Verdict {
         verdict.add_reason(text, None);
     }
     verdict
+}
+
+pub(super) async fn completeness(view: &View) -> anyhow::Result<Verdict> {
+    let uncounted = view.tables.query(UNCOUNTED_SQL, Vec::new(), None).await?;
+    let sums = view.sums("completeness", &COMPLETENESS_COLUMNS).await?;
+    Ok(complete(&sums, number(&uncounted, "records")?.unwrap_or(0)))
 }
 
 /// Is "yes" only if every decision and call has a sequence number, and none is missing.

@@ -1,55 +1,33 @@
-//! The pages for saved queries, dashboards and ad hoc SQL.
-
-use std::collections::BTreeMap;
+//! The pages for saved queries and ad hoc SQL.
 
 use askama::Template;
-use axum::extract::{Path, Query, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse as _, Response};
+use axum::Form;
+use axum::extract::{Path, State};
+use axum::http::header;
+use axum::response::{IntoResponse as _, Redirect, Response};
 use datafusion::arrow::array::RecordBatch;
 
 use super::error::{PageError, PageResult, render};
+use super::frame::{Frame, RANGE_PARAMS, url};
+use super::listing::{Listing, ROWS_ALONE, ROWS_BESIDE};
+use super::range::Range;
 use super::session::User;
 use super::{Console, Shared};
 use crate::replica::Snapshot;
-use crate::reports::table::{COUNTED_MAX, Chart, Table};
+use crate::reports::table::Table;
 use crate::sql::Tables;
 use crate::sql::output::csv;
 use crate::sql::saved::{self, Parameter, SavedQuery};
+use crate::sql::window::Source;
 
-/// The dashboards: URL name, title and saved queries.
-const DASHBOARDS: [(&str, &str, &[&str]); 5] = [
-    ("reviews", "Reviews", &["waiting-for-review", "overrides"]),
-    ("calls", "Calls", &["calls-by-hour", "latency", "anomalies"]),
-    ("cache", "Cache and savings", &["cache"]),
-    (
-        "semantic",
-        "Semantic cache",
-        &["semantic-savings", "semantic-checks", "semantic-blocks"],
-    ),
-    (
-        "models",
-        "Models",
-        &["without-approval", "model-changes", "approval-rates"],
-    ),
-];
-
-#[derive(Template)]
-#[template(path = "dashboard.html")]
-struct DashboardPage {
-    title: &'static str,
-    parts: Vec<(Option<Chart>, Table)>,
-    /// A related link: URL and text.
-    related: Option<(&'static str, &'static str)>,
-    as_of: String,
-}
+/// The ID of the table on a query's page.
+const RESULT: &str = "rows";
 
 #[derive(Template)]
 #[template(path = "query.html")]
 struct QueryPage {
     title: &'static str,
-    name: &'static str,
-    fields: Vec<(Parameter, String)>,
+    fields: Vec<Field>,
     sql: String,
     /// Whether the user can edit the SQL.
     is_editable: bool,
@@ -69,7 +47,13 @@ pub(super) struct View {
     pub(super) tables: Tables,
 }
 
-type QueryString = Query<BTreeMap<String, String>>;
+/// An input for a parameter of a saved query.
+struct Field {
+    name: &'static str,
+    label: String,
+    value: String,
+    is_required: bool,
+}
 
 pub(super) async fn list(_: User) -> PageResult {
     render(&QueryListPage {
@@ -77,120 +61,170 @@ pub(super) async fn list(_: User) -> PageResult {
     })
 }
 
-pub(super) async fn dashboard(
-    State(console): Shared,
-    _: User,
-    Path(name): Path<String>,
-) -> PageResult {
-    let dashboard = DASHBOARDS.into_iter().find(|(key, ..)| *key == name);
-    let Some((_, title, names)) = dashboard else {
-        let error = "Page not found.".to_owned();
-        return Err(PageError::Status(StatusCode::NOT_FOUND, error));
-    };
-    let view = console.view().await?;
-    let mut parts = Vec::new();
-    for name in names {
-        let table = view.table(name).await?;
-        let chart = if *name == "calls-by-hour" {
-            Chart::of(&table)
-        } else {
-            None
-        };
-        parts.push((chart, table));
-    }
-    let as_of = view.snapshot.as_of();
-    let related = match name.as_str() {
-        "cache" => Some(("/queries/savings", "Calculate savings at your own prices")),
-        "models" => Some((
-            "/findings",
-            "See expired approvals, failed evaluations and other findings",
-        )),
-        _ => None,
-    };
-    render(&DashboardPage {
-        title,
-        parts,
-        related,
-        as_of,
-    })
+pub(super) async fn cases(console: Shared, user: User) -> Result<Response, PageError> {
+    run_saved(console, user, Path("cases".to_owned())).await
 }
 
-pub(super) async fn cases(
-    console: Shared,
-    user: User,
-    params: QueryString,
-) -> Result<Response, PageError> {
-    run_saved(console, user, Path("cases".to_owned()), params).await
+/// Turns a query's form into its URL, in which a person appears only as a pseudonym.
+pub(super) async fn submit(user: User, Form(mut form): Form<Vec<(String, String)>>) -> Redirect {
+    for (name, value) in &mut form {
+        if name == "person" && !value.trim().is_empty() {
+            *value = user.client.pseudonym(value.trim());
+        }
+    }
+    let params: Vec<_> = form
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.trim()))
+        .collect();
+    Redirect::to(&url(&Frame::current().path, &params))
 }
 
 pub(super) async fn run_saved(
     State(console): Shared,
     user: User,
     Path(name): Path<String>,
-    Query(mut params): QueryString,
 ) -> Result<Response, PageError> {
-    let saved_query = saved::find(&name)?;
-    let wants_csv = params.remove("format").is_some();
-    let fields: Vec<_> = saved_query
-        .parameters()
-        .map(|field| (field, params.get(field.name).cloned().unwrap_or_default()))
-        .collect();
+    let (query, frame) = (saved::find(&name)?, Frame::current());
+    let is_range =
+        |name: &str| name == "range" || (query.has_range() && RANGE_PARAMS.contains(&name));
+    let given =
+        frame.params_except(|name| is_range(name) || name == "format" || name.starts_with(RESULT));
+    let owned = given
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let mut params: Vec<_> = owned.collect();
+    if query.has_range() {
+        params.extend(frame.range.bounds()?);
+    }
     let view = console.view().await?;
-    let max_rows = (!wants_csv).then_some(COUNTED_MAX);
-    let should_run = fields.is_empty() || !params.is_empty();
-    let batches_result = if should_run {
-        Some(
-            view.run(
-                &saved_query,
-                &user,
-                &params.into_iter().collect::<Vec<_>>(),
-                max_rows,
-            )
-            .await,
-        )
-    } else {
-        None
-    };
-    if wants_csv {
-        let batches = batches_result.unwrap_or_else(|| Ok(Vec::new()))?;
+    if !frame.param("format").is_empty() {
+        let batches = view.run(&query, &user, &params, None).await?;
+        let bytes = csv(&query.in_csv_order(&batches)?)?;
         return Ok(file(
-            csv(&saved_query.in_csv_order(&batches)?)?,
+            bytes,
             "text/csv; charset=utf-8",
             &format!("{name}.csv"),
         ));
     }
-    let result = batches_result.map(|batches_result| table(saved_query.title(), batches_result));
+    let fields = query
+        .parameters()
+        .filter(|parameter| !is_range(parameter.name));
+    let fields: Vec<_> = fields
+        .map(|parameter| Field::of(parameter, &frame))
+        .collect();
+    let result = async {
+        let listing = Listing {
+            id: RESULT,
+            title: if name == "cases" {
+                "Records, newest first"
+            } else {
+                "Result"
+            },
+            source: Source::Sql(query.sql, query.bind(&user.client, &params)?),
+            rows: ROWS_ALONE,
+            empty: empty_text(&name),
+        };
+        let csv_url = Some(frame.link(&csv_url(&name, given.clone())));
+        anyhow::Ok(Table {
+            csv_url,
+            ..view.list(listing).await?
+        })
+    };
+    let awaits_input = given.is_empty() && fields.iter().any(|field| field.is_required);
+    let result = if awaits_input {
+        None
+    } else {
+        Some(result.await)
+    };
     let page = QueryPage {
-        title: saved_query.title(),
-        name: saved_query.name,
+        title: if name == "cases" {
+            "Cases"
+        } else {
+            query.title()
+        },
         fields,
-        sql: saved_query.sql.to_owned(),
+        sql: query.sql.to_owned(),
         is_editable: false,
-        result,
+        result: result.map(|result| result.map_err(|error| format!("{error:#}"))),
         as_of: view.snapshot.as_of(),
     };
     Ok(render(&page)?.into_response())
 }
 
-pub(super) async fn sql(State(console): Shared, _: User, Query(params): QueryString) -> PageResult {
-    let view = console.view().await?;
-    let sql = params.get("sql").cloned().unwrap_or_default();
-    let result = match sql.trim() {
-        "" => None,
-        sql => Some(table(
-            "Result",
-            view.tables.query(sql, Vec::new(), Some(COUNTED_MAX)).await,
-        )),
+pub(super) async fn sql(State(console): Shared, _: User) -> PageResult {
+    let (view, frame) = (console.view().await?, Frame::current());
+    let sql = frame.param("sql");
+    let listing = Listing {
+        id: RESULT,
+        title: "Result",
+        source: Source::Sql(sql, Vec::new()),
+        rows: ROWS_ALONE,
+        empty: "The query returned no rows.",
+    };
+    let result = if sql.trim().is_empty() {
+        None
+    } else {
+        Some(view.window(listing).await)
     };
     render(&QueryPage {
         title: "SQL query",
-        name: "",
         fields: Vec::new(),
-        sql,
+        sql: sql.to_owned(),
         is_editable: true,
-        result,
+        result: result.map(|result| {
+            result
+                .map(|(table, _)| table)
+                .map_err(|error| format!("{error:#}"))
+        }),
         as_of: view.snapshot.as_of(),
     })
+}
+
+impl Field {
+    fn of(Parameter { name, description }: Parameter, frame: &Frame) -> Self {
+        let mut words = description.trim_start_matches("the ").chars();
+        let initial = words.next().map(|initial| initial.to_ascii_uppercase());
+        Self {
+            name,
+            label: initial.into_iter().chain(words).collect(),
+            value: frame.param(name).to_owned(),
+            is_required: !description.contains("(optional)"),
+        }
+    }
+}
+
+fn csv_url(name: &str, mut params: Vec<(&str, &str)>) -> String {
+    params.push(("format", "csv"));
+    url(&format!("/queries/{name}"), &params)
+}
+
+/// Explains why a saved query may have no rows.
+fn empty_text(name: &str) -> &'static str {
+    match name {
+        "cases" | "person" => {
+            "No records match in this time range. A name must be exactly as it was recorded."
+        }
+        "anomalies" => {
+            "No decision or call in this time range had low confidence, high latency or an error."
+        }
+        "approval-rates" => {
+            "No model version made 20 decisions of one category in this time range."
+        }
+        "cache" | "calls-by-hour" | "latency" => {
+            "No model calls in this time range. The gateway records them."
+        }
+        "completeness" => "No gateway calls older than ten minutes are recorded.",
+        "erased" => "Nothing has been erased.",
+        "holds" => "No case is under a legal hold.",
+        "model-changes" => "No model events in this time range.",
+        "overrides" => "No decision was overridden in this time range.",
+        "semantic-blocks" | "semantic-checks" | "semantic-savings" => {
+            "Nothing in this time range. The semantic cache is enabled for each route of the gateway."
+        }
+        "waiting-for-review" => "No decision is waiting for a review.",
+        "without-approval" => "No recorded decision or call used a model version without approval.",
+        _ => "No results.",
+    }
 }
 
 /// Builds a response that downloads a file.
@@ -211,11 +245,6 @@ pub(super) fn file(bytes: Vec<u8>, content_type: &'static str, name: &str) -> Re
         ),
     ];
     (headers, bytes).into_response()
-}
-
-fn table(title: &str, batches_result: anyhow::Result<Vec<RecordBatch>>) -> Result<Table, String> {
-    let table = batches_result.and_then(|batches| Table::of(title, &batches));
-    table.map_err(|error| format!("{error:#}"))
 }
 
 impl Console {
@@ -243,11 +272,32 @@ impl View {
         )
     }
 
-    /// Runs a saved query that has no parameters, and adds its CSV link.
+    /// Lists a saved query that needs no parameters, in the page's time range if both have one.
     pub(super) async fn table(&self, name: &str) -> anyhow::Result<Table> {
-        let table = Table::from_saved_query(&self.tables, &saved::find(name)?).await?;
-        let csv_url = Some(format!("/queries/{name}?format=csv"));
-        Ok(Table { csv_url, ..table })
+        let (query, frame) = (saved::find(name)?, Frame::current());
+        let is_ranged = query.has_range() && frame.has_range();
+        let params = if is_ranged {
+            frame.range.bounds()?
+        } else {
+            query.all_time()?
+        };
+        let table = self.list(Listing {
+            id: name,
+            title: query.title(),
+            source: Source::Sql(query.sql, params),
+            rows: ROWS_BESIDE,
+            empty: empty_text(name),
+        });
+        let range = if is_ranged {
+            frame.range.key.as_str()
+        } else {
+            ""
+        };
+        Ok(Table {
+            csv_url: Some(csv_url(name, vec![("range", range)])),
+            scope: (frame.has_range() && !is_ranged).then(|| Range::default().label),
+            ..table.await?
+        })
     }
 
     pub(super) async fn run(

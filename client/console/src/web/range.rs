@@ -4,6 +4,7 @@ use anyhow::{Context as _, ensure};
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 
+use crate::monitoring::Selection;
 use crate::replica::now;
 use crate::sql::saved::time_bound;
 
@@ -49,6 +50,14 @@ impl Default for Range {
 }
 
 impl Range {
+    /// Returns the range that a request's `since` and `until` select, or else its `range`.
+    pub(super) fn requested(key: &str, since: &str, until: &str) -> anyhow::Result<Self> {
+        if since.is_empty() && until.is_empty() {
+            return Self::parse(key);
+        }
+        Self::between(since, until)
+    }
+
     pub(super) fn parse(key: &str) -> anyhow::Result<Self> {
         if let Some((since, until)) = key.split_once("..") {
             return Self::between(since, until);
@@ -61,7 +70,7 @@ impl Range {
     }
 
     /// Parses two dates or times. An empty one is unlimited.
-    pub(super) fn between(since: &str, until: &str) -> anyhow::Result<Self> {
+    fn between(since: &str, until: &str) -> anyhow::Result<Self> {
         let (since, until) = (since.trim(), until.trim());
         let label = match (since, until) {
             ("", "") => return Ok(Self::default()),
@@ -93,6 +102,23 @@ impl Range {
         }
     }
 
+    /// Returns the values of `$since` and `$until` for a query.
+    pub(super) fn bounds(&self) -> anyhow::Result<Vec<(String, String)>> {
+        let bound = |(name, time): (&str, _)| Ok((name.to_owned(), time_bound(name, &text(time))?));
+        [("since", self.since), ("until", self.until)]
+            .into_iter()
+            .map(bound)
+            .collect()
+    }
+
+    pub(super) fn selection(&self, model: &str) -> Selection {
+        Selection {
+            model: model.to_owned(),
+            since: text(self.since),
+            until: text(self.until),
+        }
+    }
+
     pub(crate) fn first_day(&self) -> String {
         day(self.since)
     }
@@ -102,8 +128,10 @@ impl Range {
     }
 }
 
+fn text(time: Option<Micros>) -> String {
+    time.map(|time| time.to_string()).unwrap_or_default()
+}
+
 fn day(time: Option<Micros>) -> String {
-    time.map_or_else(String::new, |time| {
-        time.to_string().chars().take(10).collect()
-    })
+    text(time).chars().take(10).collect()
 }

@@ -1,0 +1,121 @@
+//! Sorts, filters and pages a result. The user's choices are expressions, never SQL text.
+
+use std::time::Duration;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{Result, plan_err};
+use datafusion::functions_aggregate::expr_fn::count;
+use datafusion::logical_expr::{Expr, LogicalPlan, cast};
+use datafusion::prelude::{DataFrame, lit};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, ready};
+use tokio::time::timeout;
+
+use super::{Tables, guard, number};
+
+/// A page is shown without the total if counting fails or takes longer.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The rows of a table.
+pub(crate) enum Source<'s> {
+    Sql(&'s str, Vec<(String, String)>),
+    Rows(RecordBatch),
+}
+
+/// The part of a result to show.
+pub(crate) struct Window<'w> {
+    /// A column's position, and whether its order is ascending.
+    pub(crate) sort: Option<(usize, bool)>,
+    /// Text that one of a row's texts or integers must contain, in any case.
+    pub(crate) filter: &'w str,
+    pub(crate) offset: usize,
+    pub(crate) rows: usize,
+}
+
+impl Tables {
+    /// Returns the rows in the window, and the number of rows that match its filter.
+    pub(crate) async fn window(
+        &self,
+        source: Source<'_>,
+        window: &Window<'_>,
+    ) -> anyhow::Result<(Vec<RecordBatch>, Option<usize>)> {
+        if let Source::Sql(sql, _) = &source {
+            guard::check_complexity(sql)?;
+        }
+        let Window {
+            sort, offset, rows, ..
+        } = *window;
+        let (plan, filter) = (self.plan_of(&source), window.filter.to_owned());
+        let batches = self.collect(async move {
+            let plan = plan.await?;
+            match plan.logical_plan() {
+                LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_) => {
+                    Ok(plan)
+                }
+                _ => sorted(filtered(plan, &filter)?, sort)?.limit(offset, Some(rows)),
+            }
+        });
+        let batches = batches.await?;
+        let shown: usize = batches.iter().map(RecordBatch::num_rows).sum();
+        if shown < rows && (shown > 0 || offset == 0) {
+            return Ok((batches, Some(offset + shown)));
+        }
+        let (plan, filter) = (self.plan_of(&source), window.filter.to_owned());
+        let total = self.collect(async move {
+            filtered(plan.await?, &filter)?.aggregate(Vec::new(), vec![count(lit(1)).alias("rows")])
+        });
+        let total = timeout(COUNT_TIMEOUT, total)
+            .await
+            .ok()
+            .and_then(Result::ok);
+        let total = total.and_then(|total| number(&total, "rows").ok()?);
+        Ok((batches, total.and_then(|total| total.try_into().ok())))
+    }
+
+    fn plan_of(&self, source: &Source<'_>) -> BoxFuture<'static, Result<DataFrame>> {
+        match source {
+            Source::Sql(sql, params) => self.statement(sql, params.clone(), None).boxed(),
+            Source::Rows(rows) => ready(self.context.read_batch(rows.clone())).boxed(),
+        }
+    }
+}
+
+fn filtered(plan: DataFrame, text: &str) -> Result<DataFrame> {
+    if text.is_empty() {
+        return Ok(plan);
+    }
+    let literal = text
+        .replace('\\', "\\\\")
+        .replace('%', "\\%")
+        .replace('_', "\\_");
+    let is_integer = text.bytes().all(|byte| byte.is_ascii_digit());
+    let columns = plan.schema().columns().into_iter();
+    let tests = columns
+        .zip(plan.schema().fields())
+        .filter_map(|(column, field)| {
+            let column = Expr::Column(column);
+            let text = match field.data_type() {
+                DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => column,
+                other if is_integer && other.is_integer() => cast(column, DataType::Utf8),
+                _ => return None,
+            };
+            Some(text.ilike(lit(format!("%{literal}%"))))
+        });
+    let any = tests.reduce(Expr::or).unwrap_or_else(|| lit(false));
+    plan.filter(any)
+}
+
+fn sorted(plan: DataFrame, sort: Option<(usize, bool)>) -> Result<DataFrame> {
+    let Some((position, is_ascending)) = sort else {
+        return Ok(plan);
+    };
+    let mut columns = plan.schema().columns();
+    // The other columns break ties, so that no row is on two pages or on none.
+    let Some(reordered) = columns.get_mut(..=position) else {
+        return plan_err!("there is no column {} to sort by", position + 1);
+    };
+    reordered.rotate_right(1);
+    let keys = columns.into_iter().map(Expr::Column);
+    plan.sort(keys.map(|key| key.sort(is_ascending, false)).collect())
+}

@@ -1,0 +1,125 @@
+//! Divides a time range into the periods of a chart.
+
+use candor_ledger::time::Micros;
+
+use super::chart::Period;
+
+const MINUTE: u64 = 60_000_000;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+
+/// The most periods in a chart. It lets 90 days be shown by day.
+const PERIODS_MAX: u64 = 92;
+
+const WIDTHS: [(u64, &str); 8] = [
+    (MINUTE, "minute"),
+    (5 * MINUTE, "5 minutes"),
+    (15 * MINUTE, "15 minutes"),
+    (HOUR, "hour"),
+    (3 * HOUR, "3 hours"),
+    (6 * HOUR, "6 hours"),
+    (DAY, "day"),
+    (7 * DAY, "week"),
+];
+
+const MONTHS: [&str; 12] = [
+    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+];
+
+/// Consecutive periods in UTC. Weeks start on Monday.
+pub(super) struct Buckets {
+    pub(super) periods: Vec<Period>,
+    /// The length of a period in words, such as "per day".
+    pub(super) note: String,
+    /// The SQL expression for the position of a row's period.
+    pub(super) position: String,
+}
+
+impl Buckets {
+    /// Returns the shortest periods of which few enough cover `first` to `last`.
+    pub(super) fn covering(first: Micros, last: Micros) -> Self {
+        let first = first.min(last);
+        let fixed = WIDTHS.into_iter().find_map(|(width, name)| {
+            // 1 January 1970 was a Thursday.
+            let start = first.0.checked_sub((first.0 + 3 * DAY) % width)?;
+            let count = (last.0 - start) / width + 1;
+            (count <= PERIODS_MAX).then(|| Self::fixed(start, width, count, name))
+        });
+        fixed.unwrap_or_else(|| Self::months(month_of(first), month_of(last)))
+    }
+
+    fn fixed(start: u64, width: u64, count: u64, name: &str) -> Self {
+        let period = |at: u64| {
+            let time = Micros(start + at * width);
+            let text = time.to_string();
+            let part = |range: std::ops::Range<usize>| text.get(range).unwrap_or_default();
+            let (date, clock) = (part(0..10), part(11..16));
+            let day = part(8..10).trim_start_matches('0');
+            let day = format!("{} {day}", month_name(month_of(time)));
+            let (name, label) = match width {
+                DAY.. => (date.to_owned(), day),
+                _ if count * width > 2 * DAY => (format!("{date} {clock}"), day),
+                _ => (format!("{date} {clock}"), clock.to_owned()),
+            };
+            Period { name, label }
+        };
+        Self {
+            periods: (0..count).map(period).collect(),
+            note: format!("per {name}"),
+            position: format!("(CAST(LEAST(occurred, time) AS BIGINT) - {start}) / {width}"),
+        }
+    }
+
+    /// Covers the months from `first` to `last`, which count from the year 0.
+    fn months(first: u64, last: u64) -> Self {
+        let (width, name) = match last - first {
+            ..PERIODS_MAX => (1, "month"),
+            PERIODS_MAX..1_080 => (12, "year"),
+            _ => (1_200, "century"),
+        };
+        let start = first - first % width;
+        let period = |at: u64| {
+            let month = start + at * width;
+            Period {
+                name: format!("{}-{:02}", month / 12, month % 12 + 1),
+                label: format!("{} {}", month_name(month), month / 12),
+            }
+        };
+        let part = |name| format!("CAST(date_part('{name}', LEAST(occurred, time)) AS BIGINT)");
+        Self {
+            periods: (0..=(last - start) / width).map(period).collect(),
+            note: format!("per {name}"),
+            position: format!(
+                "({} * 12 + {} - 1 - {start}) / {width}",
+                part("year"),
+                part("month")
+            ),
+        }
+    }
+}
+
+/// Returns a period for each month from the first to the last of `names`, such as `2026-05`.
+pub(super) fn every_month<'n>(names: impl Iterator<Item = &'n str>) -> Vec<Period> {
+    let months: Vec<_> = names.filter_map(parse_month).collect();
+    let (Some(first), Some(last)) = (months.iter().min(), months.iter().max()) else {
+        return Vec::new();
+    };
+    let single = |month| Buckets::months(month, month).periods;
+    (*first..=*last).flat_map(single).collect()
+}
+
+fn parse_month(date: &str) -> Option<u64> {
+    let mut parts = date.split('-').map(|part| part.parse::<u64>().ok());
+    (parts.next()?? * 12 + parts.next()??).checked_sub(1)
+}
+
+fn month_of(time: Micros) -> u64 {
+    parse_month(&time.to_string()).unwrap_or_default()
+}
+
+fn month_name(month: u64) -> &'static str {
+    let name = usize::try_from(month % 12)
+        .ok()
+        .and_then(|at| MONTHS.get(at));
+    name.copied().unwrap_or_default()
+}

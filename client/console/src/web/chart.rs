@@ -1,0 +1,232 @@
+//! Charts as SVG. Each has axes, a legend and its data as a table.
+
+use askama::Template;
+
+use super::unit::{Unit, float};
+
+/// The CSS classes that colour the series.
+pub(super) const COLOURS: [&str; 6] = ["s0", "s1", "s2", "s3", "s4", "s5"];
+
+/// The most labels on the horizontal axis.
+const LABELS_MAX: usize = 5;
+
+/// Lines with more points have dots only where a point has no neighbour.
+const DOTS_MAX: usize = 26;
+
+/// A chart over time. Its methods return positions as percentages of the plot.
+#[derive(Template)]
+#[template(path = "chart.html")]
+pub(super) struct Chart {
+    pub(super) title: String,
+    /// The meaning of a period, such as "per day".
+    pub(super) note: String,
+    pub(super) periods: Vec<Period>,
+    pub(super) series: Vec<Series>,
+    pub(super) unit: Unit,
+    pub(super) shape: Shape,
+    /// A threshold and its name.
+    pub(super) limit: Option<(f64, &'static str)>,
+    /// The text to show if there is nothing to draw.
+    pub(super) empty: &'static str,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    StackedBars,
+    Lines,
+}
+
+#[derive(Clone)]
+pub(super) struct Period {
+    pub(super) name: String,
+    /// The shorter name on the axis.
+    pub(super) label: String,
+}
+
+pub(super) struct Series {
+    pub(super) name: String,
+    pub(super) colour: &'static str,
+    /// One value for each period. An unknown one leaves a gap.
+    pub(super) values: Vec<Option<f64>>,
+}
+
+/// Percentages that are compared between groups, as horizontal bars.
+#[derive(Template)]
+#[template(path = "comparison.html")]
+pub(super) struct Comparison {
+    pub(super) title: String,
+    pub(super) note: String,
+    pub(super) groups: Vec<String>,
+    pub(super) series: Vec<Series>,
+}
+
+/// A period's left edge, its name, and each series' name and formatted value.
+type Row<'c> = (f64, &'c str, Vec<(&'c str, String)>);
+
+/// The shapes of one series.
+struct Marks {
+    colour: &'static str,
+    /// Left, top, width and height.
+    bars: Vec<(f64, f64, f64, f64)>,
+    lines: Vec<((f64, f64), (f64, f64))>,
+    dots: Vec<(f64, f64)>,
+}
+
+impl Series {
+    pub(super) fn new(name: &str, colour: &'static str, values: Vec<Option<f64>>) -> Self {
+        Self {
+            name: name.to_owned(),
+            colour,
+            values,
+        }
+    }
+
+    fn at(&self, period: usize) -> Option<f64> {
+        self.values.get(period).copied().flatten()
+    }
+}
+
+impl Chart {
+    fn is_empty(&self) -> bool {
+        let mut values = self
+            .series
+            .iter()
+            .flat_map(|one| one.values.iter().flatten());
+        !values.any(|value| self.unit != Unit::Count || *value > 0.0)
+    }
+
+    /// Returns the distance between two grid lines and the top of the axis. Both are round.
+    fn scale(&self) -> (f64, f64) {
+        let height = |period| {
+            let values = self.series.iter().filter_map(|series| series.at(period));
+            match self.shape {
+                Shape::StackedBars => values.map(|value| value.max(0.0)).sum(),
+                Shape::Lines => values.fold(0.0, f64::max),
+            }
+        };
+        let limit = self.limit.map_or(0.0, |(limit, _)| limit);
+        let max = (0..self.periods.len()).map(height).fold(limit, f64::max);
+        let max = if max > 0.0 { max.max(1e-5) } else { 1.0 };
+        let power = 10_f64.powf((max / 5.0).log10().floor());
+        let steps = [1.0, 2.0, 5.0].map(|factor| factor * power);
+        let step = steps
+            .into_iter()
+            .find(|step| step * 5.0 >= max)
+            .unwrap_or(10.0 * power);
+        let step = if self.unit == Unit::Count {
+            step.max(1.0)
+        } else {
+            step
+        };
+        (step, (max / step - 1e-9).ceil() * step)
+    }
+
+    fn ticks(&self) -> Vec<(f64, String)> {
+        let (step, top) = self.scale();
+        let values = (0..=5).map(|line| f64::from(line) * step);
+        let values = values.filter(|value| *value < top + step / 2.0);
+        values
+            .map(|value| (y(value, top), self.unit.tick(value, top)))
+            .collect()
+    }
+
+    fn limit_y(&self) -> Option<f64> {
+        Some(y(self.limit?.0, self.scale().1))
+    }
+
+    fn width(&self) -> f64 {
+        100.0 / float(self.periods.len())
+    }
+
+    fn middle(&self, period: usize) -> f64 {
+        (float(period) + 0.5) * self.width()
+    }
+
+    fn labels(&self) -> Vec<(f64, &str)> {
+        let step = self.periods.len().div_ceil(LABELS_MAX).max(1);
+        let periods = self.periods.iter().enumerate().skip(step / 3).step_by(step);
+        periods
+            .map(|(at, period)| (self.middle(at), period.label.as_str()))
+            .collect()
+    }
+
+    fn marks(&self) -> Vec<Marks> {
+        let (top, count) = (self.scale().1, self.periods.len());
+        let width = (self.width() * 0.75).min(10.0);
+        let mut stacked = vec![0.0; count];
+        let draw = |series: &Series| {
+            let (mut bars, mut lines, mut dots) = (Vec::new(), Vec::new(), Vec::new());
+            let point = |at: usize| Some((self.middle(at), y(series.at(at)?, top)));
+            for (at, below) in stacked.iter_mut().enumerate() {
+                let Some(here) = point(at) else { continue };
+                if self.shape == Shape::Lines {
+                    let (before, after) = (at.checked_sub(1).and_then(point), point(at + 1));
+                    lines.extend(after.map(|after| (here, after)));
+                    if count <= DOTS_MAX || before.or(after).is_none() {
+                        dots.push(here);
+                    }
+                } else if here.1 < 100.0 {
+                    *below += 100.0 - here.1;
+                    bars.push((here.0 - width / 2.0, 100.0 - *below, width, 100.0 - here.1));
+                }
+            }
+            Marks {
+                colour: series.colour,
+                bars,
+                lines,
+                dots,
+            }
+        };
+        self.series.iter().map(draw).collect()
+    }
+
+    fn rows(&self) -> Vec<Row<'_>> {
+        let periods = self.periods.iter().enumerate();
+        let rows = periods.map(|(at, period)| {
+            let series = self.series.iter();
+            let values = series.map(|one| (one.name.as_str(), self.unit.format_known(one.at(at))));
+            (
+                float(at) * self.width(),
+                period.name.as_str(),
+                values.collect(),
+            )
+        });
+        rows.collect()
+    }
+}
+
+fn y(value: f64, top: f64) -> f64 {
+    100.0 - (value / top * 100.0).clamp(0.0, 100.0)
+}
+
+/// One bar of a comparison: its top in pixels, its colour, its percentage and its label.
+type Bar = (usize, &'static str, f64, String);
+
+impl Comparison {
+    const BAR_PIXELS: usize = 15;
+    const LABEL_PIXELS: usize = 26;
+
+    fn group_height(&self) -> usize {
+        Self::LABEL_PIXELS + self.series.len() * Self::BAR_PIXELS
+    }
+
+    fn height(&self) -> usize {
+        self.groups.len() * self.group_height() + 8
+    }
+
+    /// Returns each group's top in pixels, its name and its bars.
+    fn rows(&self) -> Vec<(usize, &str, Vec<Bar>)> {
+        let rows = self.groups.iter().enumerate().map(|(group, name)| {
+            let top = group * self.group_height();
+            let bars = self.series.iter().enumerate().map(|(at, series)| {
+                let value = series.at(group);
+                let label =
+                    value.map_or_else(|| "too few".to_owned(), |one| Unit::Rate.format(one));
+                let top = top + Self::LABEL_PIXELS + at * Self::BAR_PIXELS;
+                (top, series.colour, value.unwrap_or(0.0), label)
+            });
+            (top, name.as_str(), bars.collect())
+        });
+        rows.collect()
+    }
+}

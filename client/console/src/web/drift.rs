@@ -1,0 +1,118 @@
+//! The drift page.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use askama::Template;
+use axum::extract::State;
+use candor_ledger::escape::escaped;
+use datafusion::arrow::array::{AsArray as _, RecordBatch};
+use datafusion::arrow::datatypes::Float64Type;
+
+use super::Shared;
+use super::buckets::every_month;
+use super::chart::{COLOURS, Chart, Series, Shape};
+use super::error::{PageResult, render};
+use super::frame::Frame;
+use super::listing::{Listing, ROWS_ALONE};
+use super::session::User;
+use super::unit::Unit;
+use crate::governance::Judge;
+use crate::monitoring::drift::{self, THRESHOLD};
+use crate::reports::table::Table;
+use crate::sql::window::Source;
+
+#[derive(Template)]
+#[template(path = "drift.html")]
+struct Page {
+    /// The number of rows with enough records, and of those that drifted.
+    judged: usize,
+    drifted: usize,
+    chart: Chart,
+    table: Table,
+    as_of: String,
+}
+
+/// The index by month, for each model version and field.
+type Indexes = BTreeMap<String, BTreeMap<String, f64>>;
+
+pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
+    let (view, frame) = (console.view().await?, Frame::current());
+    let selection = frame.range.selection(frame.param("model"));
+    let judge = Judge::load(&view.tables, &view.snapshot, &console.folder).await?;
+    let rows = drift::measure(&view.tables, &judge.approvals, &selection).await?;
+    let (indexes, all) = indexes(&rows).context("the drift table lacks a column")?;
+    let table = view.list(Listing {
+        id: "rows",
+        title: "Population stability index (PSI) by month",
+        source: Source::Rows(rows),
+        rows: ROWS_ALONE,
+        empty: "No record in this time range has a mandate with a reference. \
+                The command candor mandate reference derives one from evaluation data.",
+    });
+    render(&Page {
+        judged: all.len(),
+        drifted: all.iter().filter(|psi| **psi >= THRESHOLD).count(),
+        chart: chart(indexes),
+        table: table.await?,
+        as_of: view.snapshot.as_of(),
+    })
+}
+
+/// Returns the known indexes by series, and as one list.
+fn indexes(rows: &RecordBatch) -> Option<(Indexes, Vec<f64>)> {
+    let text = |name, row| {
+        Some(
+            rows.column_by_name(name)?
+                .as_string_opt::<i32>()?
+                .value(row),
+        )
+    };
+    let values = rows
+        .column_by_name("psi")?
+        .as_primitive_opt::<Float64Type>()?;
+    let mut indexes = Indexes::new();
+    for (row, psi) in values.iter().enumerate() {
+        let Some(psi) = psi else { continue };
+        let (model, version) = (text("model", row)?, text("model_version", row)?);
+        let name = format!("{model} {version}: {}", text("field", row)?);
+        let months = indexes.entry(escaped(&name).to_string()).or_default();
+        // A month has several rows if it has several categories or approvals.
+        let highest = months.entry(text("month", row)?.to_owned()).or_default();
+        *highest = highest.max(psi);
+    }
+    Some((indexes, values.iter().flatten().collect()))
+}
+
+fn chart(indexes: Indexes) -> Chart {
+    let periods = every_month(
+        indexes
+            .values()
+            .flat_map(BTreeMap::keys)
+            .map(String::as_str),
+    );
+    let highest = |months: &BTreeMap<String, f64>| months.values().copied().fold(0.0, f64::max);
+    let mut indexes = Vec::from_iter(indexes);
+    indexes.sort_by(|left, right| highest(&right.1).total_cmp(&highest(&left.1)));
+    let series = indexes.iter().zip(COLOURS).map(|((name, months), colour)| {
+        let values = periods
+            .iter()
+            .map(|period| months.get(&period.name).copied());
+        Series::new(name, colour, values.collect())
+    });
+    let note = if indexes.len() > COLOURS.len() {
+        "per month, the six highest"
+    } else {
+        "per month"
+    };
+    Chart {
+        title: "PSI".to_owned(),
+        note: note.to_owned(),
+        series: series.collect(),
+        periods,
+        unit: Unit::Index,
+        shape: Shape::Lines,
+        limit: Some((THRESHOLD, "Threshold")),
+        empty: "No month in this time range has a reference and 500 records.",
+    }
+}

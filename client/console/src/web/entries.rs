@@ -1,0 +1,103 @@
+//! The list of ledger entries, and the page of one entry.
+
+use askama::Template;
+use axum::extract::{Query, State};
+use candor_ledger::entry::Subject;
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_records::view::Record;
+use serde::Deserialize;
+
+use super::Shared;
+use super::error::{PageResult, render};
+use super::frame::{Frame, url};
+use super::listing::{Listing, ROWS_ALONE};
+use super::session::User;
+use crate::replica::format_time;
+use crate::reports::table::Table;
+use crate::sql::window::Source;
+
+const SQL: &str = "SELECT seq AS entry, LEAST(occurred, time) AS occurred, time, op AS operation, kind, subject, actor
+  FROM entries WHERE ($subject = '' OR subject = $subject)
+    AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+  ORDER BY seq DESC";
+
+#[derive(Template)]
+#[template(path = "entries.html")]
+struct ListPage {
+    subject: String,
+    table: Table,
+    as_of: String,
+}
+
+#[derive(Template)]
+#[template(path = "entry.html")]
+struct EntryPage {
+    seq: Seq,
+    is_sealed: bool,
+    /// Labels and values, each with its link if it has one.
+    facts: Vec<(&'static str, String, Option<String>)>,
+    json: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct EntryParams {
+    seq: String,
+}
+
+pub(super) async fn list(State(console): Shared, _: User) -> PageResult {
+    let (view, frame) = (console.view().await?, Frame::current());
+    let subject = frame.param("subject");
+    let mut params = frame.range.bounds()?;
+    params.push(("subject".to_owned(), subject.to_owned()));
+    let table = view.list(Listing {
+        id: "rows",
+        title: "Entries, newest first",
+        source: Source::Sql(SQL, params),
+        rows: ROWS_ALONE,
+        empty: "No entries in this time range.",
+    });
+    render(&ListPage {
+        subject: escaped(subject).to_string(),
+        table: table.await?,
+        as_of: view.snapshot.as_of(),
+    })
+}
+
+/// Fetches an entry with the user's token, and verifies its proof.
+pub(super) async fn entry(user: User, Query(params): Query<EntryParams>) -> PageResult {
+    let invalid = |_| {
+        anyhow::anyhow!(
+            "invalid entry `{}`: expected a number",
+            escaped(&params.seq)
+        )
+    };
+    let seq = Seq(params.seq.parse().map_err(invalid)?);
+    let recorded = user.client.entry(seq).await?;
+    let (entry, subject) = (&recorded.entry, recorded.entry.subject.to_string());
+    let link = |path, name, value: &str| Some(Frame::current().link(&url(path, &[(name, value)])));
+    let lifecycle = match &entry.subject {
+        Subject::Decision(id) => link("/case", "id", id),
+        _ => link("/entries", "subject", &subject),
+    };
+    let mut facts = vec![
+        ("Operation", entry.body.op().as_str().to_owned(), None),
+        ("Subject", subject, lifecycle),
+        ("Recorded", format_time(entry.time), None),
+        ("Recorded by", entry.actor.clone(), None),
+    ];
+    if let Some(record) = Record::of(entry) {
+        facts.insert(2, ("Occurred", format_time(record.occurred()), None));
+        let trace = record.text("trace_id");
+        facts.extend(trace.map(|id| ("Trace", escaped(id).to_string(), link("/trace", "id", id))));
+    }
+    let json: serde_json::Value = serde_json::from_slice(&recorded.line)?;
+    let json = serde_json::to_string_pretty(&json)?;
+    let lines: Vec<_> = json.lines().map(|line| escaped(line).to_string()).collect();
+    render(&EntryPage {
+        seq,
+        is_sealed: recorded.sealed.is_some(),
+        facts,
+        json: lines.join("\n"),
+    })
+}

@@ -1,0 +1,365 @@
+//! The page on accuracy and fairness.
+//!
+//! An analysis can read thousands of contents, and each read is permanent. So it runs in the
+//! background, and its rates are kept for a while: sorting or reloading reads nothing again.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use askama::Template;
+use axum::Form;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use candor_ledger::escape::escaped;
+use datafusion::arrow::array::BooleanArray;
+use datafusion::arrow::compute::filter_record_batch;
+use serde::Deserialize;
+
+use super::Shared;
+use super::buckets::every_month;
+use super::chart::{COLOURS, Chart, Comparison, Series, Shape};
+use super::error::{PageError, render};
+use super::frame::{Frame, url};
+use super::listing::{Listing, ROWS_BESIDE};
+use super::queries::View;
+use super::range::Range;
+use super::session::{User, new_secret};
+use super::unit::Unit;
+use crate::monitoring::fairness::{Analysis, Counts, GROUP_MIN, Row, Slice, to_table};
+use crate::reports::table::Table;
+use crate::sql::window::Source;
+
+/// The subdirectory of the console's directory with the files that assign decisions to groups.
+const GROUPS_DIR: &str = "groups";
+
+const PREDICTIONS_SQL: &str = "SELECT model, prediction, COUNT(*) AS decisions FROM decisions
+    WHERE prediction IS NOT NULL
+      AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+    GROUP BY model, prediction ORDER BY decisions DESC, model, prediction";
+
+/// The number of finished analyses that are kept.
+const RUNS_MAX: usize = 32;
+
+/// The time that a request waits for its analysis before it shows the progress.
+const WAIT: Duration = Duration::from_secs(3);
+
+/// The most model versions, and the most groups of each, in the charts.
+const CHARTED_MAX: (usize, usize) = (4, 12);
+
+/// The tables of a result: ID, title, and whether the rows are by month and by group.
+const LAYOUTS: [(&str, &str, bool, bool); 4] = [
+    ("groups", "By group", false, true),
+    ("versions", "By model version", false, false),
+    ("months", "By month", true, false),
+    ("both", "By month and group", true, true),
+];
+
+/// The recent analyses of all sessions, oldest first.
+#[derive(Default)]
+pub(super) struct Runs(Mutex<VecDeque<Arc<Run>>>);
+
+struct Run {
+    id: String,
+    /// The submitted form. Its token identifies the only session that may see the run.
+    form: FairnessForm,
+    range: Range,
+    analysis: Analysis,
+    as_of: String,
+    result: OnceLock<Result<Vec<Row>, String>>,
+}
+
+#[derive(Default, Template)]
+#[template(path = "fairness.html")]
+struct Page {
+    form: FairnessForm,
+    files: Vec<String>,
+    /// The contents that a running analysis has read, and how many it needs.
+    progress: Option<(usize, usize)>,
+    error: Option<String>,
+    /// The time range of the result.
+    covered: Option<String>,
+    comparisons: Vec<Comparison>,
+    trend: Option<Chart>,
+    tables: Vec<Table>,
+    as_of: String,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct FairnessForm {
+    token: String,
+    positive: String,
+    positive_truth: String,
+    attribute: String,
+    groups: String,
+    id_column: String,
+    model: String,
+    range: String,
+    since: String,
+    until: String,
+}
+
+pub(super) async fn page(State(console): Shared, user: User) -> Result<Response, PageError> {
+    let (view, frame) = (console.view().await?, Frame::current());
+    let mut page = Page {
+        files: group_files(&console.folder)?,
+        as_of: view.snapshot.as_of(),
+        ..Page::default()
+    };
+    let id = frame.param("analysis");
+    let run = console
+        .analyses
+        .find(|run| run.id == id && run.form.token == user.form_token);
+    if let Some(run) = run {
+        page.show(&run, &view).await?;
+    } else {
+        page.form.groups = page.files.first().cloned().unwrap_or_default();
+        page.form.token = user.form_token;
+        let expired = "This analysis has expired or belongs to another session. Compute it again.";
+        page.error = (!id.is_empty()).then(|| expired.to_owned());
+    }
+    if page.tables.is_empty() && page.progress.is_none() {
+        let predictions = view.list(Listing {
+            id: "predictions",
+            title: "Recorded predictions",
+            source: Source::Sql(PREDICTIONS_SQL, frame.range.bounds()?),
+            rows: ROWS_BESIDE,
+            empty: "No decision in this time range has a prediction.",
+        });
+        page.tables.push(predictions.await?);
+    }
+    let refresh = page.progress.map(|_| [(header::REFRESH, "3")]);
+    Ok((refresh, render(&page)?).into_response())
+}
+
+/// Starts an analysis. This is a `POST`, because reading attributes adds entries to the ledger.
+pub(super) async fn start(
+    State(console): Shared,
+    user: User,
+    Form(form): Form<FairnessForm>,
+) -> Result<Redirect, PageError> {
+    user.check_form(&form.token)?;
+    if !form.groups.is_empty() && !group_files(&console.folder)?.contains(&form.groups) {
+        return Err(anyhow!("there is no file `{}` in `{GROUPS_DIR}`", form.groups).into());
+    }
+    let range = Range::requested(&form.range, &form.since, &form.until)?;
+    let view = console.view().await?;
+    let (run, is_new) = console.analyses.add(Run {
+        id: new_secret(),
+        analysis: form.analysis(&console.folder, &range),
+        form,
+        range,
+        as_of: view.snapshot.as_of(),
+        result: OnceLock::new(),
+    });
+    let address = url(
+        "/fairness",
+        &[("analysis", &run.id), ("range", &run.range.key)],
+    );
+    if is_new {
+        let task = tokio::spawn(async move {
+            let rows = run.analysis.run(&view.tables, &user.client).await;
+            run.result
+                .get_or_init(|| rows.map_err(|error| format!("{error:#}")));
+        });
+        drop(tokio::time::timeout(WAIT, task).await);
+    }
+    Ok(Redirect::to(&address))
+}
+
+impl Runs {
+    fn find(&self, matches: impl Fn(&Run) -> bool) -> Option<Arc<Run>> {
+        let runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        runs.iter().find(|run| matches(run)).cloned()
+    }
+
+    /// Adds a run, unless its session has one running. Returns the session's run, and whether it is
+    /// the new one.
+    fn add(&self, run: Run) -> (Arc<Run>, bool) {
+        let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_busy =
+            |other: &&Arc<Run>| other.form.token == run.form.token && other.result.get().is_none();
+        if let Some(running) = runs.iter().find(is_busy) {
+            return (Arc::clone(running), false);
+        }
+        let oldest = runs.iter().position(|run| run.result.get().is_some());
+        if let Some(oldest) = oldest.filter(|_| runs.len() >= RUNS_MAX) {
+            runs.remove(oldest);
+        }
+        let run = Arc::new(run);
+        runs.push_back(Arc::clone(&run));
+        (run, true)
+    }
+}
+
+impl FairnessForm {
+    fn analysis(&self, folder: &Path, range: &Range) -> Analysis {
+        let given = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
+        let list = |text: &str| text.split(',').map(str::to_owned).collect();
+        Analysis {
+            positive: list(&self.positive),
+            positive_truth: list(&self.positive_truth),
+            attribute: given(&self.attribute),
+            groups: (!self.groups.is_empty()).then(|| folder.join(GROUPS_DIR).join(&self.groups)),
+            id_column: given(&self.id_column),
+            selection: range.selection(&self.model),
+            progress: Arc::default(),
+        }
+    }
+}
+
+impl Page {
+    async fn show(&mut self, run: &Run, view: &View) -> anyhow::Result<()> {
+        self.form = run.form.clone();
+        self.as_of.clone_from(&run.as_of);
+        match run.result.get() {
+            None => {
+                let progress = &run.analysis.progress;
+                let [read, needed] =
+                    [&progress.read, &progress.needed].map(|one| one.load(Ordering::Relaxed));
+                self.progress = Some((read, needed));
+            }
+            Some(Err(error)) => self.error = Some(error.clone()),
+            Some(Ok(rows)) => {
+                let has_groups = run.analysis.attribute.is_some();
+                self.covered = Some(run.range.label.clone());
+                self.comparisons = comparisons(rows);
+                self.trend = Some(trend(rows, has_groups));
+                self.tables = tables(view, rows, has_groups).await?;
+                for table in &mut self.tables {
+                    table.scope.clone_from(&self.covered);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn group_files(folder: &Path) -> anyhow::Result<Vec<String>> {
+    let folder = folder.join(GROUPS_DIR);
+    let files = match std::fs::read_dir(&folder) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        files => files.with_context(|| format!("cannot list `{}`", folder.display()))?,
+    };
+    let names = files.filter_map(|file| file.ok()?.file_name().into_string().ok());
+    let mut names: Vec<_> = names.filter(|name| !name.starts_with('.')).collect();
+    names.sort();
+    Ok(names)
+}
+
+/// Makes one table for each combination of grouping by month and by group.
+async fn tables(view: &View, rows: &[Row], has_groups: bool) -> anyhow::Result<Vec<Table>> {
+    let (all, mut tables) = (to_table(rows)?, Vec::new());
+    for (id, title, by_month, by_group) in LAYOUTS {
+        if by_group && !has_groups {
+            continue;
+        }
+        let is_own = |row: &Row| {
+            Some(row.slice.month.is_some() == by_month && row.group.is_some() == by_group)
+        };
+        let own = filter_record_batch(&all, &rows.iter().map(is_own).collect::<BooleanArray>())?;
+        let is_shown = |column: &usize| match all.schema_ref().field(*column).name().as_str() {
+            "month" => by_month,
+            "group" => by_group,
+            "ratio" | "four_fifths" | "not_compared" => has_groups && !by_group,
+            _ => true,
+        };
+        let columns: Vec<_> = (0..all.num_columns()).filter(is_shown).collect();
+        let table = view.list(Listing {
+            id,
+            title,
+            source: Source::Rows(own.project(&columns)?),
+            rows: 2 * ROWS_BESIDE,
+            empty: "Every group is too small to be shown.",
+        });
+        tables.push(table.await?);
+    }
+    Ok(tables)
+}
+
+fn name_of(slice: &Slice) -> String {
+    escaped(format!("{} {}", slice.model, slice.version).trim_end()).to_string()
+}
+
+/// Returns the rows that `accept` selects for each model version, the most used version first.
+fn by_version(rows: &[Row], accept: fn(&Row) -> bool) -> Vec<(String, Vec<&Row>)> {
+    let mut versions: BTreeMap<String, Vec<&Row>> = BTreeMap::new();
+    for row in rows.iter().filter(|row| accept(row)) {
+        versions.entry(name_of(&row.slice)).or_default().push(row);
+    }
+    let mut versions = Vec::from_iter(versions);
+    let decisions = |rows: &[&Row]| rows.iter().map(|row| row.counts.decisions).sum::<u32>();
+    versions.sort_by_key(|(_, rows)| std::cmp::Reverse(decisions(rows)));
+    versions
+}
+
+fn comparisons(rows: &[Row]) -> Vec<Comparison> {
+    let versions = by_version(rows, |row| row.slice.month.is_none() && row.group.is_some());
+    let compare = |(note, mut rows): (String, Vec<&Row>)| {
+        rows.sort_by_key(|row| std::cmp::Reverse(row.counts.decisions));
+        rows.truncate(CHARTED_MAX.1);
+        let series = |name: &str, colour, rate: fn(Counts) -> Option<f64>| {
+            let rates = rows.iter().map(|row| Some(100.0 * rate(row.counts)?));
+            Series::new(name, colour, rates.collect())
+        };
+        let mut series = vec![
+            series("Selection rate", "s0", Counts::selection_rate),
+            series("False positive rate", "s2", Counts::false_positive_rate),
+            series("False negative rate", "s1", Counts::false_negative_rate),
+        ];
+        series.retain(|one| one.values.iter().any(Option::is_some));
+        let groups = rows.iter().filter_map(|row| row.group.as_deref());
+        Comparison {
+            title: "Rates by group".to_owned(),
+            note,
+            groups: groups
+                .map(|group| escaped(group).to_string().chars().take(36).collect())
+                .collect(),
+            series,
+        }
+    };
+    versions
+        .into_iter()
+        .take(CHARTED_MAX.0)
+        .map(compare)
+        .collect()
+}
+
+/// Charts the selection ratio by month, or the selection rate if there are no groups to compare.
+fn trend(rows: &[Row], has_groups: bool) -> Chart {
+    let versions = by_version(rows, |row| row.slice.month.is_some() && row.group.is_none());
+    let periods = every_month(rows.iter().filter_map(|row| row.slice.month.as_deref()));
+    let series = versions.iter().zip(COLOURS).map(|((name, rows), colour)| {
+        let values = periods.iter().map(|period| {
+            let row = rows
+                .iter()
+                .find(|row| row.slice.month.as_ref() == Some(&period.name))?;
+            if has_groups {
+                row.parity?.ratio
+            } else {
+                Some(100.0 * row.counts.selection_rate()?)
+            }
+        });
+        Series::new(name, colour, values.collect())
+    });
+    let (title, unit) = if has_groups {
+        ("Selection ratio", Unit::Ratio)
+    } else {
+        ("Selection rate", Unit::Rate)
+    };
+    Chart {
+        title: title.to_owned(),
+        note: "per month".to_owned(),
+        series: series.collect(),
+        periods,
+        unit,
+        shape: Shape::Lines,
+        limit: has_groups.then_some((0.8, "Four fifths")),
+        empty: "No month has enough decisions.",
+    }
+}

@@ -1,0 +1,190 @@
+//! Tables that sort, filter, page and link. Their state is in the URL, under the table's ID.
+
+use datafusion::arrow::array::RecordBatch;
+
+use super::frame::{Frame, url};
+use super::queries::View;
+use super::unit::{Unit, grouped};
+use crate::reports::table::{Cell, Controls, SortLink, Table};
+use crate::sql::window::{Source, Window};
+
+/// The rows on a page of a table that has the page to itself.
+pub(super) const ROWS_ALONE: usize = 50;
+
+/// The rows on a page of one of several tables.
+pub(super) const ROWS_BESIDE: usize = 10;
+
+/// The definition of an interactive table.
+pub(super) struct Listing<'l> {
+    /// The prefix of its URL parameters, and its anchor.
+    pub(super) id: &'l str,
+    pub(super) title: &'l str,
+    pub(super) source: Source<'l>,
+    pub(super) rows: usize,
+    /// The text to show if there are no rows.
+    pub(super) empty: &'l str,
+}
+
+impl View {
+    /// Lists one of the console's own results, whose columns are formatted and linked by name.
+    pub(super) async fn list(&self, listing: Listing<'_>) -> anyhow::Result<Table> {
+        let (mut table, names) = self.window(listing).await?;
+        let frame = Frame::current();
+        for row in &mut table.rows {
+            for (cell, column) in row.iter_mut().zip(&names) {
+                cell.link = link(column, cell).map(|url| frame.link(&url));
+                cell.badge = cell.badge.or_else(|| badge(column, &cell.text));
+                format(column, cell);
+            }
+        }
+        Ok(table)
+    }
+
+    /// Lists a result as it is, and returns the names of its columns too.
+    pub(super) async fn window(
+        &self,
+        listing: Listing<'_>,
+    ) -> anyhow::Result<(Table, Vec<String>)> {
+        let frame = Frame::current();
+        let state = State::of(&frame, listing.id, listing.rows);
+        let (batches, count) = self.tables.window(listing.source, &state.window).await?;
+        let schema = batches.first().map(RecordBatch::schema);
+        let names = schema.iter().flat_map(|schema| schema.fields().iter());
+        let names = names.map(|field| field.name().clone()).collect();
+        let mut table = Table::of(listing.title, &batches)?;
+        let empty = match (state.window.filter, state.page) {
+            ("", 1) => listing.empty,
+            (_, 1) => "No rows match the filter.",
+            _ => "This page is past the last row.",
+        };
+        empty.clone_into(&mut table.empty);
+        table.controls = Some(state.controls(&table, count));
+        Ok((table, names))
+    }
+}
+
+/// The state of one table, from the URL.
+struct State<'s> {
+    frame: &'s Frame,
+    id: &'s str,
+    window: Window<'s>,
+    page: usize,
+}
+
+impl<'s> State<'s> {
+    fn of(frame: &'s Frame, id: &'s str, rows: usize) -> Self {
+        let param = |name: &str| frame.param(&format!("{id}-{name}"));
+        let page = param("page").parse().unwrap_or(1).clamp(1, 1_000_000);
+        let sort = param("sort");
+        let position = sort.trim_start_matches('-').parse::<usize>().ok();
+        let position = position.and_then(|position| position.checked_sub(1));
+        let window = Window {
+            sort: position.map(|position| (position, !sort.starts_with('-'))),
+            filter: param("filter").trim(),
+            offset: (page - 1) * rows,
+            rows,
+        };
+        Self {
+            frame,
+            id,
+            window,
+            page,
+        }
+    }
+
+    /// Returns the parameters that stay when `name` changes. Any change leaves the current page.
+    fn without(&self, name: &str) -> Vec<(&str, &str)> {
+        let dropped = [name, "page"].map(|name| format!("{}-{name}", self.id));
+        self.frame
+            .params_except(|name| dropped.iter().any(|one| one == name))
+    }
+
+    fn url_with(&self, name: &str, value: &str) -> String {
+        let (mut params, name) = (self.without(name), format!("{}-{name}", self.id));
+        params.push((&name, value));
+        format!("{}#{}", url(&self.frame.path, &params), self.id)
+    }
+
+    fn controls(&self, table: &Table, count: Option<usize>) -> Controls {
+        let sort_link = |position: usize| {
+            let current = self.window.sort.filter(|(sorted, _)| *sorted == position);
+            let is_ascending = current.map(|(_, is_ascending)| is_ascending);
+            // The first click shows the largest numbers, or the first texts.
+            let descends = is_ascending.unwrap_or_else(|| table.is_numeric(position));
+            let sign = if descends { "-" } else { "" };
+            SortLink {
+                url: self.url_with("sort", &format!("{sign}{}", position + 1)),
+                order: is_ascending.map(|is| if is { "ascending" } else { "descending" }),
+            }
+        };
+        let (offset, rows) = (self.window.offset, self.window.rows);
+        let end = offset + table.rows.len();
+        let last_page = count.map_or(usize::MAX, |count| count.div_ceil(rows).max(1));
+        let page_url = |page: usize| self.url_with("page", &page.to_string());
+        let total = count.map_or_else(|| "many".to_owned(), |count| grouped(&count.to_string()));
+        let [first, last] = [offset + 1, end].map(|row| grouped(&row.to_string()));
+        let kept = self.without("filter").into_iter();
+        Controls {
+            id: self.id.to_owned(),
+            path: self.frame.path.clone(),
+            kept: kept
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+            filter: self.window.filter.to_owned(),
+            sort_links: (0..table.heading.len()).map(sort_link).collect(),
+            position: (end > offset).then(|| format!("Rows {first} to {last} of {total}")),
+            previous: (self.page > 1).then(|| page_url(last_page.min(self.page - 1))),
+            next: (self.page < last_page && table.rows.len() == rows)
+                .then(|| page_url(self.page + 1)),
+        }
+    }
+}
+
+fn link(column: &str, cell: &Cell) -> Option<String> {
+    let (path, name) = match column {
+        _ if cell.text.is_empty() => return None,
+        "decision" => return Some(url("/case", &[("id", cell.case.as_deref()?)])),
+        "entry" => ("/entry", "seq"),
+        "model" => ("/cases", "model"),
+        "subject" => ("/entries", "subject"),
+        "trace_id" => ("/trace", "id"),
+        _ => return None,
+    };
+    Some(url(path, &[(name, &cell.text)]))
+}
+
+/// Returns the class of the badge for a value.
+pub(super) fn badge(column: &str, text: &str) -> Option<&'static str> {
+    Some(match (column, text) {
+        (_, "") => return None,
+        ("status", "ok") | ("event", "deployment_approved") | ("action", "confirm" | "use") => "ok",
+        ("status", "error" | "timeout") | ("risk", "critical") => "bad",
+        ("status", _)
+        | ("risk", "high")
+        | ("event", "rollback" | "retired")
+        | ("action", "override" | "reverse" | "stop" | "not_use") => "warn",
+        ("risk" | "event" | "action" | "kind", _) => "neutral",
+        _ => return None,
+    })
+}
+
+fn format(column: &str, cell: &mut Cell) {
+    let is_rate = column.ends_with("_rate") || column == "accuracy";
+    if column == "four_fifths" {
+        *cell = Cell::answer(&cell.text, "no");
+    } else if column == "question" {
+        cell.text = cell.text.replace('_', " ");
+    } else if cell.text.is_empty() && (is_rate || ["ratio", "psi"].contains(&column)) {
+        "too few".clone_into(&mut cell.text);
+    } else if let (true, Ok(value)) = (cell.is_number, cell.text.parse::<f64>()) {
+        cell.text = match column {
+            _ if is_rate => Unit::Rate.format(value * 100.0),
+            "entry" | "psi" => return,
+            "ratio" => Unit::Ratio.format(value),
+            "cost" | "saved" | "paid" | "checking_cost" | "net_saved" => Unit::Money.format(value),
+            "share" => Unit::Percent.format(value * 100.0),
+            "confidence" | "latency_ms" => grouped(cell.text.trim_end_matches(".0")),
+            _ => grouped(&cell.text),
+        };
+    }
+}

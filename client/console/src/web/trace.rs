@@ -1,0 +1,192 @@
+//! An agent's run as a tree of spans, for a trace or a case.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use askama::Template;
+use axum::extract::State;
+use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::escape::escaped;
+use candor_records::view::{Record, value_text};
+
+use super::Shared;
+use super::error::{PageResult, render};
+use super::frame::{Frame, url};
+use super::listing::badge;
+use super::session::User;
+use super::unit::Unit;
+
+const SPANS_MAX: usize = 1_000;
+
+/// Deeper spans are shown at this depth.
+const DEPTH_MAX: usize = 12;
+
+#[derive(Template)]
+#[template(path = "trace.html")]
+struct Page {
+    id: String,
+    /// The IDs of the trace's cases, with their links.
+    cases: BTreeMap<String, String>,
+    tree: Option<Tree>,
+    as_of: String,
+}
+
+#[derive(Template)]
+#[template(path = "tree.html")]
+pub(super) struct Tree {
+    steps: Vec<Step>,
+    is_cut: bool,
+}
+
+struct Step {
+    kind: String,
+    colour: &'static str,
+    name: String,
+    url: String,
+    /// The status and the class of its badge.
+    status: Option<(String, &'static str)>,
+    duration: String,
+    /// The start and the duration, as percentages of the whole run.
+    bar: (f64, f64),
+    /// Whether the next step is a child of this one.
+    has_children: bool,
+    /// The number of levels that end after this step.
+    closes: usize,
+}
+
+pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
+    let (view, frame) = (console.view().await?, Frame::current());
+    let id = frame.param("id");
+    let sql = format!(
+        "SELECT line FROM entries WHERE trace_id = $id ORDER BY seq LIMIT {}",
+        SPANS_MAX + 1
+    );
+    let (params, mut entries) = (vec![("id".to_owned(), id.to_owned())], Vec::new());
+    view.tables
+        .each_entry(&sql, params, |entry| entries.push(entry))
+        .await?;
+    let cases = entries.iter().filter_map(|entry| match &entry.subject {
+        Subject::Decision(id) => Some((id.clone(), frame.link(&url("/case", &[("id", id)])))),
+        _ => None,
+    });
+    render(&Page {
+        id: escaped(id).to_string(),
+        cases: cases.collect(),
+        tree: Tree::of(entries.iter().filter_map(Record::of).collect()),
+        as_of: view.snapshot.as_of(),
+    })
+}
+
+impl Tree {
+    /// Returns the tree of a case, if an agent or a tool took part in it.
+    pub(super) fn of_case<'e>(entries: impl Iterator<Item = &'e Entry>) -> Option<Self> {
+        let is_run = |record: &Record<'_>| record.is("agent") || record.is("tool");
+        let is_step = |record: &Record<'_>| {
+            is_run(record) || record.is("inference") || record.text("span_id").is_some()
+        };
+        let steps: Vec<_> = entries.filter_map(Record::of).filter(is_step).collect();
+        steps.iter().any(is_run).then(|| Self::of(steps))?
+    }
+
+    fn of(mut records: Vec<Record<'_>>) -> Option<Self> {
+        let is_cut = records.len() > SPANS_MAX;
+        records.truncate(SPANS_MAX);
+        records.sort_by_key(|record| (record.occurred(), record.entry.seq));
+        let origin = records.first()?.occurred().as_millis();
+        let start = |record: Record<'_>| {
+            let millis = u32::try_from(record.occurred().as_millis() - origin);
+            f64::from(millis.unwrap_or(u32::MAX))
+        };
+        let ends = records
+            .iter()
+            .map(|one| start(*one) + latency(*one).unwrap_or(0.0));
+        let percent = 100.0 / ends.fold(1.0, f64::max);
+        let ordered = depth_first(&records);
+        let next_depths = ordered.iter().skip(1).map(|(_, depth)| *depth).chain([0]);
+        let steps = ordered
+            .iter()
+            .zip(next_depths)
+            .map(|(&(record, depth), next)| {
+                let (kind, colour, name) = describe(record);
+                let status = record
+                    .text("status")
+                    .map(|status| escaped(status).to_string());
+                let entry = record.entry.seq.to_string();
+                let width = (latency(record).unwrap_or(0.0) * percent).max(1.0);
+                Step {
+                    kind,
+                    colour,
+                    name,
+                    url: Frame::current().link(&url("/entry", &[("seq", &entry)])),
+                    status: status
+                        .and_then(|status| badge("status", &status).map(|class| (status, class))),
+                    duration: Unit::Millis.format_known(latency(record)),
+                    bar: ((start(record) * percent).min(100.0 - width), width),
+                    has_children: next > depth,
+                    closes: depth.saturating_sub(next),
+                }
+            });
+        Some(Self {
+            steps: steps.collect(),
+            is_cut,
+        })
+    }
+}
+
+fn latency(record: Record<'_>) -> Option<f64> {
+    let millis: f64 = value_text(record.field("latency_ms")?).parse().ok()?;
+    (millis.is_finite() && millis >= 0.0).then_some(millis)
+}
+
+/// Returns a step's kind, colour and name.
+fn describe(record: Record<'_>) -> (String, &'static str, String) {
+    let kind = match &record.entry.body {
+        Body::RecordAdd(added) => added.kind.as_str(),
+        _ => "",
+    };
+    let (kind, colour, fields): (_, _, &[&str]) = match kind {
+        "agent" => (kind, "s3", &["agent", "agent_id"]),
+        "tool" => (kind, "s2", &["tool"]),
+        "inference" => ("model", "s0", &["model"]),
+        _ => (kind, "s1", &["prediction", "action", "operation"]),
+    };
+    let name = fields.iter().find_map(|field| record.field(field));
+    let name = name.map_or_else(
+        || format!("entry {}", record.entry.seq),
+        |name| escaped(&value_text(name)).to_string(),
+    );
+    (kind.to_owned(), colour, name)
+}
+
+/// Orders the records so that each is followed by its children, and returns each with its depth.
+fn depth_first<'e>(records: &[Record<'e>]) -> Vec<(Record<'e>, usize)> {
+    // Span IDs are unique only within a trace.
+    let key = |record: Record<'e>, field| Some((record.text("trace_id"), record.text(field)?));
+    let spans: BTreeSet<_> = records
+        .iter()
+        .filter_map(|one| key(*one, "span_id"))
+        .collect();
+    let (mut children, mut pending) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    for record in records.iter().rev().copied() {
+        match key(record, "parent_span_id").filter(|parent| spans.contains(parent)) {
+            Some(parent) => children.entry(parent).or_default().push(record),
+            None => pending.push((record, 0)),
+        }
+    }
+    let mut ordered = Vec::new();
+    loop {
+        while let Some((record, depth)) = pending.pop() {
+            ordered.push((record, depth));
+            let own = key(record, "span_id").and_then(|span| children.remove(&span));
+            pending.extend(
+                own.into_iter()
+                    .flatten()
+                    .map(|child| (child, DEPTH_MAX.min(depth + 1))),
+            );
+        }
+        // Spans whose parents form a cycle have no root.
+        let Some((_, orphans)) = children.pop_first() else {
+            return ordered;
+        };
+        pending.extend(orphans.into_iter().map(|record| (record, 0)));
+    }
+}

@@ -1,0 +1,78 @@
+//! Formats figures for people. CSV and JSON keep the exact values.
+
+/// The unit of a figure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unit {
+    Count,
+    /// A percentage with one decimal.
+    Percent,
+    /// A percentage with two decimals, as error rates are published.
+    Rate,
+    Millis,
+    /// An amount in the currency of the recorded prices.
+    Money,
+    Ratio,
+    Index,
+}
+
+impl Unit {
+    pub(super) fn format(self, value: f64) -> String {
+        match self {
+            Self::Count => grouped(&format!("{value:.0}")),
+            // A rare failure must not read as none.
+            Self::Percent if value > 0.0 && value < 0.1 => "<0.1%".to_owned(),
+            Self::Percent => format!("{value:.1}%"),
+            Self::Rate => format!("{value:.2}%"),
+            Self::Millis if value < 10.0 => format!("{value:.1} ms"),
+            Self::Millis => format!("{} ms", Self::Count.format(value)),
+            Self::Money if value != 0.0 && value.abs() < 0.01 => format!("{value:.6}"),
+            Self::Money => grouped(&format!("{value:.2}")),
+            // Round down, so that a ratio that fails never shows as 0.800.
+            Self::Ratio => format!("{:.3}", (value * 1e3 + 1e-9).floor() / 1e3),
+            Self::Index => format!("{value:.4}"),
+        }
+    }
+
+    /// Formats a value that may be unknown.
+    pub(super) fn format_known(self, value: Option<f64>) -> String {
+        value.map_or_else(|| "–".to_owned(), |value| self.format(value))
+    }
+
+    /// Formats a round value briefly, for an axis that ends at `top`.
+    pub(super) fn tick(self, value: f64, top: f64) -> String {
+        let (divisor, suffix) = match self {
+            Self::Percent | Self::Rate => (1.0, "%"),
+            Self::Millis if top >= 1e3 => (1e3, " s"),
+            Self::Millis => (1.0, " ms"),
+            _ if value >= 1e6 => (1e6, "M"),
+            _ if value >= 1e3 => (1e3, "k"),
+            _ => (1.0, ""),
+        };
+        let digits = format!("{:.6}", value / divisor);
+        format!(
+            "{}{suffix}",
+            digits.trim_end_matches('0').trim_end_matches('.')
+        )
+    }
+}
+
+/// Separates the thousands of a decimal number.
+pub(super) fn grouped(number: &str) -> String {
+    let (sign, number) = number
+        .strip_prefix('-')
+        .map_or(("", number), |rest| ("-", rest));
+    let length = number.bytes().take_while(u8::is_ascii_digit).count();
+    let mut text = sign.to_owned();
+    for (at, char) in number.chars().enumerate() {
+        if at > 0 && at < length && (length - at).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(char);
+    }
+    text
+}
+
+/// Converts a position or a length in a chart.
+pub(super) fn float(number: usize) -> f64 {
+    u32::try_from(number).map_or(f64::MAX, f64::from)
+}
