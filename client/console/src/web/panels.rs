@@ -30,7 +30,7 @@ impl Figures {
     }
 
     pub(super) fn decisions_tile(&self) -> Tile {
-        let note = format!("{} overridden", self.counted("overrides"));
+        let note = format!("{} overrides", self.counted("overrides"));
         tile("Decisions", self.counted("decisions"), note, "/cases")
     }
 
