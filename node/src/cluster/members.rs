@@ -303,7 +303,14 @@ impl<E: Env> Cluster<E> {
         };
         let matched = peer.matched.map_or(0, |at| at.index);
         let lag = status.last_log.unwrap_or(0).saturating_sub(matched);
-        if lag > PROMOTE_LAG_MAX {
+        // After a restore the log is short however large the ledger is. A voter that still needs a
+        // snapshot would stop the commits that produce one.
+        if peer.matched.is_none() || lag > PROMOTE_LAG_MAX {
+            if self.log.shelf.newest_manifest().is_none() {
+                // A snapshot needs both markers past it, which takes an idle cluster minutes.
+                let reply = oneshot::channel().0;
+                drop(self.log.markers.try_send(MarkerRequest::Again { reply }));
+            }
             let message = format!(
                 "node {node} is still {lag} log entries behind: retry when it has caught up"
             );

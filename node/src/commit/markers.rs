@@ -109,7 +109,10 @@ impl<E: Env> MarkerTask<E> {
             MarkerRequest::At { index, reply } => Some((index, reply)),
             MarkerRequest::Again { reply } => {
                 match self.writer.rewrite() {
-                    Ok(()) => _ = reply.send(()),
+                    Ok(()) => {
+                        self.publish_snapshots();
+                        _ = reply.send(());
+                    }
                     Err(error) => self.postpone_or_exit(&error),
                 }
                 None
@@ -134,8 +137,7 @@ impl<E: Env> MarkerTask<E> {
             self.offers.requeue(draft, batches);
             return tokio::time::sleep(MARKER_INTERVAL).await;
         }
-        let (older, size) = (self.writer.purgeable(), self.writer.newest().size);
-        self.shelf.durable(older, size);
+        self.publish_snapshots();
         (self.note_peers)();
         let durable = self.writer.newest().size;
         for batch in &batches {
@@ -143,6 +145,12 @@ impl<E: Env> MarkerTask<E> {
                 tracing::error!(problem = %error, "the state store has failed; the state will be rebuilt from the ledger");
             }
         }
+    }
+
+    /// Lets consensus offer the snapshots that both markers have reached.
+    fn publish_snapshots(&self) {
+        let (older, size) = (self.writer.purgeable(), self.writer.newest().size);
+        self.shelf.durable(older, size);
     }
 
     /// Handles a failed marker write. While the tail of a file is damaged, markers are postponed

@@ -267,12 +267,13 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     cluster.start(node).await.unwrap();
     ready(&root, node).await;
 
+    // Before any request, the restored node has no snapshot to send yet.
     let client = client_of(&cluster, node);
-    assert_cached(&client, 0..20).await;
-    write(&client, 20..30).await;
     let other = cluster.create_node().unwrap();
     cluster.start(other).await.unwrap();
     cluster.add(other).await.unwrap();
+    assert_cached(&client, 0..20).await;
+    write(&client, 20..30).await;
     assert_cached(&client, 0..30).await;
     client_of(&cluster, node);
     // The write returns once both nodes have cosigned a checkpoint, which the audit requires.
