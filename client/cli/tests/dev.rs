@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::thread::sleep;
@@ -427,4 +428,84 @@ fn point_in_time_lookups(folder: &Path, get: &str, set: &serde_json::Value) {
         "{}",
         output_text(&before)
     );
+}
+
+/// Starts a cluster with the sample data, and waits until its standard error has `line`.
+fn start_with_sample(folder: &Path, base_port: &str, line: &str) -> KillOnDrop {
+    let serving = common::candor(folder)
+        .args(["dev", "--no-demo", "--no-anchor", "--sample-data"])
+        .args(["--base-port", base_port])
+        .stderr(log(folder, "err"))
+        .spawn();
+    let mut serving = KillOnDrop(serving.unwrap());
+    wait_for(&mut serving.0, folder, line, || {
+        read(folder, "err").contains(line)
+    });
+    serving
+}
+
+/// Stops `candor dev` with a signal, and waits until its nodes have released their ports.
+fn stop(mut serving: KillOnDrop, signal: &str, base_port: u16) {
+    shell(
+        Path::new("."),
+        &format!("kill -{signal} {}", serving.0.id()),
+    );
+    serving.0.wait().unwrap();
+    let deadline = Instant::now() + TIMEOUT;
+    while (1..=9).any(|offset| TcpListener::bind(("127.0.0.1", base_port + offset)).is_err()) {
+        assert!(Instant::now() < deadline, "the nodes are still running");
+        sleep(Duration::from_millis(50));
+    }
+}
+
+/// Returns the ledger's lines that add a record of the sample.
+fn sample_records(folder: &Path) -> Vec<String> {
+    let files = fs::read_dir(folder.join(".candor-dev/node-1/ledger/entries")).unwrap();
+    let files = files.map(|file| file.unwrap().path());
+    let files = files.filter(|path| path.extension().is_some_and(|end| end == "jsonl"));
+    let text: String = files
+        .map(|path| fs::read_to_string(path).unwrap())
+        .collect();
+    let lines = text
+        .lines()
+        .filter(|line| line.contains(r#""environment":"synthetic""#));
+    lines.map(str::to_owned).collect()
+}
+
+#[test]
+fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let (folder, base_port) = (temp_dir.path(), free_ports(9));
+    let port = base_port.to_string();
+    let candor = |line: &str| {
+        let output = common::candor(folder).args(line.split(' ')).output();
+        output_text(&output.unwrap())
+    };
+    let mut serving = start_with_sample(folder, &port, "loading a synthetic year");
+    wait_for(&mut serving.0, folder, "the first decisions", || {
+        sample_records(folder).len() > 100
+    });
+    stop(serving, "KILL", base_port);
+    assert!(!read(folder, "err").contains("loaded"), "killed too late");
+
+    let serving = start_with_sample(folder, &port, "serving;");
+    let (printed, count) = (read(folder, "err"), sample_records(folder).len());
+    assert!(
+        printed.contains(&format!("loaded {count} records")),
+        "{count}: {printed}"
+    );
+    candor("export --out export");
+    let audit =
+        candor("audit mandates export --trust .candor-dev/policy --approver synthetic-model-risk");
+    assert!(audit.contains("not evidenced, 1 no"), "{audit}");
+    assert!(audit.contains("synthetic-loan-2500"), "{audit}");
+    let added = candor("record add mine --field model=mine");
+    stop(serving, "INT", base_port);
+
+    // As after an interruption, with a record of the user's own since then.
+    let state = read(folder, ".candor-dev/sample.json").replace("true", "false");
+    fs::write(folder.join(".candor-dev/sample.json"), state).unwrap();
+    let _serving = start_with_sample(folder, &port, "serving;");
+    assert!(read(folder, "err").contains("data of your own"), "{added}");
+    assert_eq!(sample_records(folder).len(), count);
 }
