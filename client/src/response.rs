@@ -1,7 +1,6 @@
 //! Response types: verified values with their proofs, and reports built from them.
 
 mod judgement;
-mod model_events;
 pub(crate) mod output;
 #[cfg(feature = "page")]
 pub(crate) mod page;

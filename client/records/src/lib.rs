@@ -24,6 +24,7 @@ mod reference;
 mod schemas;
 mod subject;
 mod time;
+pub mod timeline;
 #[cfg(all(test, feature = "check"))]
 mod typescript;
 #[cfg(feature = "check")]

@@ -1,25 +1,15 @@
 //! Renders a decision timeline as HTML for a compliance officer, a regulator or the person
 //! concerned.
 
-use std::collections::BTreeMap;
-
 use askama::Template;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
-use candor_ledger::evidence::EvidenceError;
-use candor_records::view::Record;
+use candor_ledger::evidence::{EvidenceError, EvidenceFile};
+use candor_records::timeline::missing_chapters;
 
-use crate::response::report::seconds;
 use crate::response::story::{Chapter, Step, Story};
-
-/// Chapters that a reader expects, each with the notice shown if it is missing.
-const EXPECTED_CHAPTERS: [(&str, &str); 3] = [
-    ("Decision", "No decision is recorded."),
-    ("Human review", "No human review is recorded."),
-    ("Outcome", "No outcome is recorded."),
-];
 
 /// The reason why a timeline cannot be rendered.
 #[derive(Debug, thiserror::Error)]
@@ -66,44 +56,14 @@ impl Story {
     /// # Errors
     /// [`PageError::Template`].
     pub fn article(&self) -> Result<String, PageError> {
-        let mut chapters = self.chapters();
-        self.add_provenance(&mut chapters);
+        let chapters = self.timeline().chapters_with_provenance();
         let chapters: Vec<Chapter> = chapters.into_iter().map(escape_chapter).collect();
-        let is_present = |heading: &str| chapters.iter().any(|chapter| chapter.heading == heading);
-        let missing = EXPECTED_CHAPTERS
-            .into_iter()
-            .filter(|(heading, _)| !is_present(heading));
         let article = Article {
-            not_evidenced: missing.map(|(_, notice)| notice).collect(),
+            not_evidenced: missing_chapters(&chapters),
             chapters,
             verdict: statements(&self.verdict()),
         };
         Ok(article.render()?)
-    }
-
-    /// Adds what the ledger knows beside what a record states: who was authenticated, and when a
-    /// late record arrived.
-    fn add_provenance(&self, chapters: &mut [Chapter]) {
-        let own = self.trail.entries.iter().map(|event| &event.entry);
-        let entries = own.chain(self.models.iter().map(|event| &event.entry));
-        let records = entries.filter_map(|entry| Some((entry.seq, Record::of(entry)?)));
-        let records: BTreeMap<_, _> = records.collect();
-        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
-            let Some(record) = records.get(&step.seq) else {
-                continue;
-            };
-            if ["hold", "model", "review"]
-                .iter()
-                .any(|kind| record.is(kind))
-            {
-                let actor = record.entry.actor.clone();
-                step.details.insert(0, ("recorded by".to_owned(), actor));
-            }
-            if record.is_late() {
-                let time = seconds(record.entry.time);
-                step.details.insert(0, ("recorded late".to_owned(), time));
-            }
-        }
     }
 
     /// Renders the timeline as a self-contained HTML page with its evidence embedded.
@@ -111,6 +71,14 @@ impl Story {
     /// # Errors
     /// [`PageError`].
     pub fn page(&self) -> Result<String, PageError> {
+        self.page_with(&self.trail.evidence(&[])?.into())
+    }
+
+    /// Like [`Self::page`], with evidence from [`crate::Client::anchor_evidence`].
+    ///
+    /// # Errors
+    /// [`PageError::Template`].
+    pub fn page_with(&self, evidence: &EvidenceFile) -> Result<String, PageError> {
         let name = match &self.trail.subject {
             Subject::Decision(id) => format!("decision {id}"),
             other => other.to_string(),
@@ -134,7 +102,7 @@ impl Story {
                 )
             }),
             article: self.article()?,
-            evidence: STANDARD.encode(self.trail.evidence(&[])?.render()),
+            evidence: STANDARD.encode(evidence.render()),
             file: format!("{}.json", letters.take(80).collect::<String>()),
         };
         Ok(page.render()?)

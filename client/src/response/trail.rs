@@ -8,6 +8,7 @@ use candor_ledger::entry::{Body, Entry, Subject, Write};
 use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceError};
 use candor_ledger::ids::Seq;
 use candor_ledger::tree::NodeHash;
+use candor_records::timeline::irregular_model_events;
 
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::request::record::KEY_ROLE;
@@ -71,7 +72,7 @@ impl AuditTrail {
     /// Returns the model events that are irregular, such as a deployment without an approval, each
     /// with its entry and a description.
     pub fn irregular_model_events(&self) -> Vec<(Seq, String)> {
-        super::model_events::irregular(self.entries.iter().map(|event| &event.entry))
+        irregular_model_events(self.entries.iter().map(|event| &event.entry))
     }
 
     /// Returns the digests of a record's contents that have not been erased. The content key comes

@@ -194,11 +194,14 @@ impl Arguments {
     }
 
     fn write_files(&self, timeline: &Story) -> anyhow::Result<()> {
+        if self.evidence.is_none() && self.html.is_none() {
+            return Ok(());
+        }
+        let file = session::block_on(async {
+            let (client, evidence) = (self.connection.client()?, timeline.trail.evidence(&[])?);
+            self.anchors.attach(&client, evidence).await
+        })?;
         if let Some(path) = &self.evidence {
-            let file = session::block_on(async {
-                let (client, evidence) = (self.connection.client()?, timeline.trail.evidence(&[])?);
-                self.anchors.attach(&client, evidence).await
-            })?;
             write_file(path, file.render().as_bytes())?;
             eprintln!(
                 "wrote {}; verify it with `candor audit verify`",
@@ -206,7 +209,7 @@ impl Arguments {
             );
         }
         if let Some(path) = &self.html {
-            write_file(path, timeline.page()?.as_bytes())?;
+            write_file(path, timeline.page_with(&file)?.as_bytes())?;
             eprintln!("wrote {}", path.display());
         }
         Ok(())

@@ -5,8 +5,9 @@ use axum::Form;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_client::{ChangeOptions, Client, NewRecord, Story};
+use candor_client::{AnchorOptions, ChangeOptions, Client, NewRecord, Story};
 use candor_ledger::escape::escaped;
+use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
 use serde::Deserialize;
 
@@ -78,12 +79,18 @@ pub(super) async fn timeline(
     })
 }
 
+/// Returns a case's evidence, with the heads and time stamps that the ledger has.
+async fn anchored(client: &Client, story: &Story) -> anyhow::Result<EvidenceFile> {
+    let (evidence, options) = (story.trail.evidence(&[])?, AnchorOptions::default());
+    Ok(client.anchor_evidence(evidence, &options).await?)
+}
+
 pub(super) async fn evidence(
     user: User,
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
     let story = story(&user.client, &params).await?;
-    let evidence = story.trail.evidence(&[])?.render();
+    let evidence = anchored(&user.client, &story).await?.render();
     Ok(file(
         evidence.into(),
         "application/json",
@@ -95,7 +102,8 @@ pub(super) async fn page(
     user: User,
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
-    let page = story(&user.client, &params).await?.page()?;
+    let story = story(&user.client, &params).await?;
+    let page = story.page_with(&anchored(&user.client, &story).await?)?;
     Ok(file(
         page.into(),
         "text/html; charset=utf-8",

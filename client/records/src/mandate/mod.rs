@@ -8,6 +8,8 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
+use crate::timeline::seconds;
+
 mod approvals;
 mod judge;
 mod judgement;
@@ -162,10 +164,4 @@ fn is_between(value: &str, min: Option<Decimal>, max: Option<Decimal>) -> bool {
     let value = number(value);
     min.is_none_or(|min| value.is_some_and(|value| value >= min.0))
         && max.is_none_or(|max| value.is_some_and(|value| value <= max.0))
-}
-
-/// Formats a time to the second.
-fn seconds(time: Micros) -> String {
-    let text = time.to_string();
-    format!("{}Z", text.get(..19).unwrap_or(&text))
 }

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
-use candor_records::{check_model_event, parse_timestamp};
+use candor_ledger::time::Micros;
+
+use crate::check_model_event;
 
 /// Checks each model's events in the order in which they occurred. Entries are in ledger order.
-pub(super) fn irregular<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<(Seq, String)> {
+pub fn irregular_model_events<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<(Seq, String)> {
     let mut models: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let mut irregular = Vec::new();
     for entry in entries {
@@ -19,7 +21,7 @@ pub(super) fn irregular<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<(Se
             continue;
         };
         let time = field("occurred")
-            .and_then(|time| parse_timestamp(time).ok())
+            .and_then(|time| Micros::parse_typed(time).ok())
             .unwrap_or(entry.time);
         let events = models.entry(&entry.subject).or_default();
         let at = events.partition_point(|(other, _, _)| *other <= time);

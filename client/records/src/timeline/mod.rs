@@ -1,0 +1,472 @@
+//! The timeline of a decision: its records in plain language, for non-technical readers.
+//!
+//! Reports are verified by rendering them again, so a change of wording here changes their layout.
+//! It also runs in the browser verifier, where reading a clock panics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::canonical::{Object, Value};
+use candor_ledger::entry::{Body, Entry, Erase, RecordAdd, Subject};
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+
+use crate::privacy::ERASABLE_FIELDS_ROLE;
+use crate::view::Record;
+
+mod model_events;
+
+pub use model_events::irregular_model_events;
+
+/// The role of the content that is the key of a record's other contents.
+const KEY_ROLE: &str = "key";
+
+/// The entries that a timeline describes.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Timeline<'t> {
+    /// The entries about the decision, oldest first.
+    pub entries: Vec<&'t Entry>,
+    /// The lifecycle records of the models involved, oldest first.
+    pub models: Vec<&'t Entry>,
+    /// The results that were cached or served for the decision.
+    pub results: Vec<&'t Entry>,
+    /// The media type and bytes of the contents that were read, by entry and role.
+    pub contents: BTreeMap<(Seq, &'t str), (&'t str, &'t [u8])>,
+}
+
+/// The chapters in display order, each with the record kinds that it lists.
+const CHAPTERS: [(&str, &[&str]); 6] = [
+    ("Decision", &["decision"]),
+    (
+        "Processing steps",
+        &["agent", "api_call", "inference", "tool"],
+    ),
+    ("Human review", &["review"]),
+    ("Outcome", &["outcome"]),
+    ("Disclosures", &["access"]),
+    ("Legal holds", &["hold"]),
+];
+
+/// Labels for fields whose names are not self-explanatory.
+const LABELS: [(&str, &str); 11] = [
+    ("alternatives", "alternative predictions"),
+    ("args_hash", "digest of the arguments"),
+    ("authority", "on the authority of"),
+    ("consequence", "impact"),
+    ("context", "context sources"),
+    ("input_hash", "digest of the input"),
+    ("latency_ms", "latency in milliseconds"),
+    ("output_hash", "digest of the output"),
+    ("person", "person concerned (pseudonym)"),
+    ("review_required", "human review required"),
+    ("reviewed", "reviewed by a human"),
+];
+
+/// Fields that are hidden because they only order the steps or serve programs.
+const HIDDEN_FIELDS: [&str; 16] = [
+    "amended",
+    "call_id",
+    "capture",
+    "first_chunk_ms",
+    "http_status",
+    "model_checksum",
+    "occurred",
+    "parent_span_id",
+    "read_seq",
+    "response_id",
+    "source",
+    "source_id",
+    "source_seq",
+    "span_id",
+    "step",
+    "trace_id",
+];
+
+/// A section of a timeline. Its strings are as recorded and may contain any character, so escape
+/// them for display.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chapter {
+    /// The section heading.
+    pub heading: &'static str,
+    /// The steps in order. Each step is followed by the steps that it caused.
+    pub steps: Vec<Step>,
+}
+
+/// One record, in plain language.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The time of the event.
+    pub time: String,
+    /// The nesting depth below the step that started the chain.
+    pub depth: usize,
+    /// A one-sentence summary.
+    pub headline: String,
+    /// The record's entry in the ledger.
+    pub seq: Seq,
+    /// The remaining fields and contents, as labels and values.
+    pub details: Vec<(String, String)>,
+}
+
+/// A record with its entry.
+struct RecordEntry<'s> {
+    entry: &'s Entry,
+    record: &'s RecordAdd,
+}
+
+impl Timeline<'_> {
+    fn records(&self) -> Vec<RecordEntry<'_>> {
+        let records = self.entries.iter().filter_map(|entry| match &entry.body {
+            Body::RecordAdd(record) => Some(RecordEntry { entry, record }),
+            _ => None,
+        });
+        let mut records: Vec<_> = records.collect();
+        records.sort_by_key(RecordEntry::order);
+        records
+    }
+
+    /// Returns the timeline as structured data, for custom rendering.
+    pub fn chapters(&self) -> Vec<Chapter> {
+        let records = self.records();
+        let is_known = |kind: &str| CHAPTERS.iter().any(|(_, kinds)| kinds.contains(&kind));
+        let chapter = |heading, is_in: &dyn Fn(&str) -> bool| {
+            let records: Vec<_> = records.iter().filter(|item| is_in(item.kind())).collect();
+            let steps = as_tree(&records);
+            let steps = steps
+                .into_iter()
+                .map(|(item, depth)| self.step(item, depth));
+            Chapter {
+                heading,
+                steps: steps.collect(),
+            }
+        };
+        let known = CHAPTERS.iter();
+        let known = known.map(|(heading, kinds)| chapter(heading, &|kind| kinds.contains(&kind)));
+        let mut chapters: Vec<Chapter> = known.collect();
+        chapters.push(chapter("Other records", &|kind| !is_known(kind)));
+        chapters.push(Chapter {
+            heading: "Model lifecycle",
+            steps: self.model_lifecycle(),
+        });
+        let results = self.results.iter().map(|result| Step {
+            time: seconds(result.time),
+            depth: 0,
+            headline: result.subject.to_string(),
+            seq: result.seq,
+            details: Vec::new(),
+        });
+        chapters.push(Chapter {
+            heading: "Cached model responses",
+            steps: results.collect(),
+        });
+        chapters.retain(|chapter| !chapter.steps.is_empty());
+        self.flag_model_events(&mut chapters);
+        chapters
+    }
+
+    fn flag_model_events(&self, chapters: &mut [Chapter]) {
+        let mut irregular = irregular_model_events(self.models.iter().copied());
+        irregular.extend(irregular_model_events(self.entries.iter().copied()));
+        irregular.sort();
+        irregular.dedup();
+        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+            let warnings = irregular.iter().filter(|(seq, _)| *seq == step.seq);
+            step.details
+                .extend(warnings.map(|(_, warning)| ("warning".to_owned(), warning.clone())));
+        }
+    }
+
+    /// Like [`Timeline::chapters`], and adds what the ledger knows beside what a record states: who
+    /// was authenticated, and when a late record arrived.
+    pub fn chapters_with_provenance(&self) -> Vec<Chapter> {
+        let entries = self.entries.iter().chain(&self.models);
+        let records = entries.filter_map(|entry| Some((entry.seq, Record::of(entry)?)));
+        let records: BTreeMap<_, _> = records.collect();
+        let mut chapters = self.chapters();
+        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+            let Some(record) = records.get(&step.seq) else {
+                continue;
+            };
+            if ["hold", "model", "review"]
+                .iter()
+                .any(|kind| record.is(kind))
+            {
+                let actor = record.entry.actor.clone();
+                step.details.insert(0, ("recorded by".to_owned(), actor));
+            }
+            if record.is_late() {
+                let time = seconds(record.entry.time);
+                step.details.insert(0, ("recorded late".to_owned(), time));
+            }
+        }
+        chapters
+    }
+
+    fn step(&self, item: &RecordEntry<'_>, depth: usize) -> Step {
+        let RecordEntry { entry, record } = item;
+        let (headline, in_headline) = item.headline();
+        let members = record.record.iter();
+        let members = members
+            .filter(|(name, _)| !in_headline.contains(name) && !HIDDEN_FIELDS.contains(name));
+        let labelled = |(name, value): (&str, &Value)| {
+            // Its nested lists cannot be told apart in plain language.
+            if name == "mandate" && value.as_object().is_some() {
+                return (name.to_owned(), value.to_text());
+            }
+            let label = LABELS.iter().find(|(member, _)| *member == name);
+            let name =
+                label.map_or_else(|| name.replace('_', " "), |(_, label)| (*label).to_owned());
+            (name, format_value(value))
+        };
+        let mut details: Vec<_> = members.map(labelled).collect();
+        for (role, content) in record.content.iter().filter(|(role, _)| *role != KEY_ROLE) {
+            let read = self.contents.get(&(entry.seq, role.as_str()));
+            match (self.erased(&content.digest), read) {
+                (
+                    Some(Erase {
+                        approver, reason, ..
+                    }),
+                    _,
+                ) => {
+                    let what = format!("erased with the approval of {approver}; reason: {reason}");
+                    details.push((role.clone(), what));
+                }
+                (None, Some((media_type, bytes))) => {
+                    details.extend(describe_content(role, media_type, bytes));
+                }
+                (None, None) => {
+                    let what =
+                        format!("{} bytes, stored encrypted outside the ledger", content.len);
+                    details.push((role.clone(), what));
+                }
+            }
+        }
+        Step {
+            time: item.time(),
+            depth,
+            headline,
+            seq: entry.seq,
+            details,
+        }
+    }
+
+    fn erased(&self, digest: &[u8; 32]) -> Option<&Erase> {
+        self.entries.iter().find_map(|entry| match &entry.body {
+            Body::Erase(erase) if erase.digest == *digest => Some(&**erase),
+            _ => None,
+        })
+    }
+
+    fn model_lifecycle(&self) -> Vec<Step> {
+        let events = self.models.iter();
+        let events = events.filter_map(|entry| {
+            let (Body::RecordAdd(record), Subject::Model(model)) = (&entry.body, &entry.subject)
+            else {
+                return None;
+            };
+            let step = self.step(&RecordEntry { entry, record }, 0);
+            let headline = format!("{} {}: {}", model.name, model.version, step.headline);
+            Some(Step { headline, ..step })
+        });
+        events.collect()
+    }
+}
+
+/// Describes a content that was read, as labels and values. Erasable fields are listed one by one.
+pub fn describe_content(role: &str, media_type: &str, bytes: &[u8]) -> Vec<(String, String)> {
+    if role == ERASABLE_FIELDS_ROLE
+        && let Ok(Value::Object(fields)) = candor_ledger::canonical::parse(bytes)
+    {
+        let describe = |(name, value): (&str, _)| (name.replace('_', " "), format_value(value));
+        return fields.iter().map(describe).collect();
+    }
+    let text = match std::str::from_utf8(bytes) {
+        Ok(text) => format_content(media_type, text),
+        Err(_) => format!("{} bytes, {media_type}", bytes.len()),
+    };
+    vec![(role.to_owned(), text)]
+}
+
+/// Returns a notice for each chapter that a reader expects and that is missing.
+pub fn missing_chapters(chapters: &[Chapter]) -> Vec<&'static str> {
+    const EXPECTED: [(&str, &str); 3] = [
+        ("Decision", "No decision is recorded."),
+        ("Human review", "No human review is recorded."),
+        ("Outcome", "No outcome is recorded."),
+    ];
+    let is_missing = |heading| chapters.iter().all(|chapter| chapter.heading != heading);
+    let missing = EXPECTED
+        .into_iter()
+        .filter(|(heading, _)| is_missing(*heading));
+    missing.map(|(_, notice)| notice).collect()
+}
+
+/// Formats a time to the second.
+pub fn seconds(time: Micros) -> String {
+    let text = time.to_string();
+    format!("{}Z", text.get(..19).unwrap_or(&text))
+}
+
+/// Orders the steps depth-first by parent span, and returns each with its depth.
+fn as_tree<'t, 's>(records: &[&'t RecordEntry<'s>]) -> Vec<(&'t RecordEntry<'s>, usize)> {
+    let id = |item: &RecordEntry<'_>, name| text(&item.record.record, name);
+    let spans: BTreeSet<_> = records
+        .iter()
+        .filter_map(|item| id(item, "span_id"))
+        .collect();
+    let mut children: BTreeMap<String, Vec<&RecordEntry<'_>>> = BTreeMap::new();
+    let mut next: Vec<(&RecordEntry<'_>, usize)> = Vec::new();
+    for item in records {
+        match id(item, "parent_span_id").filter(|parent| spans.contains(parent)) {
+            Some(parent) => children.entry(parent).or_default().push(item),
+            None => next.push((item, 0)),
+        }
+    }
+    next.reverse();
+    let mut tree = Vec::new();
+    loop {
+        while let Some((item, depth)) = next.pop() {
+            tree.push((item, depth));
+            let steps = id(item, "span_id").and_then(|span| children.remove(&span));
+            let steps = steps.unwrap_or_default().into_iter().rev();
+            next.extend(steps.map(|step| (step, depth + 1)));
+        }
+        // Steps whose parents form a cycle have no root, so list them at the top level.
+        match children.pop_first() {
+            Some((_, steps)) => next.extend(steps.into_iter().rev().map(|step| (step, 0))),
+            None => return tree,
+        }
+    }
+}
+
+impl RecordEntry<'_> {
+    fn kind(&self) -> &str {
+        &self.record.kind
+    }
+
+    /// The time of the event according to the record, or else the time of the entry.
+    fn time(&self) -> String {
+        let occurred = text(&self.record.record, "occurred").and_then(|time| {
+            let (truncated, _) = time
+                .split_once('.')
+                .unwrap_or((time.trim_end_matches('Z'), ""));
+            Some(format!("{truncated}Z")).filter(|time| time.len() == 20)
+        });
+        occurred.unwrap_or_else(|| seconds(self.entry.time))
+    }
+
+    /// The sort key. Many programs report only whole seconds and a step number; others report
+    /// sub-second times.
+    fn order(&self) -> (String, i64, Micros, Seq) {
+        let step = self.record.record.get("step").and_then(Value::as_int);
+        let occurred = text(&self.record.record, "occurred");
+        let occurred = occurred.and_then(|time| Micros::parse(&time).ok());
+        let occurred = occurred.unwrap_or(self.entry.time);
+        (self.time(), step.unwrap_or(0), occurred, self.entry.seq)
+    }
+
+    /// Returns a one-sentence summary, and the fields that it covers.
+    fn headline(&self) -> (String, &'static [&'static str]) {
+        let fields = &self.record.record;
+        let of = |name| fields.get(name).map(format_value).unwrap_or_default();
+        let with = |before: &str, name| match of(name) {
+            text if text.is_empty() => text,
+            text => format!("{before}{text}"),
+        };
+        match self.kind() {
+            "decision" => {
+                let decided = match of("prediction") {
+                    text if text.is_empty() => "decided".to_owned(),
+                    text => text,
+                };
+                let (model, version) = (with(", by model ", "model"), with(" ", "model_version"));
+                let names = &["prediction", "model", "model_version"];
+                (format!("{decided}{model}{version}"), names)
+            }
+            "agent" => (format!("{} started", of("agent")), &["agent"]),
+            "api_call" => {
+                let summary = format!("called {} {}", of("method"), of("operation"));
+                (summary, &["method", "operation"])
+            }
+            "inference" => {
+                let (model, version) = (of("model"), with(" ", "model_version"));
+                (
+                    format!("called model {model}{version}"),
+                    &["model", "model_version"],
+                )
+            }
+            "tool" => {
+                let (tool, status) = (of("tool"), with(": ", "status"));
+                (format!("called tool {tool}{status}"), &["tool", "status"])
+            }
+            "review" => {
+                let summary = match of("action").as_str() {
+                    "confirm" => "confirmed the decision",
+                    "use" => "used the decision",
+                    "not_use" => "did not use the decision",
+                    "override" => "overrode the decision",
+                    "reverse" => "reversed the decision",
+                    "stop" => "stopped the process",
+                    _ => "reviewed the decision",
+                };
+                let (reviewer, instead) = (of("reviewer"), with(": ", "prediction"));
+                let names = &["action", "prediction", "reviewer"];
+                (format!("{reviewer} {summary}{instead}"), names)
+            }
+            "outcome" => {
+                let (action, system) = (of("action"), with(", in ", "system"));
+                (format!("{action}{system}"), &["action", "system"])
+            }
+            "access" => {
+                let (reader, what) = (of("reader"), with(": ", "what"));
+                (format!("disclosed to {reader}{what}"), &["reader", "what"])
+            }
+            "hold" => {
+                let summary = match of("action").as_str() {
+                    "lift" => "lifted the legal hold",
+                    _ => "placed a legal hold: the contents must not be erased",
+                };
+                (
+                    format!("{} {summary}", of("approver")),
+                    &["action", "approver"],
+                )
+            }
+            "model" => (of("event").replace('_', " "), &["event"]),
+            other => (other.to_owned(), &[]),
+        }
+    }
+}
+
+/// Formats a value in plain language.
+fn format_value(value: &Value) -> String {
+    match value {
+        Value::Null => "none".to_owned(),
+        Value::Bool(true) => "yes".to_owned(),
+        Value::Bool(false) => "no".to_owned(),
+        Value::Int(number) => number.to_string(),
+        Value::Str(text) => text.clone(),
+        Value::Array(items) => items
+            .iter()
+            .map(format_value)
+            .collect::<Vec<_>>()
+            .join("; "),
+        Value::Object(members) => {
+            let members = members.iter();
+            let members = members
+                .map(|(name, value)| format!("{} {}", name.replace('_', " "), format_value(value)));
+            members.collect::<Vec<_>>().join(", ")
+        }
+    }
+}
+
+/// Formats a content as text. A JSON object is listed field by field.
+fn format_content(media_type: &str, text: &str) -> String {
+    let object = candor_ledger::canonical::parse(text.as_bytes()).ok();
+    match object {
+        Some(object) if media_type.contains("json") => format_value(&object),
+        _ => text.trim().to_owned(),
+    }
+}
+
+fn text(fields: &Object, name: &str) -> Option<String> {
+    fields.get(name).and_then(Value::as_str).map(str::to_owned)
+}
