@@ -4,6 +4,7 @@
 //! client's own rights.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use candor_ledger::checkpoint::Checkpoint;
@@ -20,6 +21,7 @@ use candor_ledger::verify::Fault;
 use candor_proto::audit_v1::{GetEntryRequest, GetEntryResponse};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+use crate::anchor::AnchorOptions;
 use crate::client::Client;
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
@@ -55,7 +57,9 @@ impl Client {
         options: &IndexOptions,
     ) -> Result<IndexEvidence, Error> {
         let names = query.names(|person| self.pseudonym(person))?;
-        let (to, runs) = self.request_proofs(&names, query, options).await?;
+        let (to, runs) = self
+            .index_proofs((&names, &[]), &query.entries, options)
+            .await?;
         let unproven = |problem| Error::Unproven {
             endpoint: options.endpoint.clone(),
             problem,
@@ -78,7 +82,10 @@ impl Client {
         }
         file.entries = entries.into_values().map(index_entry).collect();
         file.changes = self.membership_changes(&checkpoint).await?;
-        file.outside = self.outside_proofs(&file, &checkpoint, options).await?;
+        let position = |entry: Option<&IndexEntry>| entry.map(|it| it.index).unwrap_or_default();
+        let shown = position(file.entries.first())..=position(file.entries.last());
+        let outside = self.outside_proofs(&checkpoint, &file.changes, shown, &options.anchors);
+        file.outside = outside.await?;
 
         let (expected, audit) = (ExpectedIndex::default(), AuditOptions::default());
         let report = verify_index_evidence(&file, self.policy(), &expected, &audit).report;
@@ -166,19 +173,23 @@ impl Client {
 
     /// Returns heads and time stamps, with links to the genesis and to each key rotation. The
     /// recipient's policy may need those links even if this client's does not.
-    async fn outside_proofs(
+    ///
+    /// # Errors
+    /// See [`Client::anchors`].
+    #[doc(hidden)]
+    pub async fn outside_proofs(
         &self,
-        file: &IndexEvidence,
         checkpoint: &VerifiedCheckpoint,
-        options: &IndexOptions,
+        changes: &[Receipt],
+        shown: RangeInclusive<Seq>,
+        anchors: &AnchorOptions,
     ) -> Result<OutsideProofs, Error> {
-        let rotations: Vec<Head> = file.changes.iter().filter_map(rotation_tree).collect();
-        let positions = || file.entries.iter().map(|entry| entry.index);
+        let rotations: Vec<Head> = changes.iter().filter_map(rotation_tree).collect();
         let rotated = rotations.iter().filter_map(|tree| tree.size.last());
-        let first = positions().min().unwrap_or_default();
-        let last = positions().chain(rotated).max().unwrap_or_default();
+        let (first, last) = shown.into_inner();
+        let last = rotated.fold(last, Seq::max);
         let genesis = leaf_hash(&self.entry(Seq(0)).await?.line);
-        let mut anchors = options.anchors.clone().for_checker();
+        let mut anchors = anchors.clone().for_checker();
         anchors
             .since
             .push(Head::new(self.origin(), TreeSize(1), genesis));

@@ -1,13 +1,15 @@
 //! The call to the index service. Its response is verified as part of the finished file.
 
+use std::ops::RangeInclusive;
+
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{Name, RunProof};
+use candor_ledger::index::{By, Name, RunProof};
 use candor_proto::ErrorCode;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
-use super::query::{IndexOptions, IndexQuery};
+use super::query::IndexOptions;
 use super::wire::{PROVE, ProveRequest, ProveResponse};
 use crate::client::Client;
 use crate::config::ConfigError;
@@ -15,18 +17,24 @@ use crate::error::Error;
 use crate::transport::endpoint::{NodeChannel, is_loopback};
 
 impl Client {
-    /// Returns the last entry accounted for, and the proofs.
-    pub(super) async fn request_proofs(
+    /// Returns the last entry accounted for, and unverified proofs: for some names, or else for all
+    /// names of some kinds.
+    ///
+    /// # Errors
+    /// See [`Client::index_evidence`].
+    #[doc(hidden)]
+    pub async fn index_proofs(
         &self,
-        names: &[Name],
-        query: &IndexQuery,
+        (names, groups): (&[Name], &[By]),
+        entries: &RangeInclusive<Seq>,
         options: &IndexOptions,
     ) -> Result<(Seq, Vec<RunProof>), Error> {
         let channel = self.index_channel(options)?;
-        let (from, to) = (query.entries.start().0, query.entries.end().0);
+        let (from, to) = (entries.start().0, entries.end().0);
         let request = channel.request(ProveRequest {
             tenant: self.tenant().to_owned(),
             names: names.iter().map(Into::into).collect(),
+            groups: groups.iter().map(|by| by.as_str().to_owned()).collect(),
             from,
             to: (to != u64::MAX).then_some(to),
             min_size: self.checkpoint(None).await?.size().0,

@@ -8,6 +8,9 @@ use candor_ledger::tree::NodeHash;
 /// The method's path.
 pub const PROVE: &str = "/candor.index.v1.IndexService/Prove";
 
+/// The most leaves in a response with groups. They fill three quarters of the largest message.
+pub const GROUP_LEAVES_MAX: u64 = 1_000_000;
+
 /// Requests the proofs for some names of a tenant.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ProveRequest {
@@ -26,6 +29,9 @@ pub struct ProveRequest {
     /// The size of a checkpoint whose entries the answer must account for.
     #[prost(uint64, tag = "5")]
     pub min_size: u64,
+    /// Kinds of names to list in full, instead of `names`.
+    #[prost(string, repeated, tag = "6")]
+    pub groups: Vec<String>,
 }
 
 /// A [`Name`].

@@ -5,12 +5,17 @@
 //! entry itself.
 
 use std::convert::Infallible;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use candor_client::Error;
-use candor_client::index_wire::{PROVE, ProveRequest, ProveResponse, WireName, WireRun};
+use candor_client::index_wire::{
+    GROUP_LEAVES_MAX, PROVE, ProveRequest, ProveResponse, WireName, WireRun,
+};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::index::{By, Cover, IndexError, MATCHES_MAX, NAMES_MAX, Name, is_indexed};
+use candor_ledger::index::{
+    By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX, Name, is_indexed,
+};
 use candor_ledger::verify::quoted;
 use tokio::sync::Semaphore;
 use tonic::codegen::http;
@@ -23,7 +28,7 @@ use super::listener::Incoming;
 
 const REQUEST_LEN_MAX: usize = 64 << 10;
 
-/// Bounds the memory of proofs, each of which takes up to 15 MiB.
+/// Bounds the memory of proofs, each of which takes up to 15 MiB for names, and 150 MiB for groups.
 static PROOFS: Semaphore = Semaphore::const_new(4);
 
 pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
@@ -64,7 +69,7 @@ async fn prove(
     // Everybody with a right to read may read the genesis entry.
     let genesis = follower.client.tenant_of_entry_as(token, Seq(0)).await;
     genesis.map_err(|error| refused(&error))?;
-    let names = parse_names(&request)?;
+    let (names, groups) = (parse_names(&request)?, parse_groups(&request)?);
     let freshness = Freshness::Request(TreeSize(request.min_size));
     let cover = follower.refresh(freshness).await;
     let cover = cover.map_err(|error| failed(&follower, &error))?;
@@ -88,7 +93,12 @@ async fn prove(
         {
             return Ok(None);
         }
-        let runs = cover.prove(tenant, &names, &(Seq(request.from)..=Seq(to)), MATCHES_MAX)?;
+        let entries = Seq(request.from)..=Seq(to);
+        let runs = if groups.is_empty() {
+            cover.prove(tenant, &names, &entries, MATCHES_MAX)?
+        } else {
+            cover.prove_between(&groups, &entries, GROUP_LEAVES_MAX)?
+        };
         Ok(Some(runs.iter().map(WireRun::from).collect()))
     });
     let runs = runs.await.map_err(|error| failed(&follower, &error))?;
@@ -111,8 +121,28 @@ fn parse_names(request: &ProveRequest) -> Result<Vec<Name>, Status> {
     }
     let parse = |name: &WireName| Name::parse(&name.by, &name.text);
     let names: Option<Vec<Name>> = request.names.iter().map(parse).collect();
-    let names = names.filter(|names| (1..=NAMES_MAX).contains(&names.len()));
-    names.ok_or_else(|| Status::invalid_argument(format!("expected 1 to {NAMES_MAX} valid names")))
+    let allowed = if request.groups.is_empty() {
+        1..=NAMES_MAX
+    } else {
+        0..=0
+    };
+    let invalid = || format!("expected 1 to {NAMES_MAX} valid names, or else groups");
+    let names = names.filter(|names| allowed.contains(&names.len()));
+    names.ok_or_else(|| Status::invalid_argument(invalid()))
+}
+
+/// Returns the bounds of the requested groups. Reports on periods need these two, and nobody needs
+/// a list of all persons.
+fn parse_groups(request: &ProveRequest) -> Result<Vec<RangeInclusive<Leaf>>, Status> {
+    const LISTABLE: [By; 2] = [By::Decision, By::Model];
+    let parse = |text: &String| {
+        let by = LISTABLE.into_iter().find(|by| by.as_str() == text)?;
+        let group = Group::of(&request.tenant, by);
+        Some(group.first_guard()..=group.last_guard())
+    };
+    let groups: Option<Vec<_>> = request.groups.iter().map(parse).collect();
+    let groups = groups.filter(|groups| groups.len() <= LISTABLE.len());
+    groups.ok_or_else(|| Status::invalid_argument("expected the groups `decision` and `model`"))
 }
 
 /// Requires that the token can read an entry of the tenant. If these runs have none, their proofs
